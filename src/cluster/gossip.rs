@@ -5,9 +5,9 @@ use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
-/// Number of random nodes in a message, which also contains all suspected nodes. Redis and Valkey send fewer pings if
-/// they get news about one tenth of the nodes.
+/// Number of random nodes in a message, which also contains all suspected nodes.
 const ENTRIES_MIN: usize = 3;
+/// A message to a node of Redis or Valkey contains one tenth of all nodes. Then these nodes need to send fewer pings.
 const ENTRIES_SHARE: usize = 10;
 /// A time of another node may be this far in the future, because clocks differ.
 const CLOCK_DIFFERENCE_MS: u64 = 500;

@@ -12,10 +12,13 @@
 use std::sync::Arc;
 
 use super::message::Message;
-use super::wire::{self, InvalidMessage, MESSAGE_BYTES_MAX, PREFIX_BYTES, SHORT_SIGNATURE};
+use super::wire::{self, InvalidMessage, PREFIX_BYTES, SHORT_SIGNATURE};
 
-/// Fewer equal bytes than this are sent again, because their number alone takes 4 bytes.
+/// Minimum length of a run of equal bytes. Shorter runs are sent again, because each run needs 4 bytes for its numbers.
 const EQUAL_BYTES_MIN: usize = 5;
+/// Maximum length of a heartbeat that is sent as a difference. Otherwise small messages of a stranger could describe
+/// ever longer heartbeats.
+const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 
 /// The last heartbeats of one connection. Both ends have the same ones, because messages keep their order.
 #[derive(Default)]
@@ -33,7 +36,7 @@ impl ShortHeartbeats {
             return message.clone();
         }
         let previous = std::mem::replace(&mut self.sent, message.clone());
-        match self.is_cairn && !previous.is_empty() {
+        match self.is_cairn && !previous.is_empty() && message.len() <= HEARTBEAT_BYTES_MAX {
             true => Arc::new(difference(&previous, message)),
             false => message.clone(),
         }
@@ -84,7 +87,7 @@ fn apply(previous: &[u8], difference: &[u8]) -> Option<Vec<u8>> {
         out.extend_from_slice(bytes);
         rest = after;
     }
-    (rest.is_empty() && out.len() <= MESSAGE_BYTES_MAX).then_some(out)
+    (rest.is_empty() && out.len() <= HEARTBEAT_BYTES_MAX).then_some(out)
 }
 
 #[cfg(test)]
@@ -126,6 +129,8 @@ mod tests {
         for body in [&[0, 101, 0, 0][..], &[0, 100, 0, 1], &[0, 1, 0]] {
             assert_eq!(apply(&previous, &short(body)), None, "{body:?}");
         }
+        let long = vec![0; HEARTBEAT_BYTES_MAX];
+        assert_eq!(apply(&long, &difference(&long, &[&long[..], &[1]].concat())), None);
         let mut first = short(&[0, 1, 0, 0]);
         assert_eq!(ShortHeartbeats::default().decode(&mut first), Err(InvalidMessage::CloseLink));
     }

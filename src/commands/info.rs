@@ -475,7 +475,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let line = format!("ip={address},port={port},state={state},offset={offset},lag={lag_s}");
         text.field(&format!("slave{number}"), line);
     }
-    text.field("master_failover_state", "no-failover");
+    text.field("master_failover_state", engine.replication.failover.state_name());
     text.field("master_replid", &engine.replication.ids.lock().current);
     let previous = engine.replication.ids.lock().previous.clone();
     text.field("master_replid2", previous.as_ref().map_or("0".repeat(40), |(id, _)| id.clone()));

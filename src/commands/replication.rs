@@ -1,9 +1,13 @@
-//! Handlers of replication. Replicas send SYNC, PSYNC and REPLCONF. REPLICAOF makes this server a replica. ROLE shows
-//! the state.
+//! Handlers of replication. Replicas send SYNC, PSYNC and REPLCONF. REPLICAOF makes this server a replica, and FAILOVER
+//! hands over to a replica. ROLE shows the state.
 
 use std::sync::Arc;
 
+use super::arguments::ArgumentReader;
+use crate::base::clock;
 use crate::base::number::parse_i64;
+use crate::engine::Engine;
+use crate::engine::failover::FailoverRequest;
 use crate::engine::persistence_state::restriction;
 use crate::engine::replica_role::{LinkState, PrimaryAddress};
 use crate::engine::replicas::full_sync::SyncContent;
@@ -24,10 +28,30 @@ pub fn sync(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     request_stream(cx, PsyncRequest { replication_id: Vec::new(), offset: None, wants_offset: false })
 }
 
+/// Returns true for PSYNC with the option FAILOVER, which makes this replica the primary.
+pub fn is_failover_request(args: &[&[u8]]) -> bool {
+    args.get(3).is_some_and(|option| option.eq_ignore_ascii_case(b"failover"))
+}
+
 /// PSYNC replicationid offset [FAILOVER]: continues the replication stream at `offset`, or starts a full sync.
 pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if args.len() > 3 {
-        return Err(ReplyError::new("ERR PSYNC FAILOVER can't be sent to a master."));
+    if is_failover_request(args) {
+        let engine = cx.engine();
+        if cx.config().cluster_enabled {
+            return Err(ReplyError::new("ERR PSYNC FAILOVER not allowed in cluster mode."));
+        }
+        if !engine.is_replica() {
+            return Err(ReplyError::new("ERR PSYNC FAILOVER can't be sent to a master."));
+        }
+        if engine.replication.ids.lock().current.as_bytes() != args[1] {
+            return Err(ReplyError::new("ERR PSYNC FAILOVER replid must match my replid."));
+        }
+        // The server may have started to load a data set after it admitted this command.
+        if engine.persistence.is_loading() {
+            return Err(ReplyError::new(LOADING_DATA_SET));
+        }
+        engine.unset_primary();
+        tracing::warn!("Primary mode enabled (failover request from {})", cx.session.handle.peer.address());
     }
     // The argument is the position of the next byte that the replica needs, counted from 1.
     let offset = parse_i64(args[2]).and_then(|first| u64::try_from(first.checked_sub(1)?).ok());
@@ -153,6 +177,9 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if cx.config().cluster_enabled {
         return Err(ReplyError::new("ERR REPLICAOF not allowed in cluster mode."));
     }
+    if !engine.replication.failover.is_idle() {
+        return Err(ReplyError::new("ERR REPLICAOF not allowed while failing over."));
+    }
     // The server may have started to load a data set after it admitted this command.
     if engine.persistence.is_loading() {
         return Err(ReplyError::new(LOADING_DATA_SET));
@@ -183,6 +210,66 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     engine.set_primary(primary);
     cx.reply.ok();
     Ok(())
+}
+
+/// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]: hands over to a replica in the background.
+pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if cx.config().cluster_enabled {
+        return Err(ReplyError::new("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."));
+    }
+    let engine = cx.engine();
+    if args.len() == 2 && args[1].eq_ignore_ascii_case(b"abort") {
+        if engine.replication.failover.is_idle() {
+            return Err(ReplyError::new("ERR No failover in progress."));
+        }
+        engine.abort_failover("Failover manually aborted");
+        cx.reply.ok();
+        return Ok(());
+    }
+    let (mut target, mut timeout_ms, mut is_forced) = (None, None, false);
+    let mut arguments = ArgumentReader::from(args, 1);
+    while !arguments.is_done() {
+        if timeout_ms.is_none() && arguments.accept_option("timeout") {
+            timeout_ms = Some(arguments.next_i64());
+            if timeout_ms <= Some(0) {
+                arguments.fail(ReplyError::new("ERR FAILOVER timeout must be greater than 0"));
+            }
+        } else if target.is_none() && arguments.accept_option("to") {
+            let host = String::from_utf8_lossy(arguments.next_bytes()).into_owned();
+            target = Some(PrimaryAddress { host, port: u16::try_from(arguments.next_i64()).unwrap_or(0) });
+        } else if !is_forced && arguments.accept_word("force") {
+            is_forced = true;
+        } else {
+            arguments.fail(ReplyError::Syntax);
+        }
+    }
+    arguments.finish()?;
+    check_failover(engine, target.as_ref(), is_forced && (target.is_none() || timeout_ms.is_none()))?;
+    let deadline_ms = timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms as u64));
+    engine.start_failover(FailoverRequest { target, deadline_ms, is_forced });
+    cx.reply.ok();
+    Ok(())
+}
+
+fn check_failover(engine: &Engine, target: Option<&PrimaryAddress>, lacks_options: bool) -> CommandResult {
+    let replicas = engine.replication.replicas.all();
+    let replica = replicas.iter().find(|replica| target == Some(&replica.address().into()));
+    let error = if !engine.replication.failover.is_idle() {
+        "ERR FAILOVER already in progress."
+    } else if engine.is_replica() {
+        "ERR FAILOVER is not valid when server is a replica."
+    } else if replicas.is_empty() {
+        "ERR FAILOVER requires connected replicas."
+    } else if lacks_options {
+        "ERR FAILOVER with force option requires both a timeout and target HOST and IP."
+    } else if target.is_some() && replica.is_none() {
+        "ERR FAILOVER target HOST and PORT is not a replica."
+    } else if replica.is_some_and(|replica| replica.state() != ReplicaState::Online) {
+        "ERR FAILOVER target replica is not online."
+    } else {
+        return Ok(());
+    };
+    Err(ReplyError::new(error))
 }
 
 /// ROLE
@@ -249,6 +336,17 @@ mod tests {
         assert!(wants.supports_eof && wants.supports_psync2 && !wants.rdb_only);
         assert_eq!((wants.listening_port, wants.address.as_deref()), (7001, Some("host")));
         assert_eq!(wants.rdb_content, SyncContent { keys: false, functions: true, dialect: RdbDialect::Valkey });
+    }
+
+    #[test]
+    fn failover_needs_replicas() {
+        TestServer::new().expect(&[
+            ("FAILOVER", "-ERR FAILOVER requires connected replicas.\r\n"),
+            ("FAILOVER TO a 1 FORCE TIMEOUT 5", "-ERR FAILOVER requires connected replicas.\r\n"),
+            ("FAILOVER TIMEOUT 0", "-ERR FAILOVER timeout must be greater than 0\r\n"),
+            ("FAILOVER TO a", "-ERR syntax error\r\n"),
+            ("FAILOVER ABORT", "-ERR No failover in progress.\r\n"),
+        ]);
     }
 
     #[test]

@@ -1,6 +1,5 @@
-//! Handlers of TIME, SHUTDOWN, FAILOVER and MONITOR.
+//! Handlers of TIME, SHUTDOWN and MONITOR.
 
-use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::engine::session::BlockedOn;
 use crate::engine::shutdown::ShutdownKind;
@@ -48,39 +47,6 @@ pub fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]. Always fails, because Cairn does not support this
-/// command yet. The error explains how to do a failover manually.
-pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if cx.config().cluster_enabled {
-        return Err(ReplyError::new("ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead."));
-    }
-    if args.len() == 2 && args[1].eq_ignore_ascii_case(b"abort") {
-        return Err(ReplyError::new("ERR No failover in progress."));
-    }
-    let mut arguments = ArgumentReader::from(args, 1);
-    while !arguments.is_done() {
-        if arguments.accept_option("timeout") {
-            if arguments.next_i64() <= 0 {
-                arguments.fail(ReplyError::new("ERR FAILOVER timeout must be greater than 0"));
-            }
-        } else if arguments.accept_option("to") {
-            arguments.next_bytes();
-            arguments.next_i64();
-        } else if !arguments.accept_word("force") {
-            arguments.fail(ReplyError::Syntax);
-        }
-    }
-    arguments.finish()?;
-    Err(ReplyError::new(match (cx.engine().is_replica(), cx.engine().replication.replicas.count()) {
-        (true, _) => "ERR FAILOVER is not valid when server is a replica.",
-        (false, 0) => "ERR FAILOVER requires connected replicas.",
-        (false, _) => {
-            "ERR FAILOVER is not there yet. By hand: CLIENT PAUSE with WRITE, WAIT for the replica, REPLICAOF NO ONE there, \
-             REPLICAOF its address here."
-        }
-    }))
-}
-
 /// MONITOR
 pub fn monitor(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     if cx.in_exec {
@@ -122,17 +88,6 @@ mod tests {
         assert!(server.session(0).blocked_on.is_none());
         assert_eq!(server.run("SHUTDOWN NOSAVE NOW FORCE"), "");
         assert!(matches!(server.session(0).blocked_on, Some(BlockedOn::Shutdown(_))));
-    }
-
-    #[test]
-    fn failover_needs_replicas() {
-        TestServer::new().expect(&[
-            ("FAILOVER", "-ERR FAILOVER requires connected replicas.\r\n"),
-            ("FAILOVER TO a 1 FORCE TIMEOUT 5", "-ERR FAILOVER requires connected replicas.\r\n"),
-            ("FAILOVER TIMEOUT 0", "-ERR FAILOVER timeout must be greater than 0\r\n"),
-            ("FAILOVER TO a", "-ERR syntax error\r\n"),
-            ("FAILOVER ABORT", "-ERR No failover in progress.\r\n"),
-        ]);
     }
 
     #[test]

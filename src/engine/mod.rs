@@ -10,6 +10,7 @@ pub mod command_keyspace;
 pub mod effect;
 pub mod eviction;
 pub mod expiry;
+pub mod failover;
 pub mod feeds;
 pub mod global_lock;
 pub mod lock_timeout;

@@ -34,6 +34,12 @@ pub struct PrimaryAddress {
     pub port: u16,
 }
 
+impl From<(String, u16)> for PrimaryAddress {
+    fn from((host, port): (String, u16)) -> PrimaryAddress {
+        PrimaryAddress { host, port }
+    }
+}
+
 /// State of the link to the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkState {
@@ -160,6 +166,10 @@ impl ReplicaRole {
         LinkTarget { primary: state.primary.clone(), generation: state.generation }
     }
 
+    pub fn notify_link_thread(&self) {
+        self.change_notify.notify_one();
+    }
+
     /// Waits for a notification. A notification can also arrive if the state has not changed.
     pub async fn wait_for_change(&self) {
         self.change_notify.notified().await;
@@ -273,7 +283,7 @@ impl Engine {
         drop(state);
         self.replication.role.local_expiries.take_all();
         self.persistence.set_restriction(restriction::IS_REPLICA | restriction::PRIMARY_DOWN, is_replica);
-        self.replication.role.change_notify.notify_one();
+        self.replication.role.notify_link_thread();
     }
 
     fn disconnect_replicas(&self) {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use super::clients::{Clients, flag};
 use super::cluster::Cluster;
 use super::eviction::{self, OverLimitTimer, SharedKeyCounts};
+use super::failover::Failover;
 use super::feeds::Feeds;
 use super::global_lock::GlobalLock;
 use super::migration::MigrateTransport;
@@ -90,6 +91,8 @@ pub struct Replication {
     /// The replication ids of this data set.
     pub ids: Mutex<ReplicationIds>,
     pub stream_positions: StreamPositions,
+    /// The command FAILOVER.
+    pub failover: Failover,
 }
 
 /// Scripts and functions.

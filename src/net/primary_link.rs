@@ -34,11 +34,15 @@ use crate::replication::replica::{Handshake, HandshakeAction, IncomingRdb, Repli
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
+/// Time between two checks if a replica can take over, after the command FAILOVER.
+const FAILOVER_POLL: Duration = Duration::from_millis(10);
 /// Time between two keepalive bytes to the primary while a full sync is loaded.
 const KEEPALIVE_MS: u64 = 1000;
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
 const BUFFER_BYTES: usize = 64 << 10;
+/// Part of the error for `PSYNC ... FAILOVER` if the server is already a primary.
+const ALREADY_PRIMARY: &str = "can't be sent to a master";
 const OUTDATED: &str = "the primary was changed meanwhile";
 
 type PrimarySocket = tokio::io::BufReader<TcpStream>;
@@ -72,7 +76,12 @@ impl PrimaryLink {
         loop {
             let target = self.engine.replication.role.link_target();
             let Some(primary) = target.primary else {
-                self.engine.replication.role.wait_for_change().await;
+                if self.engine.replication.failover.is_idle() {
+                    self.engine.replication.role.wait_for_change().await;
+                } else {
+                    self.engine.advance_failover();
+                    tokio::time::sleep(FAILOVER_POLL).await;
+                }
                 continue;
             };
             let config = self.engine.config.load();
@@ -238,11 +247,35 @@ impl ConnectAttempt<'_> {
         let (mut handshake, mut commands) = Handshake::start(self.replica_info());
         loop {
             self.send(socket, &commands).await?;
-            match handshake.handle_line(&self.read_line(socket).await?)? {
-                HandshakeAction::Send(more) => commands = more,
-                offer => return Ok(offer),
+            let action = handshake.handle_line(&self.read_line(socket).await?);
+            if let Ok(HandshakeAction::Send(more)) = action {
+                commands = more;
+                continue;
             }
+            self.finish_failover(action.as_ref().err())?;
+            return action;
         }
+    }
+
+    /// If this server hands over to the new primary, ends the failover after the reply to PSYNC, or after the error
+    /// `refusal`.
+    fn finish_failover(&self, refusal: Option<&String>) -> Result<(), String> {
+        let engine = &self.link.engine;
+        if !engine.replication.failover.is_handing_over() {
+            return Ok(());
+        }
+        let _exclusive_guard = engine.global_lock.lock_exclusive();
+        // FAILOVER ABORT may have been faster.
+        if !self.is_current() {
+            return Err(OUTDATED.into());
+        }
+        match refusal {
+            // The other server has become the primary after an earlier PSYNC, whose reply was lost.
+            Some(error) if error.contains(ALREADY_PRIMARY) => engine.end_failover(),
+            Some(_) => engine.abort_failover("Failover target rejected psync request"),
+            None => engine.end_failover(),
+        }
+        Ok(())
     }
 
     fn replica_info(&self) -> ReplicaInfo {
@@ -257,6 +290,7 @@ impl ConnectAttempt<'_> {
             replication_id: engine.replication.ids.lock().current.clone(),
             offset: engine.feeds.replication_stream.end(),
             own_stream_id: engine.replication.stream_positions.replication_id(),
+            must_promote_target: engine.replication.failover.is_handing_over(),
         }
     }
 

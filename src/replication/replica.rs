@@ -5,7 +5,7 @@
 //! replica: AUTH, if there is a password
 //!          REPLCONF listening-port, ip-address, capa, version, set-cluster-node-id
 //!          INFO replication, if this server was a primary and the new primary may not have all of its writes
-//! replica: PSYNC id offset
+//! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE [id]           the stream follows
 //!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the RDB file, then the stream
 //! ```
@@ -42,6 +42,8 @@ pub struct ReplicaInfo {
     /// Replication id of the stream that this server wrote as a primary, if the new primary may not have the whole
     /// stream.
     pub own_stream_id: Option<String>,
+    /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
+    pub must_promote_target: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,8 +124,10 @@ impl Handshake {
     fn psync_command_if_due(&mut self) -> Vec<u8> {
         let mut command = Vec::new();
         if self.pending_steps.is_empty() && self.unread_info_bytes == 0 {
-            let ReplicaInfo { replication_id: id, offset, .. } = &self.info;
-            write_command(&mut command, &["PSYNC", id, &(offset + 1).to_string()]);
+            let ReplicaInfo { replication_id: id, offset, must_promote_target, .. } = &self.info;
+            let next = (offset + 1).to_string();
+            let words = ["PSYNC", id, &next, "FAILOVER"];
+            write_command(&mut command, if *must_promote_target { &words } else { &words[..3] });
             self.pending_steps.push_back(HandshakeStep::Psync);
         }
         command

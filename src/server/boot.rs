@@ -226,8 +226,10 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         let outcome = tokio::select! {
             outcome = &mut shutdown => outcome,
             () = wait_for_no_save(&engine) => {
-                let service = service.clone();
-                tokio::task::spawn_blocking(move || service.shut_down(ShutdownKind::NoSave)).await
+                let unsaved = service.clone();
+                let outcome = tokio::task::spawn_blocking(move || unsaved.shut_down(ShutdownKind::NoSave)).await;
+                persistence::snapshot::remove_temporary(&engine.config.load());
+                outcome
             }
             () = signals.wait_for_second_sigint() => {
                 tracing::warn!("You insist... exiting now.");
@@ -263,7 +265,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     std::process::exit(0)
 }
 
-/// During a shutdown, waits for SHUTDOWN NOSAVE while a script is busy.
+/// Returns when a script is busy and a client has sent SHUTDOWN NOSAVE.
 async fn wait_for_no_save(engine: &Engine) {
     while !(engine.scripting.busy.is_busy() && engine.shutdown.has_no_save_request()) {
         tokio::time::sleep(SCHEDULED_POLL).await;

@@ -14,6 +14,7 @@ mod data_versions;
 mod differential;
 mod discarded_writes;
 mod durability;
+mod failover;
 mod fairness;
 mod full_disk;
 mod generic;

@@ -94,7 +94,7 @@ pub static ROWS: &[CommandSpec] = &[
     row("debug", -2, ADMIN | NOSCRIPT | LOADING | STALE | PROTECTED | SCANS_SLOTS, 0, debug::debug)
         .doc("1.0.0", "Commands for tests and debugging.", "Depends on the subcommand")
         .system(),
-    row("failover", -1, ADMIN | NOSCRIPT | STALE, 0, server::failover)
+    row("failover", -1, ADMIN | NOSCRIPT | STALE | ALL_SLOTS, 0, replication::failover)
         .doc("6.2.0", "Makes a replica the new primary.", "O(1)")
         .args(&[
             block("target", &[string("host"), integer("port"), word("force", "FORCE").optional()])
@@ -204,6 +204,7 @@ pub static ROWS: &[CommandSpec] = &[
     ),
     row("psync", -3, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0, replication::psync)
         .doc("2.8.0", "Continues the replication stream, or starts a full sync.", "")
+        .needs_all_slots_if(replication::is_failover_request)
         .args(&[string("replicationid"), integer("offset")]),
     row("replconf", -1, ADMIN | NOSCRIPT | LOADING | STALE | ALLOW_BUSY, 0, replication::replconf)
         .doc("3.0.0", "Sends the options and the offset of a replica to the primary.", "O(1)")

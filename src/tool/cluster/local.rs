@@ -94,7 +94,6 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     for port in &ports {
         let mut node = Client::connect(&address(*port), None)?;
         wait(&format!("the node on port {port} to accept commands"), || Ok(accepts_commands(&mut node)))?;
-        wait(&format!("the first sync of the node on port {port}"), || has_data_of_primary(&mut node))?;
     }
     let (first, dir) = (ports[0], arguments.dir.display());
     println!(
@@ -125,11 +124,6 @@ fn accepts_commands(node: &mut Client) -> bool {
     }
 }
 
-/// Returns true if a node is a primary, or a replica that could replace its primary.
-fn has_data_of_primary(node: &mut Client) -> Result<bool, String> {
-    Ok(Client::field(&node.text(&["INFO", "replication"])?, "master_link_status") != "down")
-}
-
 /// Connects new nodes to a cluster. The first nodes become the primaries.
 fn create(ports: &[u16], primaries: usize) -> Result<(), String> {
     let mut clients = ports.iter().map(|port| Client::connect(&address(*port), None)).collect::<Result<Vec<_>, _>>()?;
@@ -157,6 +151,10 @@ fn create(ports: &[u16], primaries: usize) -> Result<(), String> {
         let is_replica = |node: &view::NodeView| node.primary.is_some();
         wait("the roles of the nodes", || {
             Ok(view::read(client)?.iter().filter(|node| is_replica(node)).count() == ports.len() - primaries)
+        })?;
+        // Before its first sync, a replica cannot replace its primary.
+        wait("the first sync of the replicas", || {
+            Ok(Client::field(&client.text(&["INFO", "replication"])?, "master_link_status") != "down")
         })?;
     }
     Ok(())
