@@ -10,6 +10,7 @@ FUZZ_SECONDS ?= 30
 SIM_SEEDS ?= 20000
 SIM_SECONDS ?= 600
 CLUSTER_SEEDS ?= 5000
+CLUSTER_NODES ?= 100 500 1000
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 
 STAGE = @printf '\n== %s\n'
@@ -71,6 +72,9 @@ fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
 sim: setup-build ## Simulate crashes and disk errors of one node, and of clusters (SIM_SEEDS=... SIM_SECONDS=... CLUSTER_SEEDS=...)
 	$(STAGE) 'Simulation'
 	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --release --locked --lib cluster::simulator -- --nocapture
+	for nodes in $(CLUSTER_NODES); do \
+	    CAIRN_CLUSTER_NODES=$$nodes cargo test --release --locked --lib a_large_cluster -- --nocapture || exit 1; \
+	done
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --release --locked --lib simulation:: -- --nocapture
 
 bench: build ## Compare the speed with redis-server and write docs/benchmarks.md

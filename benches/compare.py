@@ -14,6 +14,7 @@ import os
 import re
 import sys
 import time
+from contextlib import ExitStack
 from pathlib import Path
 
 from harness import background, cluster, collections, disk, families, machine, memory, restart, rows, speed, stall
@@ -24,12 +25,14 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 WORK = HERE / ".work"
 SECTIONS = ("rows", "control", "workers", "large", "memory", "families", "sizes", "log", "always", "restart", "disk", "background", "stall", "collections",
-            "failover", "reshard", "cluster_mode")  # fmt: skip
+            "failover", "reshard", "bus", "cluster_mode")  # fmt: skip
 LARGE_KEYS = 5_000_000
 QUICK_LARGE_KEYS = 1_000_000
 FAILOVERS = 20
-# redis-server needs about 20 seconds for a failover.
-FAILOVERS_OF_REDIS = 3
+# Redis and Valkey need about 20 seconds for a failover.
+FAILOVERS_OF_PEERS = 3
+BUS_NODES = 100
+VALKEY = ROOT / "tests" / "clients" / ".work" / "valkey" / "bin" / "valkey-server"
 SYSTEM_PYTHON = "/usr/bin/python3"
 
 
@@ -75,6 +78,9 @@ class Comparison:
             name += " (B)"
         build = "cargo build --release --bin cairn-server"
         self.cairn = Program(name, _binary(arguments.server, build), tuple(arguments.server_arg))
+        self.valkey = Program("valkey-server", _binary(arguments.valkey, "tests/setup.sh bench"))
+        # Only the sections about clusters measure Valkey.
+        self.cluster_programs = {"first": self.redis, "second": self.cairn, "third": self.valkey}
         build = "cargo build --release --example cairn-load"
         self.load = Load(Path(_binary(arguments.load, build)), arguments.load_cpus)
         self.load.high_priority = arguments.prefer
@@ -92,6 +98,8 @@ class Comparison:
             "first_version": self.redis.version(),
             "second_name": self.cairn.name,
             "second_version": self.cairn.version(),
+            "third_name": self.valkey.name,
+            "third_version": self.valkey.version(),
             "settings": {
                 "rounds": self.rounds,
                 "clients": LoadOptions().clients,
@@ -283,7 +291,7 @@ class Comparison:
 
     def _stall(self) -> dict:
         stall.touch_memory()
-        self.load.high_priority = True  # not reset, because the only later section needs it, too
+        high_priority, self.load.high_priority = self.load.high_priority, True
         seen: dict[str, list[dict]] = {"first": [], "second": []}
         for number in range(min(self.rounds, 3)):
             for side, program in (("first", self.redis), ("second", self.cairn)):
@@ -294,6 +302,7 @@ class Comparison:
                 seen[side].append(one)
                 waits = ", ".join(f"{phase} {one[phase]['longest_us'] / 1e3:.2f} ms" for phase in ("idle", "steady", "growth"))
                 self.say(f"{program.name}: longest wait {waits}")
+        self.load.high_priority = high_priority
         return {side: stall.summary(found) for side, found in seen.items()}
 
     def _collections(self) -> dict:
@@ -309,33 +318,43 @@ class Comparison:
         self.load.high_priority = high_priority
         return result
 
-    def _start_cluster(self, program: Program, replicas: int) -> cluster.Cluster:
-        first_port, self.port = self.port + 1, self.port + cluster.PRIMARIES * (1 + replicas)
+    def _start_cluster(self, program: Program, replicas: int, primaries: int = 3) -> cluster.Cluster:
+        first_port, self.port = self.port + 1, self.port + primaries * (1 + replicas)
         program, cpus = cluster.with_cluster_mode(program), self.arguments.worker_cpus
 
         def start(number: int, fresh: bool) -> Server:
             port = first_port + number
             return Server(program, port, cpus, WORK / f"node-{port}", policy="everysec", fresh=fresh)
 
-        return cluster.Cluster(start, replicas)
+        return cluster.Cluster(start, primaries, replicas)
 
     def _failover(self) -> dict:
         result: dict = {}
-        for side, program, count in (("first", self.redis, FAILOVERS_OF_REDIS), ("second", self.cairn, FAILOVERS)):
+        for side, program in self.cluster_programs.items():
+            count = FAILOVERS if program is self.cairn and not self.arguments.quick else FAILOVERS_OF_PEERS
             with self._start_cluster(program, 1) as nodes:
-                result[side] = [nodes.failover_s() for _ in range(3 if self.arguments.quick else count)]
+                result[side] = [nodes.failover_s() for _ in range(count)]
             self.say(f"{program.name}: failovers in " + ", ".join(f"{took:.2f}" for took in result[side]) + " s")
         return result
 
     def _reshard(self) -> dict:
-        result: dict = {"first": [], "second": []}
-        with self._start_cluster(self.redis, 0) as first, self._start_cluster(self.cairn, 0) as second:
-            first.fill(self.load)
-            second.fill(self.load)
+        result: dict = {side: [] for side in self.cluster_programs}
+        with ExitStack() as stack:
+            clusters = {side: stack.enter_context(self._start_cluster(self.cluster_programs[side], 0)) for side in result}
+            for nodes in clusters.values():
+                nodes.fill(self.load)
             for number in range(self.rounds + self.rounds % 2):
-                for side, nodes in (("first", first), ("second", second)):
+                for side, nodes in clusters.items():
                     result[side].append(nodes.reshard_s(self.load, number % 2 == 1))
-                self.say(f"slots moved in {result['first'][-1]:.2f} s and {result['second'][-1]:.2f} s")
+                    self.say(f"{self.cluster_programs[side].name}: slots moved in {result[side][-1]:.2f} s")
+        return result
+
+    def _bus(self) -> dict:
+        result: dict = {"nodes": BUS_NODES}
+        for side, program in self.cluster_programs.items():
+            with self._start_cluster(program, 1, BUS_NODES // 2) as nodes:
+                one = result[side] = nodes.idle_load()
+            self.say(f"{program.name}: {one['sent_kb']:.1f} KB and {one['cpu_ms']:.2f} ms of CPU time per node and second")
         return result
 
     def _cluster_mode(self) -> list[dict]:
@@ -352,6 +371,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--server", default=str(target / "cairn-server"), help="the measured server")
     parser.add_argument("--server-arg", action="append", default=[], help="an argument for this server; can be repeated")
     parser.add_argument("--redis", default="/usr/bin/redis-server", help="the server to compare with")
+    parser.add_argument("--valkey", default=str(VALKEY), help="another server to compare clusters with")
     parser.add_argument("--load", default=str(target / "examples" / "cairn-load"), help="the load generator")
     parser.add_argument("--port", type=int, default=21200, help="the servers use the ports after this one")
     parser.add_argument("--server-cpus", default="0")

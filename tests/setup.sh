@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks that the machine has all tools to build (`build`), test (`test`) or measure (`bench`). If packages are missing,
 # root installs them with apt-get. Other users get a message with the names of the packages, and the script fails.
-# For tests, installs Valkey in a directory that git ignores, because most distributions have no package of version 9.
+# For tests and benchmarks, installs Valkey in a directory that git ignores: few distributions have version 9.
 set -euo pipefail
 purpose=${1:?usage: setup.sh build|test|bench}
 cd "$(dirname "$0")/.."
@@ -78,9 +78,9 @@ if [[ $purpose == test ]]; then
 fi
 
 valkey=$PWD/tests/clients/.work/valkey
-if [[ $purpose == test && ! -x $valkey/bin/valkey-server ]]; then
+if [[ $purpose != build && ! -x $valkey/bin/valkey-server ]]; then
     conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-        echo "The tests need Valkey 9.1 from conda-forge. Install micromamba, then run make again." >&2
+        echo "Tests and benchmarks need Valkey 9.1 from conda-forge. Install micromamba, then run make again." >&2
         exit 1
     }
     echo "Installing Valkey in $valkey"

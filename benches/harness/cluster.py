@@ -1,19 +1,23 @@
-"""Measures clusters: the time until a replica replaces a killed primary, and the time that redis-cli needs to move slots.
+"""Measures clusters: the time until a replica replaces a killed primary, the time that redis-cli needs to move slots, and
+the load of the cluster bus.
 
-The nodes are three primaries, or three primaries with one replica each. They have the default directives, except for
-those that `Server` sets.
+The nodes have the default directives, except for those that `Server` sets.
 """
 
 import binascii
+import shutil
 import subprocess
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 
+from . import cpu
 from .load import Load, LoadOptions
 from .server import HarnessError, Program, Server
 
-PRIMARIES = 3
+# Twice the default node timeout, so that all nodes ping each other several times.
+IDLE_S = 30.0
 VIEW_TIMEOUT_S = 60.0
 FAILOVER_TIMEOUT_S = 60.0
 POLL_S = 0.005
@@ -36,10 +40,10 @@ def take_all_slots(node: Server) -> None:
 class Cluster:
     """A running cluster. `start` starts the node with a number. With the argument True it uses an empty directory."""
 
-    def __init__(self, start: Callable[[int, bool], Server], replicas: int):
+    def __init__(self, start: Callable[[int, bool], Server], primaries: int, replicas: int):
         self._start = start
-        self._replica_count = PRIMARIES * replicas
-        self.nodes = [start(number, True) for number in range(PRIMARIES + self._replica_count)]
+        self._replica_count = primaries * replicas
+        self.nodes = [start(number, True) for number in range(primaries + self._replica_count)]
         addresses = [f"127.0.0.1:{node.port}" for node in self.nodes]
         _redis_cli("create", *addresses, "--cluster-replicas", str(replicas))
         _wait_until_healthy(self.nodes, self._replica_count)
@@ -48,8 +52,24 @@ class Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:
+        # After SIGTERM, each primary would first hand over to its replica.
+        for node in self.nodes:
+            node.process.kill()
         for node in self.nodes:
             node.stop()
+            shutil.rmtree(node.directory)
+
+    def idle_load(self) -> dict[str, float]:
+        """Returns what one node needs in a second without clients. The bytes include the headers of TCP and IP."""
+
+        def totals() -> tuple[int, int]:
+            devices = Path("/proc/net/dev").read_text()
+            return int(devices.partition(" lo:")[2].split()[0]), sum(cpu.sample(node.pid).total_ns for node in self.nodes)
+
+        before = totals()
+        time.sleep(IDLE_S)
+        sent, cpu_ns = ((end - start) / len(self.nodes) / IDLE_S for start, end in zip(before, totals()))
+        return {"sent_kb": sent / 1e3, "cpu_ms": cpu_ns / 1e6}
 
     def failover_s(self) -> float:
         """Kills the first primary. Returns the time until one of its slots accepts writes again. Then starts the killed

@@ -19,6 +19,7 @@ METHOD = """\
 - If the core of the server is not fully busy, the load generator is the limit, and the server could do more operations.
 - Latency is the time from the first byte of a batch until the last reply to it.
 """
+CLUSTER_SIDES = ("first", "third", "second")
 
 
 def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> None:
@@ -28,7 +29,7 @@ def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> N
     parts += [_rows(results), _large(results), _workers(results), _memory(results)]
     parts += [_families(results), _sizes(results)]
     parts += [_log(results), _always(results), _restart(results), _disk(results), _background(results), _stall(results)]
-    parts += [_collections(results), _clusters(results), _cluster_mode(results)]
+    parts += [_collections(results), _clusters(results), _bus(results), _cluster_mode(results)]
     parts += [_control(results), _findings(findings)]
     path.write_text("\n".join(part for part in parts if part))
 
@@ -329,12 +330,27 @@ def _clusters(results: dict) -> str:
         "A failover is the time from kill -9 of a primary until one of its slots accepts writes again. The cluster has three "
         "primaries with one replica each. `redis-cli --cluster reshard` moves 1,000 slots with 160,000 keys of 100 bytes, while "
         "a client uses another slot of the same node. All nodes have their default directives and use cores "
-        f"{results['settings']['worker_cpus']}.\n"
+        f"{results['settings']['worker_cpus']}. The third server is {results['third_version']}.\n"
     )
     lines += _table_head("server", "failovers", "moves")
-    for side in ("first", "second"):
+    for side in CLUSTER_SIDES:
         times = (", ".join(f"{took:.2f}" for took in results[name][side]) for name in ("failover", "reshard"))
         lines.append(f"| {results[side + '_name']} | " + " | ".join(f"{each} s" for each in times) + " |")
+    return "\n".join(lines) + "\n"
+
+
+def _bus(results: dict) -> str:
+    if "bus" not in results:
+        return ""
+    lines = [f"## An idle cluster of {results['bus']['nodes']} nodes"]
+    lines.append(
+        "Half of the nodes are replicas. The values are for one node and one second. The bytes include the headers of TCP "
+        "and IP. The CPU time is that of the whole process.\n"
+    )
+    lines += _table_head("server", "sent", "CPU time")
+    for side in CLUSTER_SIDES:
+        one = results["bus"][side]
+        lines.append(f"| {results[side + '_name']} | {one['sent_kb']:.1f} KB | {one['cpu_ms']:.2f} ms |")
     return "\n".join(lines) + "\n"
 
 

@@ -72,6 +72,11 @@ def _of_clusters(results: dict) -> list[Verdict]:
         ratio = median(two / one for one, two in zip(redis, cairn))
         measure = "redis-cli moves 1,000 slots with 160,000 keys under load"
         found.append(_ratio(measure, median(redis), median(cairn), ratio, 1.0, lambda value: f"{value:.2f} s"))
+    if "bus" in results:
+        for name, field, unit in (("traffic", "sent_kb", "KB/s"), ("CPU time", "cpu_ms", "ms/s")):
+            redis, cairn = (results["bus"][side][field] for side in ("first", "second"))
+            measure = f"{name} of an idle node among {results['bus']['nodes']}"
+            found.append(_ratio(measure, redis, cairn, cairn / redis, 0.25, lambda value: f"{value:.1f} {unit}"))
     for row in results.get("cluster_mode", []):
         measure = f"cluster mode on against off, CPU per {row['command']}, pipeline {row['pipeline']}"
         one, two = (f"{row[side]['cpu_us']:.3f} us" for side in ("first", "second"))

@@ -62,6 +62,10 @@ impl ClusterState {
 
     /// CLUSTER FORGET
     pub fn forget_node(&mut self, id: &NodeId) -> AdminResult {
+        // Tools send this command to all nodes, and gossip can be faster.
+        if self.is_forgotten(id) && self.find(id).is_none() {
+            return Ok(());
+        }
         let key = self.find_known(id, "Unknown node")?;
         if key == self.myself {
             return Err("I tried hard but I can't forget myself...".into());
@@ -93,9 +97,13 @@ impl ClusterState {
     pub fn replicate_no_one(&mut self) {
         if self.myself().is_replica() {
             self.leave_primary();
-            let shard_id = NodeId::random(&mut self.rng);
-            self.node_mut(self.myself).shard_id = shard_id;
+            self.leave_shard();
         }
+    }
+
+    fn leave_shard(&mut self) {
+        self.node_mut(self.myself).shard_id = NodeId::random(&mut self.rng);
+        self.changes.commitment = true;
     }
 
     fn leave_primary(&mut self) {
@@ -127,6 +135,7 @@ impl ClusterState {
 
     /// CLUSTER ADDSLOTS. All slots must be free.
     pub fn add_slots(&mut self, slots: &SlotSet) {
+        self.changes.commitment = true;
         for slot in slots.iter() {
             self.importing_from.remove(&slot);
             self.set_owner(slot, Some(self.myself));
@@ -135,6 +144,7 @@ impl ClusterState {
 
     /// CLUSTER DELSLOTS
     pub fn remove_slots(&mut self, slots: &SlotSet) {
+        self.changes.commitment = true;
         for slot in slots.iter() {
             self.importing_from.remove(&slot);
             self.migrating_to.remove(&slot);
@@ -177,6 +187,7 @@ impl ClusterState {
                 self.give_slot(slot, owner, has_keys);
             }
         }
+        self.announce_open_slots();
         self.changes.add(Changes::visible());
         Ok(())
     }
@@ -196,11 +207,11 @@ impl ClusterState {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
         }
+        // If a power failure removed this change, no node would claim the slot.
+        self.changes.commitment |= owner == self.myself && !was_mine;
         if owner == self.myself && self.importing_from.remove(&slot).is_some() {
             // The other nodes accept the new owner only if it has a higher epoch.
             self.bump_epoch();
-            // If a power failure removed this change, no node would claim the slot.
-            self.changes.commitment = true;
             self.broadcast_pong(|_, _| true);
         }
     }
@@ -237,7 +248,12 @@ impl ClusterState {
 
     /// CLUSTER SAVECONFIG
     pub fn save(&mut self) {
-        self.changes.config = true;
+        self.changes.commitment = true;
+    }
+
+    /// Called if nodes.conf could not be written. The next attempt follows within a second.
+    pub fn on_save_failed(&mut self) {
+        self.has_unsynced_config = true;
     }
 
     // ---- epochs -------------------------------------------------------------------------------------------------
@@ -257,7 +273,7 @@ impl ClusterState {
         }
         self.node_mut(self.myself).config_epoch = epoch;
         self.current_epoch = self.current_epoch.max(epoch);
-        self.changes.config = true;
+        self.changes.commitment = true;
         Ok(())
     }
 
@@ -270,9 +286,11 @@ impl ClusterState {
         self.migrating_to.clear();
         self.importing_from.clear();
         self.release_slots(self.myself);
-        let others: Vec<NodeKey> = self.nodes.keys().copied().filter(|key| *key != self.myself).collect();
+        let others: Vec<NodeKey> = self.keys_of(|node| !node.has(flag::MYSELF));
         others.into_iter().for_each(|key| self.remove_node(key));
         SlotId::all().for_each(|slot| self.set_owner(slot, None));
+        self.forgotten.clear();
+        self.leave_shard();
         if is_hard {
             (self.current_epoch, self.last_vote_epoch) = (0, 0);
             self.node_mut(self.myself).config_epoch = 0;

@@ -146,7 +146,7 @@ impl ClusterState {
             let failed = self.node(primary).id;
             self.broadcast(Body::Fail(failed), |_, _| true);
         }
-        let links = self.connected_voters();
+        let links = self.connected_links(|_, _| true);
         self.count_sent(Body::VoteRequest.type_number(), links.len() as u64);
         let mut header = self.header();
         if is_manual {
@@ -154,11 +154,6 @@ impl ClusterState {
         }
         let message = Arc::new(Message { header, body: Body::VoteRequest });
         self.actions.push(Action::Send { links, message });
-    }
-
-    fn connected_voters(&self) -> Vec<LinkId> {
-        let voters = self.nodes.values().filter(|node| node.is_connected && !node.has(flag::MYSELF | flag::HANDSHAKE));
-        voters.filter_map(|node| node.link).collect()
     }
 
     pub(super) fn on_vote(&mut self, sender: NodeKey, header: &Header) {
@@ -203,11 +198,22 @@ impl ClusterState {
         if !is_forced && (!self.node(primary).is_failed() || self.may_accept_writes(primary)) {
             return Err("its primary works");
         }
+        if !is_forced && self.must_wait_for_restart(primary, header.offset) {
+            return Err("it lacks data of its primary, which may start again within the node timeout");
+        }
         let has_newer_owner = |owner: NodeKey| self.node(owner).config_epoch > header.config_epoch;
         if header.slots.iter().any(|slot| self.owner(slot).is_some_and(has_newer_owner)) {
             return Err("it does not know the newest owner of its slots");
         }
         node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
+    }
+
+    /// Returns true if a replica with this offset lags too much for a fast failover. A restart of the primary loses no
+    /// data, so the primary gets the whole node timeout for it, as in Redis.
+    fn must_wait_for_restart(&self, primary: NodeKey, offset: u64) -> bool {
+        let node = self.node(primary);
+        self.environment.now_ms <= node.data_received_ms + self.settings.node_timeout_ms
+            && offset < node.offset_expected_of_replicas(node.ended_ms)
     }
 
     /// Makes this node the primary. It gets the slots of the old primary.
@@ -221,6 +227,7 @@ impl ClusterState {
         self.actions.push(Action::BecomePrimary);
         let slots = self.node(primary).slots.clone();
         slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));
+        self.inherit_open_slots();
         self.election = Election::default();
         self.reset_manual_failover();
         self.changes.commitment = true;

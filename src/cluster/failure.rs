@@ -28,12 +28,13 @@ const RECENT_MS: u64 = 1000;
 impl ClusterState {
     /// Pings silent nodes, and suspects those that do not answer.
     pub(super) fn check_nodes(&mut self) {
-        let keys: Vec<NodeKey> = self.nodes.keys().copied().collect();
-        for key in keys {
-            if !self.node(key).has(flag::MYSELF | flag::HANDSHAKE) {
-                self.check_node(key);
-            }
-        }
+        let silent_before_ms = self.environment.now_ms.saturating_sub(self.settings.node_timeout_ms / 2);
+        let is_fine = |node: &Node| node.is_connected && node.ping_sent_ms == 0 && node.heard_ms() >= silent_before_ms;
+        let needs_check = |(key, node): &(NodeKey, &Node)| {
+            !node.has(flag::MYSELF | flag::HANDSHAKE) && (!is_fine(node) || self.manual_failover.is_for(*key))
+        };
+        let keys: Vec<NodeKey> = self.nodes().filter(needs_check).map(|(key, _)| key).collect();
+        keys.into_iter().for_each(|key| self.check_node(key));
     }
 
     fn check_node(&mut self, key: NodeKey) {
@@ -44,7 +45,7 @@ impl ClusterState {
         // Any data proves that the node is alive.
         let silent_ms = since(node.ping_sent_ms).min(since(node.data_received_ms));
         // A node that has just sent a ping of its own needs none.
-        let heard_ms = since(node.pong_received_ms.max(node.data_received_ms));
+        let heard_ms = since(node.heard_ms());
         let link = node.link.filter(|_| node.is_connected);
         if link.is_some() && is_waiting && since(node.link_created_ms) > timeout_ms && silent_ms > timeout_ms / 2 {
             // Perhaps only the connection is broken. The next tick opens another one.
@@ -76,7 +77,7 @@ impl ClusterState {
         }
         node.set(flag::SUSPECTED, true);
         tracing::info!("The node {} does not answer.", node.id);
-        (self.changes.config, self.changes.health) = (true, true);
+        (self.changes.config, self.changes.health, self.has_suspects) = (true, true, true);
         // Report this to the replicas of the node at once, because they also count the majority.
         let replicas: Vec<_> = self.replicas_of(key).filter(|(_, node)| node.is_connected).collect();
         let links: Vec<_> = replicas.iter().filter_map(|(_, node)| node.link).collect();

@@ -5,7 +5,7 @@ use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
-/// Number of random nodes in a message, which also contains all suspected nodes.
+/// Number of other nodes in a message, which also contains all suspected nodes.
 const ENTRIES_MIN: usize = 3;
 /// A message to a node of Redis or Valkey contains one tenth of all nodes. Then these nodes need to send fewer pings.
 const ENTRIES_SHARE: usize = 10;
@@ -13,31 +13,25 @@ const ENTRIES_SHARE: usize = 10;
 const CLOCK_DIFFERENCE_MS: u64 = 500;
 
 impl ClusterState {
-    /// Returns news for a message to `receiver`: random nodes, and all suspected ones.
+    /// Returns news for a message to `receiver`: the next nodes in turn, and all suspected nodes.
     pub(super) fn gossip_entries(&mut self, receiver: Option<NodeKey>) -> Vec<GossipEntry> {
-        let is_candidate = |key: NodeKey, node: &Node| {
-            key != self.myself
-                && Some(key) != receiver
-                && !node.has(flag::HANDSHAKE | flag::NO_ADDRESS)
+        let is_candidate = |(key, node): &(&NodeKey, &Node)| {
+            Some(**key) != receiver
+                && !node.has(flag::MYSELF | flag::HANDSHAKE | flag::NO_ADDRESS | flag::SUSPECTED)
                 && (node.is_connected || node.slot_count > 0)
         };
-        let (mut suspected, mut others) = (Vec::new(), Vec::new());
-        for (key, node) in self.nodes() {
-            if node.is_suspected() && !node.has(flag::HANDSHAKE) {
-                suspected.push(key);
-            } else if is_candidate(key, node) {
-                others.push(key);
-            }
-        }
         let is_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
-        let share = if is_cairn { 0 } else { self.nodes.len() / ENTRIES_SHARE };
-        let count = share.max(ENTRIES_MIN).min(others.len());
-        for at in 0..count {
-            let other = at + self.rng.below((others.len() - at) as u64) as usize;
-            others.swap(at, other);
+        let count = ENTRIES_MIN.max(if is_cairn { 0 } else { self.nodes.len() / ENTRIES_SHARE });
+        let in_turn = self.nodes.range(self.gossip_cursor..).chain(self.nodes.range(..self.gossip_cursor));
+        let mut keys: Vec<NodeKey> = in_turn.filter(is_candidate).map(|(key, _)| *key).take(count).collect();
+        if !keys.is_empty() {
+            // With a fixed step, a receiver could always get news about the same nodes.
+            self.gossip_cursor = NodeKey(keys[self.rng.below(keys.len() as u64) as usize].0 + 1);
         }
-        others.truncate(count);
-        others.iter().chain(&suspected).map(|key| gossip_entry(self.node(*key))).collect()
+        if self.has_suspects {
+            keys.extend(self.keys_of(|node| node.is_suspected() && !node.has(flag::HANDSHAKE)));
+        }
+        keys.into_iter().map(|key| gossip_entry(self.node(key))).collect()
     }
 
     /// Reads the news in a message. The caller has checked that `sender` is a known node, because anybody could send

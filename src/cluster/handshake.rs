@@ -159,7 +159,8 @@ impl ClusterState {
     pub(super) fn forget_as_told(&mut self, extensions: &Extensions) {
         for (id, seconds) in &extensions.forgotten {
             let key = self.find(id).filter(|key| *key != self.myself && Some(*key) != self.my_primary());
-            if let Some(key) = key.filter(|_| *seconds > 0) {
+            // If a forgotten node is known, an operator has added it again.
+            if let Some(key) = key.filter(|_| *seconds > 0 && !self.is_forgotten(id)) {
                 self.forget(key, (*seconds).min(FORGET_SECONDS_MAX) * 1000);
             }
         }

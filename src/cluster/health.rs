@@ -22,6 +22,8 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 /// If a primary reaches the majority again, it waits for this time before it accepts writes. The time is the node
 /// timeout, limited to this range.
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
+/// Time for which requests wait until a majority has confirmed a new primary.
+const CONFIRMATION_MS: u64 = 1000;
 /// The permission to write ends earlier than the node timeout, by this part of it. So it also ends in time if the clock
 /// of this node is 1 % too slow, and those of the other nodes are 1 % too fast.
 const CLOCK_DRIFT_PART: u64 = 40;
@@ -31,12 +33,20 @@ impl ClusterState {
         let now_ms = self.environment.now_ms;
         let voters = self.nodes.values().filter(|node| node.is_voter());
         let (mut voter_count, mut reachable, mut covered) = (0, 0, 0);
+        self.health_deadline_ms = u64::MAX;
         for node in voters {
             voter_count += 1;
             reachable += usize::from(!node.has(flag::FAILED | flag::SUSPECTED));
-            covered += if node.is_failed() { 0 } else { node.slot_count };
+            // The end of a process is noticed at once. This must not stop the other slots earlier than in Redis.
+            let deadline_ms = node.ended_ms + self.settings.node_timeout_ms;
+            let has_time = node.is_failed() && node.ended_ms <= node.failed_ms && now_ms < deadline_ms;
+            if has_time {
+                self.health_deadline_ms = self.health_deadline_ms.min(deadline_ms);
+            }
+            covered += if node.is_failed() && !has_time { 0 } else { node.slot_count };
         }
         self.voter_count = voter_count;
+        self.has_suspects = self.nodes.values().any(Node::is_suspected);
         let is_primary = self.myself().is_primary();
         let has_waited = self.started_ms > 0 && now_ms.saturating_sub(self.started_ms) >= WRITABLE_DELAY_MS;
         if is_primary && !self.is_ok && !has_waited {
@@ -65,9 +75,12 @@ impl ClusterState {
     /// If a node knows a newer owner of a slot, it reports the owner before it answers the ping.
     pub(super) fn confirm_ownership(&mut self) {
         self.claimed_ms = self.environment.now_ms;
-        let connected = self.nodes.values().filter(|node| node.is_connected && !node.has(flag::HANDSHAKE));
-        let links: Vec<LinkId> = connected.filter_map(|node| node.link).collect();
-        links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
+        self.connected_links(|_, _| true).into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
+    }
+
+    /// Returns true if this node has just announced its slots. It will probably get the permission to write very soon.
+    pub fn is_confirming_ownership(&self) -> bool {
+        self.is_ok && self.environment.now_ms < self.claimed_ms + CONFIRMATION_MS
     }
 
     /// Returns true if an answer of this node may still permit `primary` to write. After a restart, this node does not
@@ -95,9 +108,10 @@ impl ClusterState {
         if needed == 0 {
             return u64::MAX;
         }
-        answered_ms.sort_unstable_by(|one, other| other.cmp(one));
+        let Some(surplus) = answered_ms.len().checked_sub(needed) else { return 0 };
+        let (_, oldest_needed_ms, _) = answered_ms.select_nth_unstable(surplus);
         let timeout_ms = self.settings.node_timeout_ms;
-        answered_ms.get(needed - 1).map_or(0, |answered_ms| answered_ms + timeout_ms - timeout_ms / CLOCK_DRIFT_PART)
+        *oldest_needed_ms + timeout_ms - timeout_ms / CLOCK_DRIFT_PART
     }
 
     /// Pings some primaries before the permission to write ends. The normal pings are not enough: they skip nodes that

@@ -29,19 +29,19 @@ impl ClusterState {
         self.connect_nodes();
         if self.tick_count.is_multiple_of(TICKS_PER_SECOND) {
             self.ping_silent_node();
+            self.consider_replica_migration();
+            self.changes.commitment |= self.has_unsynced_config;
         }
         self.check_nodes();
         self.renew_write_permission();
-        self.consider_replica_migration();
-        self.changes.health |= !self.is_ok;
+        self.changes.health |= !self.is_ok || self.environment.now_ms >= self.health_deadline_ms;
     }
 
     /// Connects to all nodes that have no connection. Removes nodes whose handshake takes too long.
     fn connect_nodes(&mut self) {
         let now_ms = self.environment.now_ms;
         let handshake_ms = self.settings.node_timeout_ms.max(HANDSHAKE_MS_MIN);
-        let keys: Vec<NodeKey> = self.nodes.keys().copied().collect();
-        for key in keys {
+        for key in self.keys_of(|node| node.link.is_none() || node.has(flag::HANDSHAKE)) {
             let node = self.node(key);
             if node.has(flag::HANDSHAKE) && now_ms.saturating_sub(node.created_ms) > handshake_ms {
                 self.remove_node(key);
@@ -103,7 +103,7 @@ impl ClusterState {
             node.ping_sent_ms = now_ms;
         }
         if refused {
-            node.refused_since_ms.get_or_insert(now_ms);
+            node.ended_ms = *node.refused_since_ms.get_or_insert(now_ms);
         } else {
             node.refused_since_ms = None;
         }
@@ -147,11 +147,11 @@ impl ClusterState {
             node.unanswered_pings.push_back(now_ms);
         }
         let gossip = self.gossip_entries(receiver);
-        let extensions = if understands_extensions { self.extensions() } else { Extensions::default() };
+        let extensions = if understands_extensions { self.extensions(receiver) } else { Extensions::default() };
         self.send(link, Body::Heartbeat { kind, gossip, extensions });
     }
 
-    fn extensions(&self) -> Extensions {
+    fn extensions(&self, receiver: Option<NodeKey>) -> Extensions {
         let (myself, now_ms) = (self.myself(), self.environment.now_ms);
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let forgotten =
@@ -161,6 +161,7 @@ impl ClusterState {
             human_name: some(&myself.human_name),
             forgotten: forgotten.collect(),
             shard_id: Some(myself.shard_id),
+            open_slots: self.open_slots_for(receiver),
         }
     }
 
@@ -213,8 +214,14 @@ impl ClusterState {
             self.on_pong(sender);
         }
         self.read_identity(sender, header, extensions);
-        self.read_role(sender, header);
-        self.read_slots(link, sender, header);
+        if !self.is_from_before_promotion(sender, header) {
+            self.read_role(sender, header);
+            self.read_slots(link, sender, header);
+        }
+        // Only messages on the same connection keep their order. The primary announces changes on its own connection.
+        if self.my_primary() == Some(sender) && link.is_inbound {
+            self.open_slots_of_primary.clone_from(&extensions.open_slots);
+        }
         self.resolve_epoch_collision(sender);
         self.read_gossip(sender, gossip);
         self.forget_as_told(extensions);
@@ -252,6 +259,16 @@ impl ClusterState {
         self.changes.topology |= changed;
     }
 
+    /// Returns true if the sender wrote this header as a replica, and has replaced its primary since. A message can
+    /// overtake an older message on the other connection.
+    fn is_from_before_promotion(&self, sender: NodeKey, header: &Header) -> bool {
+        let node = self.node(sender);
+        let is_replaced = |key| self.node(key).slot_count == 0 && self.node(key).shard_id == node.shard_id;
+        node.is_voter()
+            && header.config_epoch < node.config_epoch
+            && header.primary.and_then(|id| self.find(&id)).is_some_and(is_replaced)
+    }
+
     fn read_role(&mut self, sender: NodeKey, header: &Header) {
         let Some(primary_id) = header.primary else {
             self.set_primary(sender);
@@ -259,7 +276,13 @@ impl ClusterState {
         };
         let primary = self.find(&primary_id).filter(|primary| *primary != sender);
         let node = self.node(sender);
-        if node.is_primary() {
+        if node.is_voter() {
+            // The claim of the successor may arrive later. The header of a replica has the same slots and epoch, so the
+            // slots need not be without an owner meanwhile.
+            for slot in node.slots.clone().iter() {
+                self.unclaimed.insert(slot);
+            }
+            self.on_update(primary_id, header.config_epoch, &header.slots);
             self.release_slots(sender);
         }
         let is_known = self.node(sender).is_replica() && (primary.is_none() || self.node(sender).primary == primary);
@@ -273,7 +296,7 @@ impl ClusterState {
         let node = self.node(sender);
         let primary = if node.is_primary() { Some(sender) } else { node.primary };
         let Some(primary) = primary else { return };
-        if self.node(primary).slots == header.slots {
+        if self.node(primary).slots == header.slots && !self.unclaimed.intersects(&header.slots) {
             return;
         }
         if node.is_primary() {

@@ -129,6 +129,10 @@ impl ClusterState {
         }
         if self.environment.now_ms > self.manual_failover.deadline_ms {
             tracing::warn!("The manual failover has taken too long.");
+            if self.manual_failover.is_paused() {
+                // The replica may have won, and its message may not have arrived.
+                self.confirm_ownership();
+            }
             self.reset_manual_failover();
         } else if let Phase::CatchingUp { offset } = self.manual_failover.phase
             && self.environment.has_shard_data

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
+use crate::base::key_slot::SlotId;
 
 /// Bits of [`Header::message_flags`].
 pub mod message_flag {
@@ -65,6 +66,16 @@ pub struct Extensions {
     /// again.
     pub forgotten: Vec<(NodeId, u64)>,
     pub shard_id: Option<NodeId>,
+    /// Only in heartbeats from a primary to its Cairn replicas.
+    pub open_slots: Vec<OpenSlot>,
+}
+
+/// A slot whose keys are moving from the sender to `peer`, or from `peer` to the sender if `is_import` is true.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenSlot {
+    pub slot: SlotId,
+    pub is_import: bool,
+    pub peer: NodeId,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,9 +6,9 @@
 //! CLUSTER command ------------+                                 +--> new role, new owners of slots
 //! ```
 //! [`state::ClusterState`] is what this node knows about the cluster. Each input changes this state and produces
-//! actions. `net/bus` carries them out with real connections. In tests, a simulator carries them out with thousands of
-//! random failures. Client commands read an immutable [`topology::Topology`]. After a change, a new topology replaces
-//! it.
+//! actions. `net/links/bus` carries them out with real connections. In tests, a simulator carries them out with
+//! thousands of random failures. Client commands read an immutable [`topology::Topology`]. After a change, a new
+//! topology replaces it.
 //!
 //! The protocol is that of Redis 7 and Valkey 9, so nodes of these servers and of Cairn can be in one cluster.
 
@@ -25,6 +25,7 @@ pub mod message;
 pub mod node;
 pub mod node_id;
 pub mod nodes_file;
+mod open_slots;
 mod replica_migration;
 pub mod settings;
 pub mod short_heartbeat;

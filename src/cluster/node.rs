@@ -7,6 +7,9 @@ use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use super::step::LinkId;
 
+/// A replica lags if it lacks data that its primary had this long ago.
+const LAG_MS_MAX: u64 = 1000;
+
 /// Bits of [`Node::flags`], as in messages.
 pub mod flag {
     pub const PRIMARY: u16 = 1;
@@ -81,7 +84,12 @@ pub struct Node {
     pub failed_ms: u64,
     /// Time when this server last voted for a replica of the node.
     pub voted_ms: u64,
+    /// Replication offset in the last message of the node.
     pub offset: u64,
+    /// A recent replication offset and its time. A new sample replaces it after [`LAG_MS_MAX`].
+    offset_sample: (u64, u64),
+    /// The offset of the sample before `offset_sample`.
+    older_offset: u64,
     pub is_cairn: bool,
     /// Time from which the node has had slots but no working replica, or 0.
     pub orphaned_since_ms: u64,
@@ -95,6 +103,8 @@ pub struct Node {
     pub inbound_created_ms: u64,
     /// Time from which the bus port of the node has refused connections. This happens if its process has ended.
     pub refused_since_ms: Option<u64>,
+    /// The last value of `refused_since_ms`, or 0. It stays when the node starts again.
+    pub ended_ms: u64,
 }
 
 impl Node {
@@ -119,6 +129,8 @@ impl Node {
             failed_ms: 0,
             voted_ms: 0,
             offset: 0,
+            offset_sample: (0, 0),
+            older_offset: 0,
             is_cairn: false,
             orphaned_since_ms: 0,
             failure_reports: Vec::new(),
@@ -128,6 +140,7 @@ impl Node {
             inbound_link: None,
             inbound_created_ms: 0,
             refused_since_ms: None,
+            ended_ms: 0,
         }
     }
 
@@ -156,6 +169,25 @@ impl Node {
 
     pub fn is_suspected(&self) -> bool {
         self.has(flag::SUSPECTED)
+    }
+
+    pub fn set_offset(&mut self, offset: u64, now_ms: u64) {
+        if now_ms >= self.offset_sample.1 + LAG_MS_MAX {
+            (self.older_offset, self.offset_sample) = (self.offset_sample.0, (offset, now_ms));
+        }
+        self.offset = offset;
+    }
+
+    /// Returns an offset that each replica of the node has at `time_ms`, unless the replica lags.
+    pub fn offset_expected_of_replicas(&self, time_ms: u64) -> u64 {
+        let (sample, sample_ms) = self.offset_sample;
+        // After a restart, the offset is lower than the samples.
+        self.offset.min(if time_ms >= sample_ms + LAG_MS_MAX { sample } else { self.older_offset })
+    }
+
+    /// Returns the last time at which the node was alive, according to its own messages or to gossip.
+    pub fn heard_ms(&self) -> u64 {
+        self.pong_received_ms.max(self.data_received_ms)
     }
 
     /// Returns true if the node counts for majorities: it is a primary with slots.

@@ -178,7 +178,7 @@ impl ClusterState {
         }
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let (first, last) = (slot(first)?, slot(last)?);
-        for slot in SlotId::all().filter(|slot| (first..=last).contains(slot)) {
+        for slot in (first.number()..=last.number()).filter_map(SlotId::new) {
             self.set_owner(slot, Some(key));
         }
         Some(())

@@ -3,6 +3,8 @@
 //! The replica comes from the primary with the most replicas. Of these replicas, the replica with the lowest id moves.
 //! All nodes apply the same rule, so no vote is needed.
 
+use std::collections::BTreeMap;
+
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
@@ -16,7 +18,11 @@ impl ClusterState {
             return;
         };
         let now_ms = self.environment.now_ms;
-        let working = |key: NodeKey| self.replicas_of(key).filter(|(_, node)| works(node)).count();
+        let mut working_counts = BTreeMap::new();
+        for primary in self.nodes.values().filter(|node| works(node)).filter_map(|node| node.primary) {
+            *working_counts.entry(primary).or_insert(0) += 1;
+        }
+        let working = |key: NodeKey| working_counts.get(&key).copied().unwrap_or(0);
         let primaries = self.nodes().filter(|(_, node)| node.is_primary() && !node.is_failed());
         let counts: Vec<(NodeKey, usize)> = primaries.map(|(key, _)| (key, working(key))).collect();
         let most = counts.iter().map(|(_, count)| *count).max().unwrap_or(0);

@@ -1,6 +1,6 @@
 //! Handles the claims of other nodes to slots. If two nodes claim a slot, the higher epoch wins.
 
-use super::node::{NodeKey, flag};
+use super::node::NodeKey;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
@@ -16,6 +16,7 @@ impl ClusterState {
         }
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
+        let mut has_new_slots = false;
         for slot in SlotId::all() {
             let owner = self.owner(slot);
             if !slots.contains(slot) {
@@ -32,24 +33,20 @@ impl ClusterState {
             }
             let is_free =
                 owner.is_none_or(|owner| self.node(owner).config_epoch < epoch) || self.unclaimed.contains(slot);
-            // Only CLUSTER SETSLOT changes the owner of an importing slot. There is one exception: if a replica has
-            // replaced the source of the keys, the keys now come from this replica.
-            let source = self.importing_from.get(&slot).copied();
-            let is_successor = source.is_none_or(|source| {
-                owner == Some(source)
-                    && (self.node(source).has(flag::FAILED) || self.node(source).primary == Some(claimant))
-            });
-            if is_free && is_successor {
-                if source.is_some() {
-                    self.importing_from.insert(slot, claimant);
-                }
+            if is_free {
+                // The keys of an importing slot come from its new owner now.
+                self.importing_from.entry(slot).and_modify(|source| *source = claimant);
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
                 if owner == Some(self.myself) {
                     lost.insert(slot);
                 }
+                has_new_slots = true;
                 self.migrating_to.remove(&slot);
                 self.set_owner(slot, Some(claimant));
             }
+        }
+        if has_new_slots {
+            self.follow_replaced_targets(claimant);
         }
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
@@ -82,11 +79,18 @@ impl ClusterState {
             self.migrating_to.clear();
             self.importing_from.clear();
         }
+        if self.my_primary() != Some(primary) {
+            self.open_slots_of_primary.clear();
+            // The environment of this step describes the old role.
+            self.environment.has_shard_data = false;
+        }
         self.set_replica(self.myself, Some(primary));
         self.changes.commitment = true;
         self.reset_manual_failover();
         let address = self.node(primary).address.clone();
         self.actions.push(Action::Follow(address));
+        // Otherwise the other nodes would not know for some seconds that this node can replace the primary.
+        self.broadcast_pong(|_, _| true);
     }
 
     /// Handles a message about a newer owner of some slots: the node `id`, with `epoch`.

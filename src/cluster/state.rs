@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::election::Election;
 use super::manual_failover::ManualFailover;
-use super::message::{Header, MESSAGE_TYPES, message_flag};
+use super::message::{Header, MESSAGE_TYPES, OpenSlot, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::settings::Settings;
@@ -75,6 +75,8 @@ pub struct ClusterState {
     pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
     /// Slots of other nodes whose keys are moving to this node.
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
+    /// On a replica, the open slots from the last heartbeat of its primary.
+    pub(super) open_slots_of_primary: Vec<OpenSlot>,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -83,6 +85,12 @@ pub struct ClusterState {
     pub(super) is_ok: bool,
     /// Number of primaries with slots. A majority of them decides about failures and elections.
     pub(super) voter_count: usize,
+    /// False if no node is suspected. Then gossip need not search for suspected nodes.
+    pub(super) has_suspects: bool,
+    /// Time at which the health must be computed again, even if nothing else changes.
+    pub(super) health_deadline_ms: u64,
+    /// The next gossip begins with this node.
+    pub(super) gossip_cursor: NodeKey,
     /// Time of the first step.
     pub(super) started_ms: u64,
     /// Time when this node last announced its slots to all nodes. Answers to earlier pings do not permit writes.
@@ -93,6 +101,8 @@ pub struct ClusterState {
     pub(super) manual_failover: ManualFailover,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
     pub(super) forgotten: BTreeMap<NodeId, u64>,
+    /// True if the last change of nodes.conf is not synced yet. This is done once a second.
+    pub(super) has_unsynced_config: bool,
     pub(super) tick_count: u64,
     /// Received messages of this type are ignored, for tests.
     pub(super) dropped_type: Option<u16>,
@@ -124,17 +134,22 @@ impl ClusterState {
             unclaimed: SlotSet::default(),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
+            open_slots_of_primary: Vec::new(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
             is_ok: false,
             voter_count: 0,
+            has_suspects: false,
+            health_deadline_ms: u64::MAX,
+            gossip_cursor: NodeKey(0),
             started_ms: 0,
             claimed_ms: 0,
             minority_ms: 0,
             election: Election::default(),
             manual_failover: ManualFailover::default(),
             forgotten: BTreeMap::new(),
+            has_unsynced_config: false,
             tick_count: 0,
             dropped_type: None,
             message_counts: MessageCounts::default(),
@@ -187,6 +202,11 @@ impl ClusterState {
 
     pub fn nodes(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
         self.nodes.iter().map(|(key, node)| (*key, node))
+    }
+
+    /// Returns the keys of the nodes that match `filter`.
+    pub(super) fn keys_of(&self, filter: impl Fn(&Node) -> bool) -> Vec<NodeKey> {
+        self.nodes().filter(|(_, node)| filter(node)).map(|(key, _)| key).collect()
     }
 
     pub fn find(&self, id: &NodeId) -> Option<NodeKey> {

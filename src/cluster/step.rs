@@ -124,6 +124,7 @@ impl ClusterState {
         }
         if changes.commitment || changes.config && saves_now {
             actions.insert(0, Action::SaveConfig { sync: changes.commitment });
+            self.has_unsynced_config = !changes.commitment;
         } else {
             self.changes.config = changes.config;
         }
@@ -200,7 +201,7 @@ impl ClusterState {
         }
     }
 
-    fn connected_links(&self, filter: impl Fn(NodeKey, &Node) -> bool) -> Vec<LinkId> {
+    pub(super) fn connected_links(&self, filter: impl Fn(NodeKey, &Node) -> bool) -> Vec<LinkId> {
         let matching = self.nodes.iter().filter(|(key, node)| {
             node.is_connected && !node.has(flag::MYSELF | flag::HANDSHAKE) && filter(**key, node)
         });

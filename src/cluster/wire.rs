@@ -27,10 +27,11 @@
 
 use std::sync::Arc;
 
-use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, message_flag};
+use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
+use crate::base::key_slot::SlotId;
 
 pub const HEADER_BYTES: usize = 2256;
 /// A receiver needs this many bytes to know the length of a message.
@@ -56,6 +57,8 @@ mod extension {
     pub const FORGOTTEN_NODE: u16 = 2;
     pub const SHARD_ID: u16 = 3;
     // The extension types from 4 on have different meanings in Redis and Valkey. Both servers work without these types.
+    /// Only between Cairn nodes: id[40] of the peer, u16 slot, u8 1 for an import or 0 for an export.
+    pub const OPEN_SLOT: u16 = 0xCA01;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -167,6 +170,10 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
     if let Some(shard_id) = &extensions.shard_id {
         put_extension(out, extension::SHARD_ID, shard_id.as_bytes());
     }
+    for OpenSlot { slot, is_import, peer } in &extensions.open_slots {
+        let data = [peer.as_bytes(), &slot.number().to_be_bytes()[..], &[u8::from(*is_import)]].concat();
+        put_extension(out, extension::OPEN_SLOT, &data);
+    }
 }
 
 fn put_extension(out: &mut Vec<u8>, kind: u16, data: &[u8]) {
@@ -195,7 +202,7 @@ fn put_padded(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
 impl Extensions {
     fn count(&self) -> usize {
         let single = [self.hostname.is_some(), self.human_name.is_some(), self.shard_id.is_some()];
-        single.iter().filter(|is_there| **is_there).count() + self.forgotten.len()
+        single.iter().filter(|is_there| **is_there).count() + self.forgotten.len() + self.open_slots.len()
     }
 }
 
@@ -356,6 +363,11 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 extensions.forgotten.push((data.node_id()?, data.u64()?));
             }
             extension::SHARD_ID => extensions.shard_id = NodeId::parse(data),
+            extension::OPEN_SLOT => {
+                let mut data = FieldReader { bytes: data };
+                let (peer, slot) = (data.node_id()?, SlotId::new(data.u16()?)?);
+                extensions.open_slots.push(OpenSlot { slot, is_import: data.array()? == [1], peer });
+            }
             _ => {}
         }
     }
@@ -367,7 +379,6 @@ const _: () = assert!(HEADER_BYTES + UPDATE_BYTES == 4352);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::key_slot::SlotId;
     use crate::base::random::Rng;
 
     fn message(body: Body) -> Message {
@@ -398,6 +409,7 @@ mod tests {
             human_name: Some("one".into()),
             forgotten: vec![(id, 60), (id, 1)],
             shard_id: Some(id),
+            open_slots: vec![OpenSlot { slot: SlotId::new(300).unwrap(), is_import: true, peer: id }],
         };
         vec![
             Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Extensions::default() },
@@ -413,7 +425,7 @@ mod tests {
 
     #[test]
     fn every_body_survives_a_round_trip() {
-        let expected_bytes = [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48, 2296, 2270, 2256, 2256, 4352, 2256];
+        let expected_bytes = [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
         for (body, expected) in bodies().into_iter().zip(expected_bytes) {
             let message = message(body);
             let bytes = encode(&message);

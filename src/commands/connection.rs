@@ -75,7 +75,7 @@ pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     session.set_protocol(Protocol::Resp2);
     cx.reply.protocol = Protocol::Resp2;
     session.log_out(&cx.worker.engine.users);
-    session.no_touch = false;
+    (session.no_touch, session.reads_replicas) = (false, false);
     if session.reply_mode == ReplyMode::Off {
         session.reply_mode = ReplyMode::On;
     }

@@ -147,6 +147,10 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("server_time_usec", clock::unix_us());
     text.field("uptime_in_seconds", uptime_seconds);
     text.field("uptime_in_days", uptime_seconds / 86_400);
+    let shutdown_deadline_ms = cx.engine().shutdown.deadline_ms.load(Ordering::Relaxed);
+    if shutdown_deadline_ms > 0 {
+        text.field("shutdown_in_milliseconds", shutdown_deadline_ms.saturating_sub(clock::steady_ms()));
+    }
     text.field("hz", config.hz);
     text.field("configured_hz", config.hz);
     text.field("lru_clock", AccessClock::at(cx.keyspace.now_ms, None).for_new_key());

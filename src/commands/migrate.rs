@@ -284,7 +284,7 @@ mod tests {
 
     use super::*;
     use crate::engine::migration::MigrateTransport;
-    use crate::execution::dispatch::DelayReason;
+    use crate::execution::delays::DelayReason;
     use crate::execution::testing::TestServer;
 
     /// Stores background jobs until the test finishes them. Accepts all keys except the key `refused`.

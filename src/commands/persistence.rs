@@ -112,7 +112,7 @@ pub fn wait_for_replicas(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// Asks the replicas to report their offsets.
 fn request_acks(cx: &Cx<'_>) {
     if cx.engine().replication.replicas.count() > 0 {
-        cx.engine().feeds.replication_stream.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+        cx.engine().feeds.replication_stream.request_acks();
     }
 }
 

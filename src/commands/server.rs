@@ -20,21 +20,22 @@ pub fn time(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]. Replies only if the shutdown fails or is aborted.
 pub fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (mut save, mut no_save, mut hurry, mut abort) = (false, false, false, false);
+    let (mut save, mut no_save, mut now, mut force, mut abort) = (false, false, false, false, false);
     for option in &args[1..] {
         match option.to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => no_save = true,
-            b"now" | b"force" => hurry = true,
+            b"now" => now = true,
+            b"force" => force = true,
             b"abort" => abort = true,
             _ => return Err(ReplyError::Syntax),
         }
     }
-    if save && no_save || abort && (save || no_save || hurry) {
+    if save && no_save || abort && (save || no_save || now || force) {
         return Err(ReplyError::Syntax);
     }
     if abort {
-        if !cx.engine().shutdown.take_scheduled() {
+        if !cx.engine().shutdown.abort() {
             return Err(ReplyError::new("ERR No shutdown in progress."));
         }
         tracing::warn!("Shutdown manually aborted");
@@ -42,7 +43,7 @@ pub fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Ok(());
     }
     let kind = ShutdownKind::from_options(save, no_save, cx.config());
-    let failure = cx.engine().shutdown.request(kind, hurry, &cx.session.handle);
+    let failure = cx.engine().shutdown.request(kind, now, &cx.session.handle);
     cx.session.blocked_on = Some(BlockedOn::Shutdown(failure));
     Ok(())
 }

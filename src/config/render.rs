@@ -143,7 +143,7 @@ pub fn render_directives_page() -> String {
     let mut out = format!(
         "# Directives\n\n\
          This page is generated from `src/config/table.rs`. Cairn reads all directives of Redis 7.2. A redis.conf \
-         works without changes.\n\n\
+         starts Cairn without changes.\n\n\
          `config/cairn.conf` describes the directives. {supported} of them work. The following {} have no effect: \
          Cairn accepts them, and CONFIG GET shows them. At the start, the server logs a warning for each of them that \
          differs from its default.\n\n\

@@ -23,7 +23,6 @@ const ULONG_MAX: i128 = u64::MAX as i128;
 const UNLIMITED: usize = usize::MAX;
 
 const NO_TLS: Support = NoEffect("TLS is not supported yet.");
-const NO_SHUTDOWN_WAIT: Support = NoEffect("A shutdown does not wait for replicas.");
 const NO_REWRITE: Support =
     NoEffect("Cairn writes no append-only file. It compacts the log of each slot in the background.");
 const NO_FORK: Support = NoEffect("Cairn does not fork, so there is no child process to pin.");
@@ -441,10 +440,10 @@ section "Replication" {
 
 section "Shutdown" {
     /// Seconds that a shutdown waits for replicas to receive all changes.
-    shutdown_timeout: u32 = 10, "shutdown-timeout", Integer(0, INT_MAX), [MUTABLE], NO_SHUTDOWN_WAIT;
+    shutdown_timeout: u32 = 10, "shutdown-timeout", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// What happens on SIGINT: `save` saves a snapshot before the server ends, `nosave` does not. `default` saves if
     /// save is not empty. If the snapshot fails, the server does not end, except with `default` if the log has all
-    /// changes. `now` and `force` have no effect.
+    /// changes. `now` neither waits for replicas nor hands over to one. `force` has no effect.
     shutdown_on_sigint: ShutdownFlags = ShutdownFlags::default(), "shutdown-on-sigint", EnumSet(ShutdownFlags::NAMES),
         [MUTABLE MULTI_ARG], Supported;
     /// What happens on SIGTERM. The values are the same as for shutdown-on-sigint.

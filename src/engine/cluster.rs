@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! message, timer --> Engine::step_cluster ------+
-//!                                               +--> ClusterState --actions--> ClusterDriver (`net/bus`)
+//!                                               +--> ClusterState --actions--> ClusterDriver (`net/links/bus`)
 //! CLUSTER command -> Engine::administer_cluster +                                |
 //!                                                   topology, slot states <------+
 //! ```
@@ -142,13 +142,19 @@ pub fn bus_port(config: &Config) -> u16 {
 }
 
 impl Engine {
-    fn cluster_environment(&self) -> Environment {
+    fn cluster_environment(&self, state: &ClusterState) -> Environment {
         let status = self.replication.role.status();
         let replication_age_ms = status.as_ref().map_or(0, |status| {
             let last_ms = if status.last_received_ms > 0 { status.last_received_ms } else { status.down_since_ms };
             clock::unix_ms().saturating_sub(last_ms)
         });
-        let has_shard_data = status.is_none_or(|status| status.has_primary_data);
+        // Another thread applies a new role. Until then, `status` describes the old role.
+        let has_shard_data = state.my_primary().is_none_or(|key| {
+            let NodeAddress { ip, port, .. } = &state.node(key).address;
+            status.is_some_and(|status| {
+                status.has_primary_data && (ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port))
+            })
+        });
         // The replication offset of another shard cannot be compared with the offsets in this shard. A node that loads
         // a data set also sends 0: then CLUSTER SLOTS leaves it out.
         let offset =
@@ -171,7 +177,8 @@ impl Engine {
         let state = guard.as_deref_mut()?;
         // The environment is read while the state is locked. Otherwise an old replication offset could be sent as the
         // final offset.
-        let (result, actions) = change(state, self.cluster_environment());
+        let environment = self.cluster_environment(state);
+        let (result, actions) = change(state, environment);
         let permission_ms = state.write_permission_until_ms();
         self.cluster.write_permission_until_ms.store(permission_ms, Ordering::Release);
         if actions.iter().any(|action| matches!(action, Action::UpdateTopology)) {

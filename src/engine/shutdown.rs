@@ -1,9 +1,8 @@
-//! Requests to end the process. They come from the command SHUTDOWN or from a signal. SHUTDOWN ABORT cancels a signal,
-//! as long as the server has not started to shut down.
+//! Requests to end the process. They come from the command SHUTDOWN or from a signal. SHUTDOWN ABORT cancels a shutdown
+//! while it is scheduled.
 //!
 //! ```text
-//! signal --> scheduled --> shutting down --> process ends
-//! SHUTDOWN --------------> shutting down --> process ends
+//! signal, SHUTDOWN --> scheduled: waits for replicas --> saving --> process ends
 //! ```
 //! If the data set cannot be saved, the server continues, and the client that sent SHUTDOWN gets an error. Other
 //! SHUTDOWN commands wait until the first attempt has failed. Then each of them is a new attempt with its own options.
@@ -12,7 +11,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -73,8 +72,10 @@ pub struct Shutdown {
     /// Requests from clients, the oldest first.
     requests: Mutex<VecDeque<ShutdownRequest>>,
     request_notify: tokio::sync::Notify,
-    /// True after a signal.
+    /// True while SHUTDOWN ABORT can cancel a shutdown.
     scheduled: AtomicBool,
+    /// End of the wait for replicas, on the steady clock. 0 if the server does not wait.
+    pub deadline_ms: AtomicU64,
     /// Set by DEBUG PAUSE-CRON. While this is true, signals stay scheduled.
     pub paused: AtomicBool,
 }
@@ -102,12 +103,22 @@ impl Shutdown {
         }
     }
 
-    /// Returns true if a client has requested the end of the process without a save.
-    pub fn has_no_save_request(&self) -> bool {
-        self.requests.lock().iter().any(|request| request.kind == ShutdownKind::NoSave)
+    /// Returns true if a request of a client waits and matches `filter`.
+    pub fn has_request(&self, filter: impl Fn(&ShutdownRequest) -> bool) -> bool {
+        self.requests.lock().iter().any(filter)
     }
 
-    /// Schedules the end of the process after a signal.
+    /// Cancels the scheduled shutdown and all requests that wait. Returns false if no shutdown is scheduled.
+    pub fn abort(&self) -> bool {
+        let mut requests = self.requests.lock();
+        let was_scheduled = self.take_scheduled();
+        if was_scheduled {
+            requests.drain(..).for_each(ShutdownRequest::report_failure);
+        }
+        was_scheduled
+    }
+
+    /// Starts the time in which SHUTDOWN ABORT can cancel the shutdown.
     pub fn schedule(&self) {
         self.scheduled.store(true, Ordering::Relaxed);
     }
@@ -116,8 +127,8 @@ impl Shutdown {
         self.scheduled.load(Ordering::Relaxed)
     }
 
-    /// Removes the scheduled signal. Returns false if there is none. The server calls this to act on the signal, and
-    /// SHUTDOWN ABORT to cancel it. So only one of them succeeds.
+    /// Removes the scheduled shutdown. Returns false if there is none. The server calls this to continue the shutdown,
+    /// and SHUTDOWN ABORT to cancel it. So only one of them succeeds.
     pub fn take_scheduled(&self) -> bool {
         self.scheduled.swap(false, Ordering::Relaxed)
     }

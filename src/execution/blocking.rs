@@ -23,6 +23,7 @@ use super::effects;
 use super::key_events;
 use super::keys::add_slots;
 use super::lookup::CommandLookup;
+use super::redirect;
 use super::registry::{self, CommandId};
 use super::statistics;
 use crate::base::key_slot::SlotId;
@@ -323,7 +324,8 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
     let args: SmallVec<[&[u8]; 8]> = call.arguments.iter().map(Vec::as_slice).collect();
     let (start, started) = (cx.reply.len(), clock::ticks());
     let admission = Admission { worker: cx.worker };
-    let failed = match admission.admit(Caller::BlockedClient(call), cx.session, cx.command, &args) {
+    let admitted = admission.admit(Caller::BlockedClient(call), cx.session, cx.command, &args);
+    let failed = match admitted.and_then(|()| check_migration(cx, call, &args)) {
         Err(error) => {
             cx.engine().statistics.count_error(error.code());
             cx.worker.stats.commands[cx.command.id.index()].rejected_calls.add(1);
@@ -358,6 +360,15 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
 
     (cx.command, cx.reply.protocol, cx.block_mode, cx.keyspace.db) = before;
     std::mem::swap(cx.session, &mut session);
+}
+
+/// Returns a redirection if keys of a blocked command have moved to another node of the cluster.
+fn check_migration(cx: &mut Cx<'_>, call: &BlockedCall, args: &[&[u8]]) -> Result<(), ReplyError> {
+    if cx.engine().cluster.topology().is_none_or(|topology| topology.migrating_to(call.slots[0]).is_none()) {
+        return Ok(());
+    }
+    let exists = |db, key: &[u8]| cx.keyspace.value_type(db, key).is_some();
+    redirect::check(cx.worker, cx.session, cx.command, args, exists).map(drop)
 }
 
 /// Reserves log space for the effects of a command.

@@ -14,24 +14,22 @@ use super::admission::{Admission, Caller, is_write};
 use super::blocking;
 use super::call::run_handler;
 use super::context::{BlockMode, Cx};
+use super::delays::{DelayReason, SLOTS_BUSY};
 use super::key_events;
-use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
 use super::redirect;
-use super::registry::{self, Command, CommandId};
-use super::required_slots::{RequiredSlots, slots_of_command, slots_of_script};
-use super::scripts;
+use super::registry::Command;
+use super::request::{Request, RequestBatch};
+use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
-use super::spec::{ADMIN, ALLOW_BUSY, ASKS, MAY_REPLICATE, NEVER_QUEUED, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
 use super::statistics;
 use crate::base::clock::{self, Ticks};
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
-use crate::engine::lock_timeout::{self, LockTimeout};
-use crate::engine::pause::PauseKind;
-use crate::engine::persistence_state::restriction;
+use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{CloseMode, ReplyMode};
 use crate::engine::{Engine, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -46,30 +44,6 @@ const RELAY_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// A client that has used its worker for longer than this must let the other clients run.
 pub const CLIENT_TIME_SLICE_NS: u64 = 500_000;
 
-/// Requests of one client that are parsed but have not run yet.
-pub struct RequestBatch<'a> {
-    /// The arguments of all requests, one after another.
-    pub arguments: &'a [&'a [u8]],
-    /// For each request, the index in `arguments` after its last argument.
-    pub request_ends: &'a [usize],
-    /// The requests as they were received, and the index after the last byte of each. Only used for requests of a
-    /// primary, and to count the bytes of each slot.
-    pub raw: Option<(&'a [u8], &'a [usize])>,
-}
-
-impl<'a> RequestBatch<'a> {
-    fn request(&self, index: usize) -> &'a [&'a [u8]] {
-        let start = if index == 0 { 0 } else { self.request_ends[index - 1] };
-        &self.arguments[start..self.request_ends[index]]
-    }
-
-    fn raw_bytes(&self, index: usize) -> &'a [u8] {
-        let Some((bytes, ends)) = self.raw else { return &[] };
-        let start = if index == 0 { 0 } else { ends[index - 1] };
-        &bytes[start..ends[index]]
-    }
-}
-
 /// Result of running a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchProgress {
@@ -77,25 +51,6 @@ pub struct BatchProgress {
     pub completed: usize,
     /// Set if the next request of the client must wait.
     pub delay_reason: Option<DelayReason>,
-}
-
-/// Why the next request of a client must wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DelayReason {
-    /// CLIENT PAUSE, until this Unix time in milliseconds or until CLIENT UNPAUSE.
-    Pause { deadline_ms: u64 },
-    /// Checkpoints are behind, and the request writes.
-    Throttle { delay_ms: u64 },
-    /// The request needs a key that is migrating to another server. It waits until the migration with this generation
-    /// ends.
-    Migration { generation: u64 },
-    /// A long command holds a slot that the request needs. The client tries again after `retry_ms` milliseconds. `None`
-    /// means that other clients have waited longer for the slot. Then the client is woken when its turn comes.
-    SlotsBusy { retry_ms: Option<u64> },
-    /// The other clients of the worker must run first. Only used if there are several workers.
-    Yield,
-    /// The last command has blocked the client. `Session::blocked_on` contains the condition.
-    Blocked,
 }
 
 /// Runs the commands of the clients of one worker.
@@ -109,10 +64,17 @@ pub struct Executor {
     during_busy_script: bool,
 }
 
-/// A request whose command was looked up.
+/// The parts of a [`Request`] that do not borrow the bytes of the connection.
 struct ResolvedRequest {
     command: Result<&'static Command, UnknownCommand>,
     key_location: Option<KeyLocation>,
+}
+
+impl ResolvedRequest {
+    #[inline]
+    fn with_args<'a>(&self, args: &'a [&'a [u8]]) -> Result<Request<'a>, UnknownCommand> {
+        self.command.map(|command| Request { command, args, key_location: self.key_location })
+    }
 }
 
 /// Why a request did not run.
@@ -120,9 +82,6 @@ pub(super) enum NotRun {
     Delayed(DelayReason),
     Rejected(ReplyError),
 }
-
-/// A long command holds a needed slot. The client tries again a little later.
-pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
 
 impl Executor {
     pub fn new(worker: Worker, lookup: Arc<CommandLookup>) -> Executor {
@@ -160,9 +119,7 @@ impl Executor {
         self.worker.flush_notifications(session, out);
         progress
     }
-}
 
-impl Executor {
     /// Serves the clients that are blocked on these keys, if the thread that changed the keys could not serve them. If
     /// a long command holds a needed slot, stores the keys in [`Worker::unserved_keys`].
     pub fn serve_blocked_clients(&mut self, keys: Vec<ReadyKey>) {
@@ -233,19 +190,13 @@ impl<'e> BatchRunner<'e> {
         self.engine.check_write_permission();
         let (mut started, mut slice_ns) = (clock::ticks(), 0);
         for (index, resolved) in resolved.iter().enumerate() {
-            let args = batch.request(index);
+            let args = batch.args(index);
             if args.is_empty() {
                 self.relay_from_primary(session, batch.raw_bytes(index));
                 continue;
             }
-            if let Some(deadline_ms) = self.pause_deadline_ms(session, &resolved.command, args) {
-                return Some(BatchProgress {
-                    completed: index,
-                    delay_reason: Some(DelayReason::Pause { deadline_ms }),
-                });
-            }
-            if self.engine.persistence.restrictions() & restriction::DELAYS_REQUESTS != 0
-                && let Some(reason) = self.delay_reason(session, resolved, args)
+            if let Ok(request) = resolved.with_args(args)
+                && let Some(reason) = self.delay_reason(session, request)
             {
                 return Some(BatchProgress { completed: index, delay_reason: Some(reason) });
             }
@@ -329,7 +280,7 @@ impl<'e> BatchRunner<'e> {
     fn resolve_requests(self, batch: &RequestBatch<'_>, resolved: &mut Vec<ResolvedRequest>) {
         let mut prefetcher = Prefetcher::new(&self.engine.keyspace);
         for index in 0..batch.request_ends.len() {
-            let args = batch.request(index);
+            let args = batch.args(index);
             let command = if args.is_empty() { Err(UnknownCommand::Command) } else { self.lookup.resolve(args) };
             let key_location = command.ok().and_then(|command| prefetcher.add_call(command, args));
             resolved.push(ResolvedRequest { command, key_location });
@@ -337,97 +288,6 @@ impl<'e> BatchRunner<'e> {
         if resolved.len() > 1 {
             prefetcher.prefetch_entries();
         }
-    }
-
-    /// Returns the end of the pause if CLIENT PAUSE delays this request.
-    #[inline]
-    fn pause_deadline_ms(
-        self,
-        session: &Session,
-        command: &Result<&'static Command, UnknownCommand>,
-        args: &[&[u8]],
-    ) -> Option<u64> {
-        let (kind, deadline_ms) = self.engine.pause.current(self.worker.now_ms)?;
-        let Ok(command) = command else { return None };
-        // A wrong number of arguments is reported at once.
-        if !command.spec.accepts(args.len()) {
-            return None;
-        }
-        let is_paused = match kind {
-            PauseKind::All => true,
-            PauseKind::Write if command.has(RUNS_QUEUE) => {
-                session.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
-                    let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-                    may_write(self.worker, registry::by_id(CommandId(queued.command)), &args)
-                })
-            }
-            PauseKind::Write => may_write(self.worker, command, args),
-        };
-        is_paused.then_some(deadline_ms)
-    }
-
-    /// Returns the other reasons to delay a request: checkpoints are behind, or the slots are reserved for other
-    /// clients.
-    #[cold]
-    fn delay_reason(self, session: &mut Session, resolved: &ResolvedRequest, args: &[&[u8]]) -> Option<DelayReason> {
-        let restrictions = self.engine.persistence.restrictions();
-        // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
-        // work.
-        if restrictions & restriction::THROTTLE_WRITES != 0
-            && session.relay_buffer.is_none()
-            && let Some(delay_ms) = self.throttle_delay_ms(session, &resolved.command, args)
-        {
-            return Some(DelayReason::Throttle { delay_ms });
-        }
-        let command = resolved.command.ok()?;
-        if restrictions & restriction::SLOTS_RESERVED == 0
-            || !command.spec.accepts(args.len())
-            || should_queue(session, command)
-        {
-            return None;
-        }
-        let required = if command.has(RUNS_SCRIPT) {
-            slots_of_script(scripts::find(self.worker, command, args).as_ref(), command, args)
-        } else {
-            slots_of_command(self.worker, session, command, resolved.key_location, args)
-        };
-        // While a script is busy, clients do not queue for slots, because they get a BUSY error.
-        let must_queue = restrictions & restriction::BUSY_SCRIPT == 0
-            && !session.waits_for_locks
-            && self.must_queue(session, command, &required);
-        must_queue.then_some(DelayReason::SlotsBusy { retry_ms: None })
-    }
-
-    /// Returns true if another client must run first, because it has waited longer for slots that the command needs.
-    fn must_queue(self, session: &mut Session, command: &Command, required: &RequiredSlots) -> bool {
-        if matches!(required, RequiredSlots::None) && !command.has(SCANS_SLOTS | RUNS_SCRIPT) {
-            return false;
-        }
-        let slots = required.slots();
-        let may_have_to_wait =
-            session.slot_reservation.is_some() || self.engine.slot_reservations.must_queue(self.engine, slots);
-        may_have_to_wait && session.reserve_slots(&self.worker.engine).queue_if_not_first(slots)
-    }
-
-    /// Returns the delay in milliseconds if the request writes while checkpoints are behind. Each request is delayed
-    /// only once.
-    fn throttle_delay_ms(
-        self,
-        session: &mut Session,
-        command: &Result<&'static Command, UnknownCommand>,
-        args: &[&[u8]],
-    ) -> Option<u64> {
-        let writes = command.is_ok_and(|command| {
-            command.has(RUNS_QUEUE)
-                || command.spec.accepts(args.len())
-                    && may_write(self.worker, command, args)
-                    && !should_queue(session, command)
-        });
-        if !writes || std::mem::take(&mut session.throttled) {
-            return None;
-        }
-        session.throttled = true;
-        Some(self.engine.persistence.write_delay_ms()).filter(|delay_ms| *delay_ms > 0)
     }
 
     fn run_request(
@@ -440,36 +300,21 @@ impl<'e> BatchRunner<'e> {
         started: Ticks,
     ) -> Result<Ticks, DelayReason> {
         let mut before = out.len();
-        if let Ok(command) = resolved.command {
-            session.handle.last_command.store(command.id.0, Ordering::Relaxed);
-        }
-        let admitted = match &resolved.command {
-            Ok(command) => self.admission().admit(Caller::Client, session, command, args).map(|()| *command),
-            Err(unknown) => Err(unknown.error(args)),
-        };
-        let result = match admitted {
-            Err(error) if error.code() == "MISCONF" && self.may_wait_for_space(session) => return Err(SLOTS_BUSY),
-            Err(error) if error.code() == "LOADING" && self.may_wait_for_load(session) => return Err(SLOTS_BUSY),
-            Err(error) if error.code() == "READONLY" && self.engine.is_becoming_primary() => return Err(SLOTS_BUSY),
-            Err(error) => Err(NotRun::Rejected(self.prefer_redirect(session, &resolved.command, args, error))),
-            Ok(command) if should_queue(session, command) => match self.check_redirect_unlocked(session, command, args)
-            {
-                Err(error) => Err(NotRun::Rejected(error)),
+        let result = match resolved.with_args(args) {
+            Err(unknown) => Err(NotRun::Rejected(unknown.error(args))),
+            Ok(request) => match self.admit(session, request) {
+                Err(not_run) => Err(not_run),
+                Ok(()) if request.is_for_queue(session) => self.enqueue(session, request, out),
                 Ok(()) => {
-                    session.enqueue(command.id.0, args);
-                    ReplyWriter::new(out, session.protocol).raw(b"+QUEUED\r\n");
-                    Ok(clock::ticks())
+                    if session.tracking.is_some() {
+                        // Eviction may have removed keys that the client caches. It must receive these invalidations
+                        // before the reply.
+                        session.write_messages(out);
+                        before = out.len();
+                    }
+                    self.execute(session, request, out, shared_guard, started)
                 }
             },
-            Ok(command) => {
-                if session.tracking.is_some() {
-                    // Eviction may have removed keys that the client caches. It must receive these invalidations before
-                    // the reply.
-                    session.write_messages(out);
-                    before = out.len();
-                }
-                self.execute(session, command, resolved.key_location, args, out, shared_guard, started)
-            }
         };
         let ended = match result {
             Ok(ended) => ended,
@@ -510,33 +355,37 @@ impl<'e> BatchRunner<'e> {
         Ok(ended)
     }
 
-    /// Returns the error for a request that this server rejects. If another node of the cluster serves the keys, the
-    /// client is redirected to that node, whatever the state of this server is.
+    #[inline]
+    fn admit(self, session: &mut Session, request: Request<'_>) -> Result<(), NotRun> {
+        session.handle.last_command.store(request.command.id.0, Ordering::Relaxed);
+        let admitted = Admission { worker: self.worker }.admit(Caller::Client, session, request.command, request.args);
+        admitted.map_err(|error| self.on_admission_error(session, request, error))
+    }
+
+    /// Delays or rejects a request that was not admitted. If another node of the cluster serves the keys, the client is
+    /// redirected to that node, whatever the state of this server is.
     #[cold]
-    fn prefer_redirect(
-        self,
-        session: &Session,
-        command: &Result<&'static Command, UnknownCommand>,
-        args: &[&[u8]],
-        error: ReplyError,
-    ) -> ReplyError {
+    fn on_admission_error(self, session: &Session, request: Request<'_>, error: ReplyError) -> NotRun {
         /// The errors about the state of this server.
         const STATE_ERRORS: &[&str] =
             &["OOM", "MISCONF", "NOREPLICAS", "READONLY", "MASTERDOWN", "LOADING", "BUSY", "EXECABORT"];
-        match command {
-            Ok(command) if STATE_ERRORS.contains(&error.code()) => {
-                self.check_redirect_unlocked(session, command, args).err().unwrap_or(error)
-            }
-            _ => error,
-        }
+        let redirect = STATE_ERRORS.contains(&error.code()).then(|| self.check_redirect_unlocked(session, request));
+        self.delay_or_reject(session, redirect.and_then(Result::err).unwrap_or(error))
     }
 
-    #[inline]
-    fn check_redirect_unlocked(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+    /// Queues a request for EXEC. Returns the current time.
+    fn enqueue(self, session: &mut Session, request: Request<'_>, out: &mut Vec<u8>) -> Result<Ticks, NotRun> {
+        self.check_redirect_unlocked(session, request).map_err(|error| self.delay_or_reject(session, error))?;
+        session.enqueue(request.command.id.0, request.args);
+        ReplyWriter::new(out, session.protocol).raw(b"+QUEUED\r\n");
+        Ok(clock::ticks())
+    }
+
+    fn check_redirect_unlocked(self, session: &Session, request: Request<'_>) -> Result<(), ReplyError> {
         if !self.engine.cluster.is_enabled() || session.must_obey() {
             return Ok(());
         }
-        redirect::check_unlocked(self.worker, session, command, args)
+        redirect::check_unlocked(self.worker, session, request.command, request.args)
     }
 
     /// Replies to a request that may not run, and counts the error.
@@ -579,27 +428,6 @@ impl<'e> BatchRunner<'e> {
         }
     }
 
-    /// Returns true if the disk is full and a checkpoint is about to free space.
-    #[cold]
-    fn may_wait_for_space(self, session: &Session) -> bool {
-        let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
-        is_full && !session.waits_for_locks && self.engine.persistence.frees_space(self.worker.now_ms)
-    }
-
-    /// Returns true if the server has just begun to load a data set. Then the request waits, so that clients do not
-    /// notice a short load. In Redis, a short load also delays all clients.
-    #[cold]
-    fn may_wait_for_load(self, session: &Session) -> bool {
-        /// Longest time that a request waits.
-        const LOAD_WAIT_MS: u64 = 1000;
-        let started_ms = self.engine.persistence.load_progress.started_ms.load(Ordering::Relaxed);
-        !session.waits_for_locks && self.worker.now_ms < started_ms + LOAD_WAIT_MS
-    }
-
-    fn admission(self) -> Admission<'e> {
-        Admission { worker: self.worker }
-    }
-
     fn abort_transaction(self, session: &mut Session) {
         session.take_transaction();
         session.unwatch(self.engine, |_, _| false);
@@ -612,18 +440,16 @@ impl<'e> BatchRunner<'e> {
 
     /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended. If a
     /// long command holds a needed slot, changes nothing and returns [`NotRun::Delayed`].
-    #[allow(clippy::too_many_arguments)]
     #[inline]
     fn execute(
         self,
         session: &mut Session,
-        command: &'static Command,
-        key_location: Option<KeyLocation>,
-        args: &[&[u8]],
+        request: Request<'_>,
         out: &mut Vec<u8>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         started: Ticks,
     ) -> Result<Ticks, NotRun> {
+        let Request { command, args, key_location } = request;
         let (mut exclusive_guard, mut unserved_keys) = (None, Vec::new());
         let busy = self.engine.scripting.busy.busy_flag();
         let mut lock_timeout = match &session.slot_reservation {
@@ -663,18 +489,11 @@ impl<'e> BatchRunner<'e> {
             if shared_guard.is_none() && !command.has(ALLOW_BUSY) {
                 *shared_guard = self.relock_shared();
             }
-            let required = if command.has(RUNS_SCRIPT) {
-                // The handler uses this script, too.
-                cx.script = scripts::find(cx.worker, cx.command, args);
-                slots_of_script(cx.script.as_ref(), cx.command, args)
-            } else {
-                slots_of_command(self.worker, cx.session, command, key_location, args)
-            };
-            let locked = match required {
+            let locked = match request.slots(self.worker, cx.session, &mut cx.script) {
                 RequiredSlots::None => shared_guard.is_some() || command.has(ALLOW_BUSY),
                 _ if shared_guard.is_none() => false,
                 RequiredSlots::One(location) => {
-                    cx.keyspace.known_keys.set_only(single_key(command, args), location);
+                    cx.keyspace.known_keys.set_only(request.single_key(), location);
                     cx.keyspace.slots.lock_one(location.slot, || lock_timeout.keep_waiting())
                 }
                 RequiredSlots::Several(slots, keys) => {
@@ -751,27 +570,4 @@ fn set_replica_expiry(cx: &mut Cx<'_>) {
 fn is_http_request(command: &Result<&'static Command, UnknownCommand>, args: &[&[u8]]) -> bool {
     let word = args.first().copied().unwrap_or_default();
     command.is_err() && (word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:"))
-}
-
-/// Returns true if the command must be queued for EXEC.
-#[inline]
-fn should_queue(session: &Session, command: &Command) -> bool {
-    session.transaction.is_some() && !command.has(NEVER_QUEUED)
-}
-
-/// Returns true if a call may write to the log or to the replication stream.
-fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
-    if command.has(RUNS_SCRIPT) {
-        return scripts::may_write(worker, command, args);
-    }
-    command.has(WRITE | MAY_REPLICATE)
-}
-
-/// Returns the key of a command that has exactly one key. Returns an empty key for other commands.
-#[inline]
-fn single_key<'a>(command: &Command, args: &[&'a [u8]]) -> &'a [u8] {
-    match command.key_positions {
-        KeyPositions::One(at) => args[usize::from(at)],
-        _ => &[],
-    }
 }

@@ -1,6 +1,7 @@
 //! Tests of requests that must wait or are rejected, and of the keys that are locked and checked.
 
-use super::dispatch::{BatchProgress, DelayReason};
+use super::delays::DelayReason;
+use super::dispatch::BatchProgress;
 use super::testing::TestServer;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;

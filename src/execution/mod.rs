@@ -10,6 +10,7 @@ pub mod blocking;
 pub mod call;
 pub mod client_info;
 pub mod context;
+pub mod delays;
 pub mod dispatch;
 #[cfg(test)]
 mod dispatch_tests;
@@ -24,6 +25,7 @@ pub mod rebuild_commands;
 pub mod redirect;
 pub mod registry;
 pub mod replay;
+mod request;
 pub mod required_slots;
 pub mod scripts;
 mod slot_locks;
@@ -34,5 +36,6 @@ pub mod testing;
 pub mod transactions;
 
 pub use context::{CommandResult, Cx, Handler};
-pub use dispatch::{Executor, RequestBatch};
+pub use dispatch::Executor;
 pub use lookup::CommandLookup;
+pub use request::RequestBatch;

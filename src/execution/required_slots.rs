@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use super::keys::{self, KeyPositions};
 use super::prefetch::Prefetcher;
 use super::registry::{self, Command, CommandId};
+use super::request::Request;
 use super::scripts;
 use super::spec::{RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::key_slot::SlotId;
@@ -38,18 +39,24 @@ impl RequiredSlots {
     }
 }
 
-/// Returns the slots that a command needs. For scripts, use [`slots_of_script`].
-#[inline]
-pub(super) fn slots_of_command(
-    worker: &Worker,
-    session: &Session,
-    command: &Command,
-    key_location: Option<KeyLocation>,
-    args: &[&[u8]],
-) -> RequiredSlots {
-    if let Some(location) = key_location {
-        return RequiredSlots::One(location);
+impl Request<'_> {
+    /// Returns the slots that the request needs. If it runs a script, also stores the script in `script`, so that the
+    /// handler runs the same one.
+    #[inline]
+    pub fn slots(self, worker: &Worker, session: &Session, script: &mut Option<Runnable>) -> RequiredSlots {
+        let Request { command, args, key_location } = self;
+        if let Some(location) = key_location {
+            RequiredSlots::One(location)
+        } else if command.has(RUNS_SCRIPT) {
+            *script = scripts::find(worker, command, args);
+            slots_of_script(script.as_ref(), command, args)
+        } else {
+            slots_of_command(worker, session, command, args)
+        }
     }
+}
+
+fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args: &[&[u8]]) -> RequiredSlots {
     // A scan that skipped a busy slot runs again with all slots.
     let has_missed_slot =
         || session.slot_reservation.as_ref().is_some_and(|reservation| reservation.all_slots_ready().is_some());
@@ -76,7 +83,7 @@ fn changes_data_outside_slots(worker: &Worker, command: &Command) -> bool {
 }
 
 /// Returns the slots that a script needs, as far as they are known before it runs.
-pub(super) fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
+fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
     match scripts::key_scope(script, command, args) {
         KeyScope::DeclaredKeys => slots_of_keys(command, args),
         KeyScope::Unknown => {

@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 
 use super::call::run_handler;
 use super::context::Cx;
-use super::dispatch::{BatchRunner, DelayReason, NotRun, SLOTS_BUSY};
+use super::delays::{DelayReason, SLOTS_BUSY};
+use super::dispatch::{BatchRunner, NotRun};
 use super::registry::{self, CommandId};
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, WRITE};
 use super::{keys, redirect, scripts};
@@ -164,7 +165,9 @@ impl<'e> BatchRunner<'e> {
     fn check_redirect(self, cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
         let (session, keyspace) = (&*cx.session, &mut cx.keyspace);
         let exists = |db, key: &[u8]| keyspace.value_type(db, key).is_some();
-        redirect::check(self.worker, session, cx.command, args, exists).map(drop).map_err(NotRun::Rejected)
+        redirect::check(self.worker, session, cx.command, args, exists)
+            .map(drop)
+            .map_err(|error| self.delay_or_reject(session, error))
     }
 
     #[cold]

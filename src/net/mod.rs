@@ -6,10 +6,8 @@
 //! ```
 //! A connection stays on one worker until it closes. The worker that reads a command also runs it.
 
-pub mod bus;
 pub mod connection;
+pub mod links;
 pub mod listener;
-pub mod migrate_client;
-pub mod primary_link;
 pub mod socket;
 pub mod worker;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::connection::{Connection, ConnectionTask};
-use super::migrate_client::MigrateClient;
+use super::links::migrate::MigrateClient;
 use super::socket::AcceptedSocket;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;

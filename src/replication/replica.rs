@@ -4,6 +4,7 @@
 //! replica: PING
 //! replica: AUTH, if there is a password
 //!          REPLCONF listening-port, ip-address, capa, version, set-cluster-node-id
+//!          CLUSTER MYID, in a cluster
 //!          INFO replication, if this server was a primary and the new primary may not have all of its writes
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE [id]           the stream follows
@@ -36,6 +37,9 @@ pub struct ReplicaInfo {
     pub address: Option<String>,
     /// Id of this node, if it is in a cluster. A primary with Valkey needs it to hand over before it stops.
     pub node_id: Option<String>,
+    /// Id of the primary, if this node is in a cluster. A new, empty node may have got the address of the primary. A
+    /// full sync with that node would remove the only copy of the data.
+    pub primary_node_id: Option<String>,
     /// The replication id that the replica knows, and the offset up to which it has the stream.
     pub replication_id: String,
     pub offset: u64,
@@ -54,6 +58,9 @@ enum HandshakeStep {
     Replconf,
     /// Errors are ignored, because the user of the replica may not have the permission.
     Info,
+    /// The first line of the reply to CLUSTER MYID. Errors are ignored, as for `Info`.
+    NodeIdLength,
+    NodeId,
     Psync,
 }
 
@@ -110,7 +117,13 @@ impl Handshake {
             }
             HandshakeStep::Ping => return Ok(HandshakeAction::Send(self.info_commands())),
             HandshakeStep::Auth if is_error => return Err(format!("Unable to AUTH to MASTER: {}", to_text(line))),
-            HandshakeStep::Auth | HandshakeStep::Replconf => {}
+            HandshakeStep::NodeIdLength if line.starts_with(b"$") => {
+                self.pending_steps.push_front(HandshakeStep::NodeId)
+            }
+            HandshakeStep::NodeId if self.info.primary_node_id != Some(to_text(line)) => {
+                return Err(format!("another node has this address now: {}", to_text(line)));
+            }
+            HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::NodeId => {}
             HandshakeStep::Info => {
                 let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 self.unread_info_bytes = length.map_or(0, |length: usize| length.saturating_add(LINE_END_BYTES));
@@ -166,6 +179,9 @@ impl Handshake {
         add(HandshakeStep::Replconf, &["REPLCONF", "version", VALKEY_VERSION]);
         if let Some(node_id) = node_id {
             add(HandshakeStep::Replconf, &["REPLCONF", "set-cluster-node-id", node_id]);
+        }
+        if self.info.primary_node_id.is_some() {
+            add(HandshakeStep::NodeIdLength, &["CLUSTER", "MYID"]);
         }
         if self.info.own_stream_id.is_some() {
             add(HandshakeStep::Info, &["INFO", "replication"]);

@@ -9,13 +9,11 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::arguments::{self, StartMode};
 use super::daemon::{self, PidFile};
 use super::oom_score::OomScore;
+use super::shutdown::{self, Signals};
 use super::title::Title;
 use super::{cron, logging};
 use crate::base::hash::KeyHasher;
@@ -29,17 +27,15 @@ use crate::config::{Config, LiveConfig, LoadedConfig, directives_without_effect}
 use crate::engine::Engine;
 use crate::engine::cluster::cluster_settings;
 use crate::engine::replica_role::PrimaryAddress;
-use crate::engine::shutdown::{ShutdownKind, ShutdownRequest};
 use crate::execution::{CommandLookup, acl_check, registry};
+use crate::net::links::{self, bus};
 use crate::net::listener::{self, Acceptor, TcpListeners};
-use crate::net::{bus, primary_link, worker};
+use crate::net::worker;
 use crate::persistence::{self, PersistenceService};
 use crate::scripting::LuaEngine;
 
 /// File descriptors that are not for clients, but for listeners, logs and runtimes.
 const RESERVED_DESCRIPTORS: u64 = 128;
-/// Time between two checks of a scheduled shutdown that DEBUG PAUSE-CRON delays.
-const SCHEDULED_POLL: Duration = Duration::from_millis(10);
 
 /// Runs cairn-server with the arguments after the program name. Returns the exit code.
 pub fn main(arguments: &[OsString]) -> i32 {
@@ -192,14 +188,14 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
             }
         },
     };
-    if let Some((listeners, tasks)) = bus {
+    if let Some(tasks) = bus {
         let used = SlotId::all().filter(|slot| engine.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty()));
         let used: SlotSet = used.collect();
         engine.administer_cluster(|state| state.claim_loaded_slots(&used));
-        bus::start(&engine, listeners, tasks)?;
+        bus::start(&engine, tasks)?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
-    primary_link::start(acceptor.clone(), service.clone())
+    links::primary::start(acceptor.clone(), service.clone())
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
     if tcp_count > 0 {
         tracing::info!("Listening on port {}, bind {}, with {workers} workers", config.port, config.bind.join(" "));
@@ -212,42 +208,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     tracing::info!("To try it: {}", example_command(&config));
     daemon::notify_supervisor(&config, "STATUS=Ready to accept connections\nREADY=1\n");
 
-    loop {
-        let request = signals.wait_for_shutdown(&engine).await;
-        tracing::warn!("User requested shutdown...");
-        let (saving, kind) = (service.clone(), request.kind);
-        let hands_over = !request.is_urgent;
-        let mut shutdown = Box::pin(async {
-            if hands_over {
-                bus::hand_over(&engine).await;
-            }
-            tokio::task::spawn_blocking(move || saving.shut_down(kind)).await
-        });
-        let outcome = tokio::select! {
-            outcome = &mut shutdown => outcome,
-            () = wait_for_no_save(&engine) => {
-                let unsaved = service.clone();
-                let outcome = tokio::task::spawn_blocking(move || unsaved.shut_down(ShutdownKind::NoSave)).await;
-                persistence::snapshot::remove_temporary(&engine.config.load());
-                outcome
-            }
-            () = signals.wait_for_second_sigint() => {
-                tracing::warn!("You insist... exiting now.");
-                persistence::snapshot::remove_temporary(&engine.config.load());
-                std::process::exit(1);
-            }
-        };
-        match outcome {
-            Ok(Ok(())) => break,
-            Ok(Err(reason)) => {
-                tracing::error!(
-                    "Error trying to save the DB, can't exit: {reason}. SHUTDOWN NOSAVE stops without a snapshot."
-                );
-                request.report_failure();
-            }
-            Err(panic) => return Err(format!("The shutdown has panicked: {panic}")),
-        }
-    }
+    shutdown::wait_and_shut_down(&engine, &service, &mut signals).await?;
     // Tell the supervisor only after the shutdown has succeeded. If the shutdown fails, the server continues, and the
     // supervisor must not end the process.
     daemon::notify_supervisor(&config, "STOPPING=1\n");
@@ -263,13 +224,6 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     tracing::warn!("Cairn is now ready to exit, bye bye...");
     // The workers are still running. The exit stops them.
     std::process::exit(0)
-}
-
-/// Returns when a script is busy and a client has sent SHUTDOWN NOSAVE.
-async fn wait_for_no_save(engine: &Engine) {
-    while !(engine.scripting.busy.is_busy() && engine.shutdown.has_no_save_request()) {
-        tokio::time::sleep(SCHEDULED_POLL).await;
-    }
 }
 
 fn because(directive: &str, reason: &str) -> (String, String) {
@@ -406,80 +360,13 @@ fn example_command(config: &Config) -> String {
 fn show_banner(config: &Config) {
     let banner = format!(
         "\n        /\\\n       /  \\        Cairn {} ({} bit)\n      /____\\\n     \
-         (______)      Running in standalone mode\n    \
+         (______)      Running in {} mode\n    \
          (________)     Port: {}\n   (__________)    PID: {}\n\n",
         CAIRN_VERSION,
         usize::BITS,
+        if config.cluster_enabled { "cluster" } else { "standalone" },
         config.port,
         std::process::id()
     );
     tracing::info!("{banner}");
-}
-
-/// The signals that the server handles.
-struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    /// Ignored. The terminal sends this signal when it closes.
-    _hangup: Signal,
-    /// True if a signal has started the current shutdown.
-    is_shutdown_requested: bool,
-}
-
-impl Signals {
-    fn watch() -> Result<Signals, String> {
-        let watch = |kind| signal(kind).map_err(|error| format!("Can't watch for signals: {error}"));
-        Ok(Signals {
-            terminate: watch(SignalKind::terminate())?,
-            interrupt: watch(SignalKind::interrupt())?,
-            _hangup: watch(SignalKind::hangup())?,
-            is_shutdown_requested: false,
-        })
-    }
-
-    /// Waits for the command SHUTDOWN or a signal.
-    async fn wait_for_shutdown(&mut self, engine: &Engine) -> ShutdownRequest {
-        self.is_shutdown_requested = false;
-        tokio::select! {
-            request = engine.shutdown.wait_for_request() => request,
-            (kind, is_urgent) = self.wait_for_signal(engine) => ShutdownRequest::from_signal(kind, is_urgent),
-        }
-    }
-
-    /// Waits for a signal that SHUTDOWN ABORT does not cancel. The result is true if the process must end at once.
-    async fn wait_for_signal(&mut self, engine: &Engine) -> (ShutdownKind, bool) {
-        loop {
-            let flags = tokio::select! {
-                _ = self.terminate.recv() => {
-                    tracing::warn!("Received SIGTERM scheduling shutdown...");
-                    engine.config.load().shutdown_on_sigterm
-                }
-                _ = self.interrupt.recv() => {
-                    tracing::warn!("Received SIGINT scheduling shutdown...");
-                    engine.config.load().shutdown_on_sigint
-                }
-            };
-            self.is_shutdown_requested = true;
-            engine.shutdown.schedule();
-            while engine.shutdown.paused.load(Ordering::Relaxed) && engine.shutdown.is_scheduled() {
-                tokio::time::sleep(SCHEDULED_POLL).await;
-            }
-            if engine.shutdown.take_scheduled() {
-                let kind = ShutdownKind::from_options(flags.save, flags.nosave, &engine.config.load());
-                return (kind, flags.now || flags.force);
-            }
-        }
-    }
-
-    /// During a shutdown, waits for a SIGINT that is not the first signal. As in Redis, only SIGINT forces the exit.
-    /// Service managers can repeat SIGTERM, and this must not lose data.
-    async fn wait_for_second_sigint(&mut self) {
-        loop {
-            tokio::select! {
-                _ = self.terminate.recv() => {}
-                _ = self.interrupt.recv() => if self.is_shutdown_requested { return },
-            }
-            self.is_shutdown_requested = true;
-        }
-    }
 }

@@ -6,4 +6,5 @@ pub mod cron;
 pub mod daemon;
 pub mod logging;
 mod oom_score;
+mod shutdown;
 mod title;

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Node, Reply, SILENT_TIMEOUT, Server, check, run_on_owner, start_cluster, wait_until, wait_within,
+    Node, Reply, SILENT_TIMEOUT, Server, check, free_port, run_on_owner, start_cluster, start_cluster_with, wait_until,
+    wait_within,
 };
 
 #[test]
@@ -153,4 +154,78 @@ fn nodes_of_redis_and_cairn_share_a_cluster() {
     wait_within(SILENT_TIMEOUT, "Redis replaces the killed Cairn node", || {
         run_on_owner(&nodes[3..], "SET foo again").is_some()
     });
+}
+
+/// Opens the slot of "bar" on both nodes, and moves one key.
+fn move_key(source: &Node, target: &Node, key: &str) {
+    assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 IMPORTING {}", source.id())), Reply::ok());
+    assert_eq!(source.run(&format!("CLUSTER SETSLOT 5061 MIGRATING {}", target.id())), Reply::ok());
+    assert_eq!(source.run(&format!("MIGRATE 127.0.0.1 {} {key} 0 5000", target.server.port())), Reply::ok());
+}
+
+#[test]
+fn a_blocked_reader_follows_its_stream() {
+    let nodes = start_cluster("cc", 2);
+    let (mut client, mut blocked) = (nodes[0].server.client(), nodes[0].server.client());
+    assert_eq!(client.run("XGROUP CREATE bar group $ MKSTREAM"), Reply::ok());
+    blocked.send_line("XREADGROUP GROUP group reader BLOCK 0 STREAMS bar >");
+    wait_until("the reader is blocked", || client.info("clients", "blocked_clients") == "1");
+    move_key(&nodes[0], &nodes[1], "bar");
+    assert_eq!(blocked.reply().error(), format!("ASK 5061 127.0.0.1:{}", nodes[1].server.port()));
+}
+
+#[test]
+fn a_move_continues_after_failovers_of_both_sides() {
+    let nodes = start_cluster("cccc", 2);
+    assert_eq!(nodes[0].run("MSET {bar}1 a {bar}2 b"), Reply::ok());
+    move_key(&nodes[0], &nodes[1], "{bar}1");
+    for (replica, key) in [(2, "hello"), (3, "foo")] {
+        let mut client = nodes[replica].server.client();
+        assert_eq!(client.run("CLUSTER FAILOVER"), Reply::ok());
+        // Clients get no other error than MOVED.
+        let started = Instant::now();
+        while let reply = client.run(&format!("SET {key} 1"))
+            && reply.is_error()
+        {
+            assert!(reply.error().starts_with("MOVED") && started.elapsed() < SILENT_TIMEOUT, "{reply:?}");
+        }
+        wait_until("the old primary is a replica", || !nodes[replica - 2].is_primary());
+    }
+    let (source, target) = (&nodes[2], &nodes[3]);
+    let ask = format!("ASK 5061 127.0.0.1:{}", target.server.port());
+    wait_until("the source knows the new target", || source.run("GET {bar}1").error() == ask);
+    assert_eq!(source.run("GET {bar}2"), Reply::bulk("b"));
+    let mut client = target.server.client();
+    assert_eq!((client.run("ASKING"), client.run("GET {bar}1")), (Reply::ok(), Reply::bulk("a")));
+}
+
+#[test]
+fn a_replica_does_not_copy_a_new_node_at_the_address_of_its_primary() {
+    let mut nodes = start_cluster("cc", 1);
+    assert_eq!((nodes[0].run("SET key value"), nodes[0].run("WAIT 1 5000")), (Reply::ok(), Reply::Integer(1)));
+    nodes[0].server.kill();
+    let stranger = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+    assert_eq!(stranger.client().run(&format!("CONFIG SET port {}", nodes[0].server.port())), Reply::ok());
+    wait_until("the replica refuses", || nodes[1].server.log().contains("another node has this address now"));
+    assert_eq!(nodes[1].run("DBSIZE"), Reply::Integer(1));
+}
+
+#[test]
+fn a_primary_without_a_log_that_restarts_at_once_does_not_empty_its_replica() {
+    let mut nodes = start_cluster_with("cccc", 3, &["--appendonly", "no"]);
+    assert_eq!((nodes[0].run("SET bar value"), nodes[0].run("WAIT 1 5000")), (Reply::ok(), Reply::Integer(1)));
+    nodes[0].server.kill();
+    nodes[0].restart();
+    wait_until("the key is served", || run_on_owner(&nodes, "GET bar") == Some(Reply::bulk("value")));
+}
+
+#[test]
+fn a_primary_with_an_endless_script_is_replaced() {
+    let nodes = start_cluster_with("cccc", 3, &["--cluster-node-timeout", "3000", "--busy-reply-threshold", "100"]);
+    let mut client = nodes[0].server.client();
+    client.send_line("EVAL \"while true do end\" 1 bar");
+    wait_within(SILENT_TIMEOUT, "the replica has taken over", || nodes[3].is_primary());
+    assert_eq!(nodes[0].run("SCRIPT KILL"), Reply::ok());
+    assert!(client.reply().is_error());
+    wait_until("the old primary is a replica", || !nodes[0].is_primary());
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{Client, DataDirectory, Server, wait_until};
+use crate::support::{Client, DataDirectory, Reply, Server, free_port, wait_until};
 
 fn run(arguments: &[&str]) -> Output {
     let output = Command::new(env!("CARGO_BIN_EXE_cairn")).arg("cluster").args(arguments).output();
@@ -133,10 +133,17 @@ fn nodes_are_added_and_removed() {
     let started = cluster.up(&["--replicas", "0"]);
     assert!(started.status.success(), "{}", text(&started));
     // Two new nodes: a primary without slots, and its replica.
-    let servers = [(); 2].map(|()| Server::start_with(&["--cluster-enabled", "yes"]));
+    let servers =
+        [(); 2].map(|()| Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]));
     let ids = servers.each_ref().map(|server| server.client().run("CLUSTER MYID").text().to_owned());
     let addresses = servers.each_ref().map(|server| format!("127.0.0.1:{}", server.port()));
     let seed = cluster.address();
+    let refused = run(&["add", &addresses[0], &seed, "--replica-of", "nobody"]);
+    assert!(text(&refused).contains("not the id of a working primary"), "{}", text(&refused));
+    assert_eq!(servers[0].client().run("CLUSTER ADDSLOTS 5"), Reply::ok());
+    let refused = run(&["add", &addresses[0], &seed]);
+    assert!(text(&refused).contains("is not empty"), "{}", text(&refused));
+    assert_eq!(servers[0].client().run("CLUSTER DELSLOTS 5"), Reply::ok());
     for arguments in [vec!["add", &addresses[0], &seed], vec!["add", &addresses[1], &seed, "--replica-of", &ids[0]]] {
         let added = run(&arguments);
         assert!(added.status.success(), "{}", text(&added));
@@ -151,5 +158,8 @@ fn nodes_are_added_and_removed() {
         wait_until("all nodes have forgotten them", || {
             cluster.client(node).run("CLUSTER NODES").text().lines().count() == 3
         });
+        assert_eq!(cluster.client(node).run(&format!("CLUSTER FORGET {}", ids[0])), Reply::ok());
     }
+    let added_again = run(&["add", &addresses[0], &seed]);
+    assert!(added_again.status.success(), "{}", text(&added_again));
 }

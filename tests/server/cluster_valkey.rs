@@ -183,6 +183,11 @@ fn test_replication(is_cairn_primary: bool) {
     check_hashes(&mut reader, 2);
     assert_same_as_redis(&mut cairn.client(), valkey, describe_replicated);
     for key in writer.run("KEYS *").items() {
+        // The comparison above has updated the cached count of HyperLogLogs, but only in Cairn.
+        let value = writer.command(&[&b"GET"[..], key.bytes()].map(Vec::from));
+        if matches!(value, Reply::Bulk(bytes) if bytes.starts_with(b"HYLL")) {
+            continue;
+        }
         let command = [b"DEBUG", &b"DIGEST-VALUE"[..], key.bytes()].map(Vec::from);
         assert_eq!(writer.command(&command), reader.command(&command), "{key:?}");
     }

@@ -2,8 +2,8 @@
 
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
-use crate::cluster::NodeId;
 use crate::cluster::message::{Body, Message};
+use crate::cluster::{ClusterState, NodeId};
 
 /// Returns every 64th slot. Reading all slots would take too long. Operators also move only these slots.
 pub fn sample_slots() -> impl Iterator<Item = SlotId> {
@@ -74,6 +74,20 @@ impl World {
             let vote = (message.header.sender, message.header.current_epoch);
             assert!(self.votes.insert(vote), "the node {} has voted twice in epoch {}", vote.0, vote.1);
         }
+    }
+
+    /// Panics if a power failure would change the role, the epoch or the last vote of a node, or take a slot from it.
+    pub fn check_synced_config(&self, id: MachineId) {
+        let machine = &self.machines[id];
+        let Some(state) = machine.state.as_ref().filter(|_| !machine.synced_config.is_empty()) else { return };
+        let stored = ClusterState::from_config_text(&machine.synced_config, machine.settings.clone(), 0);
+        let stored = stored.expect("its own file is valid");
+        let promises = |state: &ClusterState| {
+            let epoch = state.myself().is_primary().then_some(state.myself().config_epoch);
+            (state.my_primary().map(|key| state.node(key).id), epoch, state.last_vote_epoch)
+        };
+        assert_eq!(promises(&stored), promises(state), "the disk of {id} is out of date");
+        assert!(state.myself().slots.iter().all(|slot| stored.is_mine(slot)), "the disk of {id} lacks a slot");
     }
 
     /// Panics if a replica becomes the primary without the data of its shard, and no operator has forced this.

@@ -17,10 +17,10 @@
 
 mod checks;
 mod data;
+mod large_clusters;
 mod network;
 mod operator;
 mod random_failures;
 mod scenarios;
 mod single_node;
-mod traffic;
 mod world;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::world::{Event, MachineId, World};
-use crate::cluster::message::Message;
+use crate::cluster::message::{Body, Message};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::step::{Input, LinkId, PeerAddress};
 use crate::cluster::wire;
@@ -15,6 +15,9 @@ const CONNECT_TIMEOUT_MS: u64 = 1000;
 /// If the network is interrupted, a machine notices after this time that the other one has closed a connection.
 const CLOSE_TIMEOUT_MS: u64 = 60_000;
 const LATENCY_MS: u64 = 2;
+/// Only messages from and to this number of machines are encoded and decoded. The last heartbeats of all connections of
+/// a large cluster would not fit into memory.
+pub const ENCODING_MACHINES: usize = 10;
 
 /// One end of a connection: a machine, and the id of the connection in its process.
 pub type End = (MachineId, LinkId);
@@ -33,10 +36,29 @@ pub struct Network {
     /// Time when the last message of a connection arrives. Later messages must not arrive earlier.
     arrivals_ms: BTreeMap<End, u64>,
     heartbeats: BTreeMap<End, ShortHeartbeats>,
-    /// Number of bytes that all machines have sent.
+    /// Number of bytes that the first [`ENCODING_MACHINES`] have sent.
     pub sent_bytes: u64,
+    /// Number of messages that these machines have sent.
+    pub sent_messages: u64,
+    /// If true, all messages except heartbeats arrive twice.
+    pub duplicates: bool,
     /// If true, no machine says that it is Cairn. So the others treat it like a node of Redis.
     pub looks_like_redis: bool,
+}
+
+impl Network {
+    /// Returns the message as the receiver decodes it.
+    fn transfer(&mut self, from: End, to: End, message: &Message) -> Message {
+        if from.0.min(to.0) >= ENCODING_MACHINES {
+            return message.clone();
+        }
+        let mut bytes = self.heartbeats.entry(from).or_default().shorten(&Arc::new(wire::encode(message))).to_vec();
+        if from.0 < ENCODING_MACHINES {
+            self.sent_bytes += bytes.len() as u64;
+            self.sent_messages += 1;
+        }
+        self.heartbeats.entry(to).or_default().decode(&mut bytes).expect("a valid message")
+    }
 }
 
 impl World {
@@ -109,13 +131,11 @@ impl World {
     pub fn send(&mut self, from: MachineId, links: &[LinkId], message: &Message) {
         let mut message = message.clone();
         message.header.is_cairn = !self.network.looks_like_redis;
-        let complete = Arc::new(wire::encode(&message));
-        for link in links {
+        let is_repeated = self.network.duplicates && !matches!(message.body, Body::Heartbeat { .. });
+        for link in links.iter().chain(if is_repeated { links } else { &[] }) {
             let end = (from, *link);
             let Some(to) = self.network.peers.get(&end).copied() else { continue };
-            let mut bytes = self.network.heartbeats.entry(end).or_default().shorten(&complete).to_vec();
-            self.network.sent_bytes += bytes.len() as u64;
-            let message = self.network.heartbeats.entry(to).or_default().decode(&mut bytes).expect("a valid message");
+            let message = self.network.transfer(end, to, &message);
             if self.network.cut.contains(&(from, to.0)) || self.network.stalled.contains_key(&end) {
                 self.network.stalled.entry(end).or_default().push(message);
             } else {

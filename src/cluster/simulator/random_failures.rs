@@ -93,11 +93,12 @@ fn log_fault(world: &World, fault: &str) {
 }
 
 fn run_seed(seed: u64) {
-    let (primaries, replicas) = [(3, 1), (3, 2), (5, 1)][seed as usize % 3];
+    let (primaries, replicas) = [(3, 1), (3, 2), (5, 1), (3, 0), (4, 1)][seed as usize % 5];
     let timeout_ms = if seed.is_multiple_of(2) { 15_000 } else { 2000 };
     let settings = Settings { node_timeout_ms: timeout_ms, ..Settings::default() };
     let mut world = World::new(seed, primaries * (replicas + 1), &settings);
     world.create_cluster(primaries, replicas);
+    world.network.duplicates = seed.is_multiple_of(3);
     for _ in 0..FAULTS {
         let fault = random_fault(&mut world);
         log_fault(&world, &fault);

@@ -16,13 +16,17 @@ fn small_cluster(seed: u64, settings: &Settings) -> World {
     world
 }
 
+fn first_slot() -> SlotId {
+    SlotId::all().next().expect("slot 0")
+}
+
 fn is_replica(world: &World, id: MachineId) -> bool {
     world.machines[id].state.as_ref().is_some_and(|state| state.myself().is_replica())
 }
 
 /// Returns the time until a machine accepts writes for slot 0, which machine 0 served before.
 fn failover_ms(world: &mut World) -> u64 {
-    let slot = SlotId::all().next().expect("slot 0");
+    let slot = first_slot();
     world.run_until(60_000, |world| world.writer(slot).is_some())
 }
 
@@ -87,7 +91,7 @@ fn a_cluster_heals_after_all_addresses_have_changed() {
 fn an_importing_node_accepts_the_successor_of_a_failed_source() {
     let mut world = small_cluster(4, &settings(15_000));
     world.run(5000);
-    let (slot, source, successor) = (SlotId::all().next().expect("slot 0"), world.id_of(0), world.id_of(3));
+    let (slot, source, successor) = (first_slot(), world.id_of(0), world.id_of(3));
     world.administer(1, |state| state.set_slot(slot, SlotChange::ImportingFrom(source), false)).unwrap();
     world.kill(0);
     world.run_until(20_000, |world| {
@@ -136,4 +140,70 @@ fn a_primary_that_loses_its_disk_is_replaced() {
         let mut others = world.machines[1..].iter().filter_map(|machine| machine.state.as_ref());
         others.clone().count() == 5 && others.all(|state| state.is_ok())
     });
+}
+
+#[test]
+fn a_lagging_replica_takes_over_only_after_the_node_timeout() {
+    for is_restarted in [true, false] {
+        let mut world = small_cluster(7, &settings(15_000));
+        world.network.cut.extend([(0, 3), (3, 0)]);
+        world.run(10_000);
+        world.kill(0);
+        world.repair_network();
+        world.run(5000);
+        assert!(is_replica(&world, 3));
+        assert!(world.accepts_writes(1) && world.accepts_writes(2), "the other slots are still served");
+        if is_restarted {
+            world.start(0);
+        }
+        world.run_until(15_000, |world| world.accepts_writes(if is_restarted { 0 } else { 3 }));
+    }
+}
+
+#[test]
+fn slots_keep_an_owner_if_the_claim_of_the_successor_is_late() {
+    let mut world = small_cluster(8, &settings(15_000));
+    world.run(3000);
+    world.network.latencies_ms.insert((3, 4), 1000);
+    world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    for _ in 0..3000 {
+        world.run(1);
+        assert!(world.running().all(|(_, state)| state.is_ok()));
+    }
+    assert!(world.accepts_writes(3));
+}
+
+#[test]
+fn a_primary_that_misses_the_end_of_a_manual_failover_accepts_no_writes() {
+    let mut world = small_cluster(9, &settings(15_000));
+    world.run(3000);
+    world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    while !world.machines[0].state.as_ref().unwrap().manual_failover.is_paused() {
+        world.run(1);
+    }
+    world.network.cut.extend((1..6).map(|other| (other, 0)));
+    let offset = world.machines[0].data.offset;
+    world.machines[3].data.offset = offset;
+    world.run(20_000);
+    assert!(world.accepts_writes(3) && world.machines[0].data.offset == offset);
+}
+
+#[test]
+fn a_returning_primary_does_not_ask_for_votes_against_its_failed_successor() {
+    let mut world = small_cluster(10, &settings(2000));
+    world.kill(0);
+    failover_ms(&mut world);
+    world.kill(3);
+    // Machine 0 notices the failure of machine 3 before it learns of the failover.
+    world.network.cut.extend((1..6).map(|other| (other, 0)));
+    world.start(0);
+    world.run(5000);
+    let successor =
+        world.machines[1].state.as_ref().map(|state| state.node(state.owner(first_slot()).unwrap()).clone());
+    let successor = successor.unwrap();
+    world.administer(0, |state| {
+        state.on_fail_message(successor.id);
+        state.on_update(successor.id, successor.config_epoch, &successor.slots);
+    });
+    assert!(is_replica(&world, 0) && !world.machines[0].state.as_ref().unwrap().election.is_asking());
 }

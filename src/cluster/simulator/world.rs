@@ -39,7 +39,7 @@ pub struct Machine {
     /// The file nodes.conf.
     config: String,
     /// The content of nodes.conf that is certainly on the disk.
-    synced_config: String,
+    pub synced_config: String,
     pub settings: Settings,
     pub ip: String,
     /// A paused process does nothing, but its connections stay open.
@@ -143,8 +143,15 @@ impl World {
 
     /// Ends the process, and loses what was not synced to the disk.
     pub fn cut_power(&mut self, id: MachineId) {
+        self.check_synced_config(id);
         self.kill(id);
         self.machines[id].config = self.machines[id].synced_config.clone();
+    }
+
+    /// Ends the process, and replaces its nodes.conf.
+    pub fn install_config(&mut self, id: MachineId, config: String) {
+        self.kill(id);
+        (self.machines[id].config, self.machines[id].synced_config) = (config.clone(), config);
     }
 
     /// Ends the process, and removes its files. After its next start, the node has a new id.

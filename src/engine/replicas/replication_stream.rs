@@ -335,6 +335,11 @@ impl ReplicationStream {
         self.append_with(|state| state.write(bytes));
     }
 
+    /// Asks all replicas to send their offsets.
+    pub fn request_acks(&self) {
+        self.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
+    }
+
     /// Appends a command that needs no database. Does nothing if the stream does not accept effects.
     pub fn append_control(&self, arguments: &[&[u8]]) {
         if !self.accepts_effects() {

@@ -39,6 +39,8 @@ const LINE_BYTES: usize = 32;
 const POSITIONS_MAX: usize = 254;
 /// Minimum time between two positions. `hz` determines how often the background thread runs.
 const PERIOD_MS: u64 = 50;
+/// Time between two positions with `hz 1`.
+const PERIOD_MS_MAX: u64 = 1000;
 const FILE_BYTES: usize = (POSITIONS_MAX + 2) * LINE_BYTES;
 /// A replica receives the stream if its last acknowledgement is not older than this.
 const ACK_AGE_MAX_S: u64 = 2;
@@ -106,6 +108,13 @@ impl PositionState {
                 self.must_save = true;
             }
         }
+    }
+
+    /// Adds the end of the stream. The time of the last position must remain a time at which there was a replica.
+    fn add_last(&mut self, now_ms: u64, offset: u64) {
+        let Some(last) = self.positions.back() else { return };
+        let has_replica = now_ms <= self.last_call_ms + PERIOD_MS_MAX;
+        self.add(StreamPosition { time_ms: if has_replica { now_ms + 1 } else { last.time_ms }, offset });
     }
 
     fn encode(&self) -> String {
@@ -245,8 +254,8 @@ impl Engine {
     pub fn record_last_stream_position(&self) {
         let mut state = self.replication.stream_positions.0.lock();
         let is_same_stream = state.replication_id == self.replication.ids.lock().current;
-        if is_same_stream && !state.positions.is_empty() {
-            state.add(StreamPosition { time_ms: clock::unix_ms() + 1, offset: self.feeds.replication_stream.end() });
+        if is_same_stream {
+            state.add_last(clock::unix_ms(), self.feeds.replication_stream.end());
         }
         self.save_stream_positions(&mut state);
     }
@@ -260,6 +269,14 @@ mod tests {
         let mut state = PositionState { replication_id: "abc".into(), ..PositionState::default() };
         of.iter().for_each(|(time_ms, offset)| state.add(StreamPosition { time_ms: *time_ms, offset: *offset }));
         StreamPositions(Mutex::new(state))
+    }
+
+    #[test]
+    fn changes_after_the_loss_of_all_replicas_are_unshared() {
+        let positions = positions(&[(10_000, 1), (20_000, 2)]);
+        positions.0.lock().last_call_ms = 20_000;
+        positions.0.lock().add_last(45_000, 9);
+        assert_eq!(positions.unshared_history(None, 50_000).unwrap().since_ms, 20_000 - LOSS_DELAY_MS);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::NodeArguments;
 use super::client::Client;
-use super::view::{self, NodeView};
+use super::view::{self, NodeReport, NodeView};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
@@ -15,9 +15,7 @@ struct Problem {
 pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
     let nodes = view::read(&mut client)?;
-    let problems = find_problems(&nodes, &node.node, |node_view| {
-        Client::connect(&node_view.address, node.password.as_deref()).and_then(|mut client| view::read(&mut client))
-    });
+    let problems = find_problems(&nodes, &view::read_reports(&nodes, node.password.as_deref()), &node.node);
     for problem in &problems {
         println!("{}\n    {}", problem.what, problem.remedy);
     }
@@ -28,12 +26,8 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     Ok(ToolStatus::Damaged)
 }
 
-/// Returns the problems of the cluster. `read_view` asks a node for its view of the cluster.
-fn find_problems(
-    nodes: &[NodeView],
-    any_node: &str,
-    read_view: impl Fn(&NodeView) -> Result<Vec<NodeView>, String>,
-) -> Vec<Problem> {
+/// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
+fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any_node: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |what: String, remedy: String| problems.push(Problem { what, remedy });
     let covered: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
@@ -45,23 +39,33 @@ fn find_problems(
         };
         report(format!("{lost} slots are not served."), remedy);
     }
-    for node in nodes {
+    for (node, own) in nodes.iter().zip(reports) {
         let (name, id) = (&node.address, &node.id);
+        if node.has("noaddr") && node.slot_count() == 0 {
+            report(format!("Another node has the address of {id}."), format!("cairn cluster remove {id} {any_node}"));
+            continue;
+        }
         if node.has("fail") || node.has("fail?") {
-            let remedy = match node.slot_count() {
-                0 => format!("Start it again, or remove it: cairn cluster remove {id} {any_node}"),
-                _ => "Start it again, or one of its replicas. Otherwise the data of its slots is lost.".into(),
+            let replica = replicas_of(nodes, node).next();
+            let remedy = match (node.slot_count(), replica) {
+                (0, _) => format!("Start it again, or remove it: cairn cluster remove {id} {any_node}"),
+                (_, Some(replica)) => format!(
+                    "Start it again. If that is impossible and {0} does not take over, see the server log of {0}. \
+                     CLUSTER FAILOVER FORCE there replaces the primary, but loses the writes that {0} lacks.",
+                    replica.address
+                ),
+                _ => "Start it again. If that is impossible, start one of its replicas and check again.".into(),
             };
             report(format!("{name} does not answer the other nodes."), remedy);
             continue;
         }
-        for slot in &node.moving {
+        // Only the node itself lists its open slots.
+        for slot in own.iter().filter_map(NodeReport::myself).flat_map(|myself| &myself.moving) {
             report(format!("{name} has an unfinished move: {slot}."), format!("redis-cli --cluster fix {any_node}"));
         }
-        let replicas = nodes.iter().filter(|other| other.primary.as_ref() == Some(id) && !other.has("fail"));
-        if node.slot_count() > 0 && replicas.count() == 0 {
+        if node.slot_count() > 0 && replicas_of(nodes, node).next().is_none() {
             report(
-                format!("{name} has no replica. If it fails, its slots are lost."),
+                format!("{name} has no replica. If it fails, its slots are unavailable."),
                 format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}"),
             );
         }
@@ -71,16 +75,28 @@ fn find_problems(
             owners.sort();
             owners
         };
-        match read_view(node) {
-            Err(error) => report(format!("{error}."), "Check the port and the password of this node.".into()),
-            Ok(view) if owners(&view) != owners(nodes) => report(
+        match own {
+            Err(error) => report(format!("{error}."), "Check that this node runs, and its port and password.".into()),
+            Ok(own) if owners(&own.view) != owners(nodes) => report(
                 format!("{name} sees other owners of slots than {any_node}."),
                 "Wait some seconds. If it stays so, check the connections between the bus ports.".into(),
+            ),
+            Ok(own) if own.is_link_down() => report(
+                format!("{name} does not receive the writes of its primary."),
+                "Wait for the end of its full sync. If there is none, check its masterauth and its server log.".into(),
+            ),
+            Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
+                format!("{name} cannot write to its disk."),
+                "Check its free disk space and its server log.".into(),
             ),
             Ok(_) => {}
         }
     }
     problems
+}
+
+fn replicas_of<'n>(nodes: &'n [NodeView], primary: &'n NodeView) -> impl Iterator<Item = &'n NodeView> {
+    nodes.iter().filter(|other| other.primary.as_ref() == Some(&primary.id) && !other.has("fail"))
 }
 
 #[cfg(test)]
@@ -91,6 +107,7 @@ mod tests {
         NodeView {
             id: id.into(),
             address: format!("{id}:1"),
+            bus_port: "2".into(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: primary.map(str::to_owned),
             is_connected: true,
@@ -100,17 +117,29 @@ mod tests {
     }
 
     fn found(nodes: &[NodeView]) -> Vec<String> {
-        find_problems(nodes, "a:1", |_| Ok(nodes.to_vec())).into_iter().map(|problem| problem.what).collect()
+        found_with(nodes, "")
+    }
+
+    /// `info` is the reply of the replicas to INFO.
+    fn found_with(nodes: &[NodeView], info: &str) -> Vec<String> {
+        let report = |at: usize| {
+            let mut view = nodes.to_vec();
+            view[at].flags.push("myself".into());
+            Ok(NodeReport { view, info: if nodes[at].has("slave") { info.into() } else { String::new() } })
+        };
+        let reports: Vec<_> = (0..nodes.len()).map(report).collect();
+        find_problems(nodes, &reports, "a:1").into_iter().map(|problem| problem.what).collect()
     }
 
     #[test]
     fn each_problem_is_found() {
-        let mut nodes = vec![node("a", "myself,master", None, &[(0, 16_383)]), node("b", "slave", Some("a"), &[])];
+        let mut nodes = vec![node("a", "master", None, &[(0, 16_383)]), node("b", "slave", Some("a"), &[])];
         assert!(found(&nodes).is_empty());
+        assert_eq!(found_with(&nodes, "master_link_status:down"), ["b:1 does not receive the writes of its primary."]);
         nodes[1].flags = vec!["slave".into(), "fail".into()];
         assert_eq!(
             found(&nodes),
-            ["a:1 has no replica. If it fails, its slots are lost.", "b:1 does not answer the other nodes."]
+            ["a:1 has no replica. If it fails, its slots are unavailable.", "b:1 does not answer the other nodes."]
         );
         nodes[1].flags = vec!["slave".into()];
         nodes[0].ranges = vec![(0, 16_382)];

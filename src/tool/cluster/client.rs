@@ -1,7 +1,7 @@
 //! A connection to a server, for a few commands.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use redis_protocol::resp2::decode::decode;
@@ -21,11 +21,16 @@ pub struct Client {
 
 impl Client {
     pub fn connect(address: &str, password: Option<&str>) -> Result<Client, String> {
+        Client::connect_within(address, password, REPLY_TIMEOUT)
+    }
+
+    /// Like [`Client::connect`], with another time limit for each reply.
+    pub fn connect_within(address: &str, password: Option<&str>, timeout: Duration) -> Result<Client, String> {
         let failed = |error: std::io::Error| format!("{address}: {error}");
         let resolved =
             address.to_socket_addrs().map_err(failed)?.next().ok_or(format!("{address}: no such address"))?;
         let stream = TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT).map_err(failed)?;
-        stream.set_read_timeout(Some(REPLY_TIMEOUT)).map_err(failed)?;
+        stream.set_read_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut client = Client { address: address.to_owned(), stream, received: Vec::new() };
         if let Some(password) = password {
@@ -36,6 +41,11 @@ impl Client {
 
     pub fn host(&self) -> &str {
         self.address.rsplit_once(':').map_or("", |(host, _)| host)
+    }
+
+    /// Returns the IP address and the port of the server.
+    pub fn peer(&self) -> Result<SocketAddr, String> {
+        self.stream.peer_addr().map_err(|error| format!("{}: {error}", self.address))
     }
 
     pub fn to_node(node: &NodeArguments) -> Result<Client, String> {
@@ -57,9 +67,13 @@ impl Client {
                 };
             }
             let mut chunk = [0; 16 * 1024];
-            match self.stream.read(&mut chunk).map_err(|error| format!("{address}: {error}"))? {
-                0 => return Err(format!("{address}: the connection was closed")),
-                count => self.received.extend_from_slice(&chunk[..count]),
+            match self.stream.read(&mut chunk) {
+                Ok(0) => return Err(format!("{address}: the connection was closed")),
+                Ok(count) => self.received.extend_from_slice(&chunk[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return Err(format!("{address} does not answer"));
+                }
+                Err(error) => return Err(format!("{address}: {error}")),
             }
         }
     }

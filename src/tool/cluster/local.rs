@@ -93,7 +93,14 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     }
     for port in &ports {
         let mut node = Client::connect(&address(*port), None)?;
-        wait(&format!("the node on port {port} to accept commands"), || Ok(accepts_commands(&mut node)))?;
+        wait(&format!("the node on port {port} to accept commands"), || Ok(accepts_commands(&mut node))).map_err(|reason| {
+            format!(
+                "{reason}\n`cairn cluster check {}` shows why. To begin again without any data, stop the nodes with \
+                 `cairn cluster down`, and remove the directory {}.",
+                address(*port),
+                arguments.dir.display()
+            )
+        })?;
     }
     let (first, dir) = (ports[0], arguments.dir.display());
     println!(

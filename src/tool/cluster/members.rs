@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::NodeArguments;
 use super::client::Client;
-use super::view;
+use super::view::{self, NodeReport, NodeView};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 
@@ -26,28 +26,52 @@ pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>
 pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
     let mut new = Client::connect(new_node, node.password.as_deref())?;
-    let known = Client::field(&new.text(&["CLUSTER", "INFO"])?, "cluster_known_nodes");
-    if known != "1" {
-        return Err(format!("{new_node} is already part of a cluster with {known} nodes"));
+    let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
+    let mut members = view::read(&mut client)?;
+    members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
+    if let Some(primary) = replica_of
+        && !members.iter().any(|member| member.id == primary && member.has("master"))
+    {
+        return Err(format!("{primary} is not the id of a working primary. See: cairn cluster status {}", node.node));
     }
-    let id = new.text(&["CLUSTER", "MYID"])?;
-    let (host, port) = new_node.rsplit_once(':').ok_or("use HOST:PORT for the new node")?;
-    client.run(&["CLUSTER", "MEET", host, port])?;
-    wait("joining", || Ok(view::read(&mut client)?.iter().any(|node| node.id == id)))?;
+    let address = new.peer()?;
+    client.run(&["CLUSTER", "MEET", &address.ip().to_string(), &address.port().to_string(), &bus_port])?;
+    wait(&format!("joining over the bus port {bus_port}"), || {
+        let known = view::read(&mut new)?;
+        Ok(members.iter().all(|member| known.iter().any(|node| node.id == member.id)))
+    })?;
     if let Some(primary) = replica_of {
-        wait("learning about the primary", || Ok(view::read(&mut new)?.iter().any(|node| node.id == primary)))?;
         new.run(&["CLUSTER", "REPLICATE", primary])?;
-        let is_known = |node: &view::NodeView| node.id == id && node.primary.as_deref() == Some(primary);
-        wait("telling the other nodes", || Ok(view::read(&mut client)?.iter().any(is_known)))?;
     }
+    // A move of slots fails as long as a node does not know the new node.
+    let is_known = |node: &NodeView| node.id == id && node.primary.as_deref() == replica_of;
+    wait("telling the other nodes", || {
+        let reports = view::read_reports(&members, node.password.as_deref());
+        Ok(reports.iter().flatten().all(|report| report.view.iter().any(is_known)))
+    })?;
     println!("{new_node} is part of the cluster, with the id {id}.");
+    if replica_of.is_none() {
+        println!("To give it slots: redis-cli --cluster rebalance {} --cluster-use-empty-masters", node.node);
+    }
     Ok(ToolStatus::Intact)
+}
+
+/// Checks that a node is empty and alone. If it had slots, either its keys or those of the cluster would be removed.
+fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, String> {
+    let report = NodeReport::read(client)?;
+    let [myself] = &report.view[..] else {
+        return Err(format!("{name} is already part of a cluster with {} nodes", report.view.len()));
+    };
+    match (myself.slot_count(), report.key_count()) {
+        (0, 0) => Ok(myself.clone()),
+        (slots, keys) => Err(format!("{name} is not empty: it has {slots} slots and {keys} keys")),
+    }
 }
 
 pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     let nodes = view::read(&mut Client::to_node(node)?)?;
     let removed = nodes.iter().find(|known| known.id == id).ok_or(format!("there is no node {id}"))?;
-    let is_lost = |node: &view::NodeView| node.slot_count() > 0 && node.has("fail");
+    let is_lost = |node: &NodeView| node.slot_count() > 0 && node.has("fail");
     let primary = nodes.iter().find(|known| removed.primary.as_ref() == Some(&known.id));
     if let Some(lost) = [Some(removed), primary].into_iter().flatten().find(|node| is_lost(node)) {
         return Err(format!(
@@ -67,14 +91,21 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     if let Some(replica) = nodes.iter().find(|known| known.primary.as_deref() == Some(id)) {
         return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address));
     }
-    for known in nodes.iter().filter(|known| known.id != id && !known.has("fail")) {
-        let forgotten = Client::connect(&known.address, node.password.as_deref())?.run(&["CLUSTER", "FORGET", id]);
-        // The nodes also tell each other whom they have forgotten.
-        forgotten.map(drop).or_else(|error| if error.contains("Unknown node") { Ok(()) } else { Err(error) })?;
+    // Connect to all nodes first, so that an error changes nothing.
+    let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
+    let connect = |known: &NodeView| Client::connect(&known.address, node.password.as_deref());
+    let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
+    // A node that does not answer needs no reset, and another node may have its address. With a new id, the node can
+    // join again at once.
+    if let Ok(mut client) = connect(removed)
+        && client.text(&["CLUSTER", "MYID"]).is_ok_and(|found| found == id)
+    {
+        client.run(&["CLUSTER", "RESET", "HARD"])?;
     }
-    // A node that does not answer any more needs no reset.
-    if let Ok(mut client) = Client::connect(&removed.address, node.password.as_deref()) {
-        client.run(&["CLUSTER", "RESET", "SOFT"])?;
+    for mut client in others {
+        // The nodes also tell each other whom they have forgotten.
+        let forgotten = client.run(&["CLUSTER", "FORGET", id]);
+        forgotten.map(drop).or_else(|error| if error.contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
     println!("{} is no longer part of the cluster.", removed.address);
     Ok(ToolStatus::Intact)

@@ -1,21 +1,24 @@
 //! `cairn cluster status`: a table of the nodes.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::time::Duration;
 
 use super::NodeArguments;
 use super::client::Client;
-use super::view::{self, NodeView};
+use super::view::{self, NodeReport, NodeView};
 use crate::tool::ToolStatus;
 
 const REFRESH: Duration = Duration::from_secs(1);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
-    let mut client = Client::to_node(node)?;
+    let (mut addresses, password) = (vec![node.node.clone()], node.password.as_deref());
     loop {
-        let (table, status) = table(&mut client, node.password.as_deref())?;
+        let (info, nodes) = read_from_any(&addresses, password)?;
+        addresses.splice(1.., nodes.iter().map(|node| node.address.clone()));
+        let (table, status) = table(&info, nodes, password);
         let mut out = std::io::stdout();
         let before = if watch { CLEAR_SCREEN } else { "" };
         if write!(out, "{before}{table}").and_then(|()| out.flush()).is_err() || !watch {
@@ -25,35 +28,36 @@ pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
     }
 }
 
-/// Values from the INFO reply of a node.
-struct NodeDetails {
-    keys: String,
-    memory: String,
-    offset: u64,
+/// Returns CLUSTER INFO and the view of the first node that answers.
+fn read_from_any(addresses: &[String], password: Option<&str>) -> Result<(String, Vec<NodeView>), String> {
+    let read = |address: &String| {
+        let mut client = Client::connect(address, password)?;
+        Ok((client.text(&["CLUSTER", "INFO"])?, view::read(&mut client)?))
+    };
+    read(&addresses[0]).or_else(|error: String| addresses[1..].iter().find_map(|other| read(other).ok()).ok_or(error))
 }
 
-fn details(node: &NodeView, password: Option<&str>) -> Result<NodeDetails, String> {
-    let mut client = Client::connect(&node.address, password)?;
-    let info = client.text(&["INFO"])?;
-    let keys = Client::field(&info, "db0");
-    let keys = keys.split([',', '=']).nth(1).unwrap_or("0").to_owned();
-    let offset_name = if node.primary.is_some() { "slave_repl_offset" } else { "master_repl_offset" };
-    let offset = Client::field(&info, offset_name).parse().unwrap_or(0);
-    Ok(NodeDetails { keys, memory: Client::field(&info, "used_memory_human"), offset })
+fn lag_text(replica: &NodeReport, primary: Option<&NodeReport>) -> String {
+    let offset = |report: &NodeReport| Client::field(&report.info, "master_repl_offset").parse().unwrap_or(0u64);
+    match primary {
+        _ if replica.is_link_down() => "link down".into(),
+        Some(primary) => format!("{} B", offset(primary).saturating_sub(offset(replica))),
+        None => "-".into(),
+    }
 }
 
-fn table(client: &mut Client, password: Option<&str>) -> Result<(String, ToolStatus), String> {
-    let info = client.text(&["CLUSTER", "INFO"])?;
-    let state = Client::field(&info, "cluster_state");
-    let mut nodes = view::read(client)?;
+fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (String, ToolStatus) {
+    let state = Client::field(info, "cluster_state");
     // Sort the nodes, so that each primary is followed by its replicas.
-    let rank = |node: &NodeView| (node.primary.clone().unwrap_or_else(|| node.id.clone()), node.primary.is_some());
-    nodes.sort_by_key(|node| (rank(node), node.address.clone()));
-    let details: Vec<_> = nodes.iter().map(|node| details(node, password)).collect();
+    let addresses: HashMap<String, String> = nodes.iter().map(|node| (node.id.clone(), node.address.clone())).collect();
+    nodes.sort_by_key(|node| {
+        (addresses.get(node.primary.as_ref().unwrap_or(&node.id)), node.primary.is_some(), node.address.clone())
+    });
+    let reports = view::read_reports(&nodes, password);
     let mut text = format!(
         "cluster {state}, {} of 16384 slots, epoch {}\n\n{:<22} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
-        Client::field(&info, "cluster_slots_assigned"),
-        Client::field(&info, "cluster_current_epoch"),
+        Client::field(info, "cluster_slots_assigned"),
+        Client::field(info, "cluster_current_epoch"),
         "node",
         "role",
         "slots",
@@ -62,8 +66,9 @@ fn table(client: &mut Client, password: Option<&str>) -> Result<(String, ToolSta
         "lag",
         "id"
     );
-    for (node, found) in nodes.iter().zip(&details) {
+    for (node, found) in nodes.iter().zip(&reports) {
         let role = match &node.primary {
+            _ if node.has("handshake") => "joining",
             _ if node.has("fail") => "failed",
             _ if node.has("fail?") || found.is_err() => "silent",
             Some(_) => "replica",
@@ -72,15 +77,14 @@ fn table(client: &mut Client, password: Option<&str>) -> Result<(String, ToolSta
         let (keys, memory, lag) = match found {
             Ok(found) => {
                 let primary = nodes.iter().position(|other| Some(&other.id) == node.primary.as_ref());
-                let ahead = primary.and_then(|at| details[at].as_ref().ok()).map(|primary| primary.offset);
-                let lag = ahead.map_or("-".to_owned(), |ahead| format!("{} B", ahead.saturating_sub(found.offset)));
-                (found.keys.as_str(), found.memory.as_str(), lag)
+                let lag = lag_text(found, primary.and_then(|at| reports[at].as_ref().ok()));
+                (found.key_count().to_string(), Client::field(&found.info, "used_memory_human"), lag)
             }
-            Err(_) => ("-", "-", "-".to_owned()),
+            Err(_) => ("-".into(), "-".into(), "-".into()),
         };
         let slots = if node.primary.is_some() { "-".to_owned() } else { node.slot_count().to_string() };
         let address = if node.primary.is_some() { format!("  {}", node.address) } else { node.address.clone() };
         let _ = writeln!(text, "{address:<22} {role:<8} {slots:>6} {keys:>10} {memory:>9} {lag:>10}  {}", node.id);
     }
-    Ok((text, if state == "ok" { ToolStatus::Intact } else { ToolStatus::Damaged }))
+    (text, if state == "ok" { ToolStatus::Intact } else { ToolStatus::Damaged })
 }

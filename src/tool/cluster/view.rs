@@ -1,12 +1,17 @@
 //! The cluster as one of its nodes sees it, from the reply of CLUSTER NODES.
 
+use std::time::Duration;
+
 use super::client::Client;
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
     pub id: String,
     /// `host:port` for clients.
     pub address: String,
+    pub bus_port: String,
     pub flags: Vec<String>,
     /// Id of its primary, if it is a replica.
     pub primary: Option<String>,
@@ -34,6 +39,7 @@ impl NodeView {
         Some(NodeView {
             id: (*id).to_owned(),
             address: address.split(['@', ',']).next()?.to_owned(),
+            bus_port: address.split(['@', ',']).nth(1)?.to_owned(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: Some(*primary).filter(|primary| *primary != "-").map(str::to_owned),
             is_connected: *link == "connected",
@@ -56,13 +62,54 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
     let text = client.text(&["CLUSTER", "NODES"])?;
     let parse = |line| {
         let mut node = NodeView::parse(line).ok_or(format!("unexpected line of CLUSTER NODES: {line}"))?;
-        // A node that never met another one does not know its own host.
-        if node.address.starts_with(':') {
+        if node.has("noaddr") {
+            node.address = "(no address)".into();
+        } else if node.address.starts_with(':') {
+            // A node that never met another one does not know its own host.
             node.address.insert_str(0, client.host());
         }
         Ok(node)
     };
     text.lines().map(parse).collect()
+}
+
+/// What a node says itself.
+#[derive(Clone)]
+pub struct NodeReport {
+    pub view: Vec<NodeView>,
+    /// The reply to INFO.
+    pub info: String,
+}
+
+impl NodeReport {
+    pub fn read(client: &mut Client) -> Result<NodeReport, String> {
+        Ok(NodeReport { view: read(client)?, info: client.text(&["INFO"])? })
+    }
+
+    pub fn myself(&self) -> Option<&NodeView> {
+        self.view.iter().find(|node| node.has("myself"))
+    }
+
+    /// Returns the number of keys in all databases.
+    pub fn key_count(&self) -> u64 {
+        let count = |line: &str| line.strip_prefix("db")?.split([',', '=']).nth(1)?.parse::<u64>().ok();
+        self.info.lines().filter_map(count).sum()
+    }
+
+    /// Returns true for a replica that does not receive the writes of its primary.
+    pub fn is_link_down(&self) -> bool {
+        Client::field(&self.info, "master_link_status") == "down"
+    }
+}
+
+/// Returns the report of each node. Asks all nodes at the same time, because some may not answer.
+pub fn read_reports(nodes: &[NodeView], password: Option<&str>) -> Vec<Result<NodeReport, String>> {
+    let read_report =
+        |node: &NodeView| NodeReport::read(&mut Client::connect_within(&node.address, password, REPORT_TIMEOUT)?);
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(move || read_report(node))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("reading a report does not panic")).collect()
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::ClusterState;
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::resp::write_command;
@@ -27,7 +28,11 @@ pub async fn hand_over(engine: &Engine) {
     tracing::info!("Handing over to the replica {}:{} before exiting.", replica.ip, replica.port);
     let handed_over = timeout(TIME_LIMIT, async {
         request_failover(engine, &replica).await?;
-        while engine.cluster.read(|state| state.myself().is_primary()) == Some(true) {
+        // The replica may stop, too.
+        let must_wait = |state: &mut ClusterState| {
+            state.myself().is_primary() && state.nodes().any(|(_, node)| node.address == replica && node.is_connected)
+        };
+        while engine.cluster.read(must_wait) == Some(true) {
             sleep(POLL).await;
         }
         Ok::<(), String>(())

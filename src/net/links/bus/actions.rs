@@ -4,7 +4,7 @@ use std::sync::{Arc, mpsc as blocking};
 
 use tokio::sync::mpsc;
 
-use super::links::LinkTask;
+use super::connections::LinkTask;
 use super::role::{self, RoleTask};
 use crate::cluster::message::Body;
 use crate::cluster::{Action, ClusterState};
@@ -36,7 +36,7 @@ impl BusDriver {
         let saved = self.file.write(text, sync);
         if let Err(error) = &saved {
             tracing::error!("Can't write the cluster configuration: {error}. This node does not vote until it can.");
-            self.engine.cluster.read(ClusterState::save);
+            self.engine.cluster.read(ClusterState::on_save_failed);
         }
         saved.is_ok()
     }
@@ -49,7 +49,7 @@ impl ClusterDriver for BusDriver {
             // The threads run until the process ends, so these channels are never closed.
             let _ = match action {
                 Action::SaveConfig { sync } => {
-                    is_saved = self.save(sync);
+                    is_saved &= self.save(sync);
                     continue;
                 }
                 // Do not send a vote that is not on the disk. After a crash, this node could vote again in the same

@@ -20,7 +20,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::worker::with_executor;
 use crate::base::clock::{self, Ticks};
 use crate::base::number::DecimalText;
 use crate::commands::migrate::finish_migration;
@@ -28,6 +27,7 @@ use crate::engine::lock_timeout;
 use crate::engine::migration::{
     Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigrateTransport, MigratedKey,
 };
+use crate::net::worker::with_executor;
 use crate::resp::write_command;
 
 const IDLE_CONNECTIONS_MAX: usize = 64;

@@ -10,8 +10,8 @@
 //! ```
 
 mod actions;
+mod connections;
 mod hand_over;
-mod links;
 mod role;
 
 use std::path::Path;
@@ -22,27 +22,23 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use self::actions::BusDriver;
+use self::connections::{LinkTask, Links};
 pub use self::hand_over::hand_over;
-use self::links::Links;
-use super::listener::bind_address;
 use crate::base::{random, supervisor};
 use crate::cluster::{Action, ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings};
+use crate::net::listener::bind_address;
 use crate::persistence::cluster_config::ClusterConfigFile;
+use crate::persistence::log_directory::LogDirectory;
 
 const TICK: Duration = Duration::from_millis(100);
+/// Long enough for two elections.
+const TAKEOVER_TIME: Duration = Duration::from_secs(3);
 
-/// The sockets of the bus, which are opened before the data set is loaded.
-pub struct BusListeners(Vec<std::net::TcpListener>);
-
-/// Reads nodes.conf, opens the bus port and turns cluster mode on. The node does not talk to others before
-/// [`start`].
-pub fn prepare(
-    engine: &Arc<Engine>,
-    config: &Config,
-) -> Result<(BusListeners, mpsc::UnboundedReceiver<links::LinkTask>), String> {
+/// Reads nodes.conf and turns cluster mode on. The node does not talk to others before [`start`].
+pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<mpsc::UnboundedReceiver<LinkTask>, String> {
     if config.cluster_port == 0 && config.port > u16::MAX - BUS_PORT_OFFSET {
         return Err(format!(
             "The port {} is too high for a cluster: the bus needs this port plus {BUS_PORT_OFFSET}. Set cluster-port.",
@@ -56,6 +52,22 @@ pub fn prepare(
         false => ClusterState::from_config_text(&text, settings, seed)
             .map_err(|reason| format!("{}: {reason}", config.cluster_config_file))?,
     };
+    wait_for_takeover(&state, config);
+    // Only checks that the port is free. It stays closed while the data set is loaded, so that a replica can take over.
+    listen(config)?;
+    let id = state.myself().id;
+    let primary = state.my_primary().map(|key| state.node(key).address.clone());
+    let (tasks, received) = mpsc::unbounded_channel();
+    engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks)?));
+    engine.administer_cluster(|state| state.save());
+    if let Some(address) = primary {
+        engine.run_cluster_actions(vec![Action::Follow(address)]);
+    }
+    tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
+    Ok(received)
+}
+
+fn listen(config: &Config) -> Result<Vec<std::net::TcpListener>, String> {
     let port = bus_port(config);
     let mut listeners = Vec::new();
     for entry in &config.bind {
@@ -66,25 +78,22 @@ pub fn prepare(
             Err(error) => return Err(format!("Can't listen on the bus port {address}:{port}: {error}")),
         }
     }
-    let id = state.myself().id;
-    let primary = state.my_primary().map(|key| state.node(key).address.clone());
-    let (tasks, received) = mpsc::unbounded_channel();
-    engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks)?));
-    engine.administer_cluster(|state| state.save());
-    if let Some(address) = primary {
-        engine.run_cluster_actions(vec![Action::Follow(address)]);
+    Ok(listeners)
+}
+
+/// Keeps the ports of a primary without a log closed, until its replica has had the time to take over. Otherwise the
+/// replica would replace its data by the older or empty data set of this node.
+fn wait_for_takeover(state: &ClusterState, config: &Config) {
+    let has_log = config.appendonly && LogDirectory::in_data_directory(Path::new(".")).exists();
+    if !has_log && state.myself().is_voter() && state.replicas_of(state.my_key()).next().is_some() {
+        tracing::warn!("This primary has no log. It waits {TAKEOVER_TIME:?}, so that a replica can take over.");
+        std::thread::sleep(TAKEOVER_TIME);
     }
-    tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {port}.");
-    Ok((BusListeners(listeners), received))
 }
 
 /// Starts the thread of the bus. The data set must be loaded.
-pub fn start(
-    engine: &Arc<Engine>,
-    listeners: BusListeners,
-    tasks: mpsc::UnboundedReceiver<links::LinkTask>,
-) -> Result<(), String> {
-    let engine = engine.clone();
+pub fn start(engine: &Arc<Engine>, tasks: mpsc::UnboundedReceiver<LinkTask>) -> Result<(), String> {
+    let (engine, listeners) = (engine.clone(), listen(&engine.config.load())?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
     let runtime = runtime.map_err(|error| format!("Can't start the cluster bus: {error}"))?;
     let mut state = Some((listeners, tasks));
@@ -105,9 +114,9 @@ pub fn start(
     Ok(())
 }
 
-async fn run(engine: Arc<Engine>, listeners: BusListeners, mut tasks: mpsc::UnboundedReceiver<links::LinkTask>) {
+async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tasks: mpsc::UnboundedReceiver<LinkTask>) {
     let links = Links::new(engine.clone());
-    for listener in listeners.0 {
+    for listener in listeners {
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
     }
@@ -115,7 +124,13 @@ async fn run(engine: Arc<Engine>, listeners: BusListeners, mut tasks: mpsc::Unbo
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = ticks.tick() => engine.step_cluster(Input::Tick),
+            _ = ticks.tick() => {
+                // A node with a busy script serves no clients. It must be silent, so that a replica can replace it.
+                while engine.scripting.busy.is_busy() {
+                    std::thread::sleep(TICK);
+                }
+                engine.step_cluster(Input::Tick);
+            }
             Some(task) = tasks.recv() => links.run(task),
         }
     }

@@ -20,8 +20,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::listener::Acceptor;
-use super::socket::connect_from;
 use crate::base::{clock, supervisor};
 use crate::config::Config;
 use crate::config::choices::AppendFsync;
@@ -29,6 +27,8 @@ use crate::engine::Engine;
 use crate::engine::mailbox::Message;
 use crate::engine::replica_role::{IncomingSyncProgress, LinkState, PrimaryAddress};
 use crate::engine::replicas::full_sync::unlinked_file;
+use crate::net::listener::Acceptor;
+use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
 use crate::replication::replica::{Handshake, HandshakeAction, IncomingRdb, ReplicaInfo};
 
@@ -86,6 +86,7 @@ impl PrimaryLink {
             };
             let config = self.engine.config.load();
             let attempt = ConnectAttempt { link: self, primary, generation: target.generation, config };
+            let next_attempt = tokio::time::sleep(PERIOD);
             let linked = tokio::select! {
                 linked = attempt.run() => linked,
                 () = attempt.wait_until_outdated() => continue,
@@ -96,7 +97,7 @@ impl PrimaryLink {
             }
             self.engine.replication.role.set_link_state(attempt.generation, LinkState::Connect);
             tokio::select! {
-                () = tokio::time::sleep(PERIOD) => {}
+                () = next_attempt => {}
                 () = attempt.wait_until_outdated() => {}
             }
         }
@@ -287,6 +288,10 @@ impl ConnectAttempt<'_> {
             listening_port: if config.replica_announce_port > 0 { config.replica_announce_port } else { config.port },
             address: some(&config.replica_announce_ip),
             node_id: engine.cluster.read(|state| state.myself().id.to_string()),
+            primary_node_id: engine
+                .cluster
+                .read(|state| Some(state.node(state.my_primary()?).id.to_string()))
+                .flatten(),
             replication_id: engine.replication.ids.lock().current.clone(),
             offset: engine.feeds.replication_stream.end(),
             own_stream_id: engine.replication.stream_positions.replication_id(),

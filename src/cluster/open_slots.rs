@@ -1,0 +1,55 @@
+//! Keeps the move of a slot intact during a failover. A slot is open while its keys move to another primary.
+//!
+//! If the successor of the source did not know about the move, it would treat the moved keys as missing, and accept new
+//! values for them. So each heartbeat of a primary to a Cairn replica lists the open slots, and the replica opens them
+//! when it takes over. The other side of the move then refers to the successor.
+
+use super::message::OpenSlot;
+use super::node::{Node, NodeKey};
+use super::state::ClusterState;
+
+impl ClusterState {
+    /// Returns the open slots for a heartbeat to `receiver`.
+    pub(super) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
+        if !receiver.is_some_and(|key| inherits_open_slots(self.node(key), self.myself)) {
+            return Vec::new();
+        }
+        let exports = self.migrating_to.iter().map(|entry| (entry, false));
+        let entries = exports.chain(self.importing_from.iter().map(|entry| (entry, true)));
+        entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id }).collect()
+    }
+
+    /// Sends the open slots to the replicas of this node.
+    pub(super) fn announce_open_slots(&mut self) {
+        let myself = self.myself;
+        self.broadcast_pong(|_, node| inherits_open_slots(node, myself));
+    }
+
+    /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
+    pub(super) fn inherit_open_slots(&mut self) {
+        for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.open_slots_of_primary) {
+            let Some(peer) = self.find(&peer).filter(|peer| *peer != self.myself) else { continue };
+            // If the owner has changed since the last heartbeat, the move is complete.
+            match (is_import, self.is_mine(slot)) {
+                (true, false) => self.importing_from.insert(slot, peer),
+                (false, true) => self.migrating_to.insert(slot, peer),
+                _ => None,
+            };
+        }
+    }
+
+    /// If `claimant` has replaced the target of a move, makes it the new target.
+    pub(super) fn follow_replaced_targets(&mut self, claimant: NodeKey) {
+        let shard_id = self.node(claimant).shard_id;
+        for target in self.migrating_to.values_mut() {
+            let node = &self.nodes[target];
+            if node.slot_count == 0 && node.shard_id == shard_id {
+                *target = claimant;
+            }
+        }
+    }
+}
+
+fn inherits_open_slots(node: &Node, primary: NodeKey) -> bool {
+    node.is_cairn && node.primary == Some(primary)
+}

@@ -1,0 +1,93 @@
+//! Large clusters: the traffic and the CPU time that a node needs, and failovers.
+
+use super::network::ENCODING_MACHINES;
+use super::world::{MachineId, PORT, World};
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::cluster::Settings;
+
+const NODE_TIMEOUT_MS: u64 = 15_000;
+const NODE_COUNT: usize = 60;
+
+/// What one primary needs in a second.
+struct Load {
+    sent_kb: f64,
+    sent_messages: f64,
+    /// CPU time of the cluster state and of the simulation. Average of all nodes.
+    cpu_ms: f64,
+}
+
+/// Returns the CPU time of this thread.
+fn cpu_ms() -> f64 {
+    let times = std::fs::read_to_string("/proc/thread-self/schedstat").expect("the CPU time of this thread");
+    times.split_whitespace().next().expect("the first field").parse::<f64>().expect("a number") / 1e6
+}
+
+/// Starts a cluster from prepared files. The first half of the machines are primaries, each with one replica.
+fn start_cluster(node_count: usize, looks_like_redis: bool) -> World {
+    let mut world = World::new(1, node_count, &Settings { node_timeout_ms: NODE_TIMEOUT_MS, ..Settings::default() });
+    world.network.looks_like_redis = looks_like_redis;
+    let primaries = node_count / 2;
+    let describe = |id: MachineId| {
+        let (first, end) = (id * SLOT_COUNT / primaries, (id + 1) * SLOT_COUNT / primaries);
+        let role = match id < primaries {
+            true => format!("master - 0 0 {} connected {first}-{}", id + 1, end - 1),
+            false => format!("slave {} 0 0 {} connected", world.id_of(id % primaries), id % primaries + 1),
+        };
+        (format!("{} {}:{PORT}@{}", world.id_of(id), world.machines[id].ip, PORT + 10_000), role)
+    };
+    let nodes: Vec<(String, String)> = (0..node_count).map(describe).collect();
+    for id in 0..node_count {
+        let lines = nodes
+            .iter()
+            .enumerate()
+            .map(|(other, (name, role))| format!("{name} {}{role}\n", if other == id { "myself," } else { "" }));
+        world.install_config(id, lines.collect());
+    }
+    // The timers of the first processes must be older than the new processes.
+    world.run(1);
+    (0..node_count).for_each(|id| world.start(id));
+    world.run(NODE_TIMEOUT_MS + 1000);
+    world.agreed_owners().unwrap();
+    world
+}
+
+fn measure(world: &mut World) -> Load {
+    (world.network.sent_bytes, world.network.sent_messages) = (0, 0);
+    let (cpu_before, seconds) = (cpu_ms(), NODE_TIMEOUT_MS as f64 / 1000.0);
+    world.run(NODE_TIMEOUT_MS);
+    let of_one_node = |sent: u64| sent as f64 / ENCODING_MACHINES as f64 / seconds;
+    Load {
+        sent_kb: of_one_node(world.network.sent_bytes) / 1000.0,
+        sent_messages: of_one_node(world.network.sent_messages),
+        cpu_ms: (cpu_ms() - cpu_before) / world.machines.len() as f64 / seconds,
+    }
+}
+
+#[test]
+fn cairn_nodes_send_each_other_a_quarter_of_what_redis_nodes_get() {
+    let [cairn, redis] =
+        [false, true].map(|looks_like_redis| measure(&mut start_cluster(NODE_COUNT, looks_like_redis)));
+    assert!(cairn.sent_kb < redis.sent_kb / 4.0, "{} and {} KB", cairn.sent_kb, redis.sent_kb);
+}
+
+/// CAIRN_CLUSTER_NODES sets the number of nodes. 1,000 nodes need about 5 GB of memory.
+#[test]
+fn a_large_cluster_replaces_a_killed_and_an_isolated_primary() {
+    let node_count = std::env::var("CAIRN_CLUSTER_NODES").map_or(NODE_COUNT, |text| text.parse().expect("a number"));
+    let mut world = start_cluster(node_count, false);
+    let Load { sent_kb, sent_messages, cpu_ms } = measure(&mut world);
+    println!(
+        "{node_count} nodes, each second: {sent_messages:.0} messages, {sent_kb:.1} KB, {cpu_ms:.2} ms of CPU time"
+    );
+    let (first_slot, last_slot) = (SlotId::all().next().unwrap(), SlotId::all().last().unwrap());
+    world.kill(0);
+    let killed_ms = world.run_until(1000, |world| world.writer(first_slot).is_some());
+    let isolated = world.writer(last_slot).expect("a primary");
+    world.network.cut.extend((0..node_count).flat_map(|other| [(isolated, other), (other, isolated)]));
+    let isolated_ms =
+        world.run_until(2 * NODE_TIMEOUT_MS, |world| world.writer(last_slot).is_some_and(|id| id != isolated));
+    println!("{node_count} nodes: failovers in {killed_ms} ms (killed) and {isolated_ms} ms (isolated)");
+    world.repair_network();
+    world.start(0);
+    world.run_until(NODE_TIMEOUT_MS, |world| world.agreed_owners().is_ok());
+}

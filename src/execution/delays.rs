@@ -1,0 +1,158 @@
+//! Decides if a request must wait before it runs. The worker never waits itself: it serves other clients, and the
+//! connection submits the request again later.
+
+use std::sync::atomic::Ordering;
+
+use super::dispatch::{BatchRunner, NotRun};
+use super::registry::{self, Command, CommandId};
+use super::request::Request;
+use super::required_slots::RequiredSlots;
+use super::scripts;
+use super::spec::{MAY_REPLICATE, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use crate::engine::pause::PauseKind;
+use crate::engine::persistence_state::restriction;
+use crate::engine::{Session, Worker, lock_timeout};
+use crate::resp::ReplyError;
+
+/// Why the next request of a client must wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DelayReason {
+    /// CLIENT PAUSE, until this Unix time in milliseconds or until CLIENT UNPAUSE.
+    Pause { deadline_ms: u64 },
+    /// Checkpoints are behind, and the request writes.
+    Throttle { delay_ms: u64 },
+    /// The request needs a key that is migrating to another server. It waits until the migration with this generation
+    /// ends.
+    Migration { generation: u64 },
+    /// A long command holds a slot that the request needs. The client tries again after `retry_ms` milliseconds. `None`
+    /// means that other clients have waited longer for the slot. Then the client is woken when its turn comes.
+    SlotsBusy { retry_ms: Option<u64> },
+    /// The other clients of the worker must run first. Only used if there are several workers.
+    Yield,
+    /// The last command has blocked the client. `Session::blocked_on` contains the condition.
+    Blocked,
+}
+
+/// A long command holds a needed slot. The client tries again a little later.
+pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
+
+impl BatchRunner<'_> {
+    /// Returns why the request must wait before its admission, or `None` if it need not wait.
+    #[inline]
+    pub fn delay_reason(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
+        if let Some((kind, deadline_ms)) = self.engine.pause.current(self.worker.now_ms)
+            && self.is_paused(kind, session, request)
+        {
+            return Some(DelayReason::Pause { deadline_ms });
+        }
+        if self.engine.persistence.restrictions() & restriction::DELAYS_REQUESTS == 0 {
+            return None;
+        }
+        self.delay_by_restriction(session, request)
+    }
+
+    /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.
+    #[cold]
+    fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {
+        match kind {
+            _ if !request.has_valid_arity() => false,
+            PauseKind::All => true,
+            PauseKind::Write if request.command.has(RUNS_QUEUE) => {
+                session.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
+                    let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
+                    may_write(self.worker, registry::by_id(CommandId(queued.command)), &args)
+                })
+            }
+            PauseKind::Write => may_write(self.worker, request.command, request.args),
+        }
+    }
+
+    /// Returns a delay if checkpoints are behind, or if the slots are reserved for other clients.
+    #[cold]
+    fn delay_by_restriction(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
+        if !request.has_valid_arity() || request.is_for_queue(session) {
+            return None;
+        }
+        let restrictions = self.engine.persistence.restrictions();
+        // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
+        // work.
+        if restrictions & restriction::THROTTLE_WRITES != 0
+            && session.relay_buffer.is_none()
+            && let Some(delay_ms) = self.throttle_delay_ms(session, request)
+        {
+            return Some(DelayReason::Throttle { delay_ms });
+        }
+        // While a script is busy, clients do not queue for slots, because they get a BUSY error.
+        if restrictions & restriction::SLOTS_RESERVED == 0
+            || restrictions & restriction::BUSY_SCRIPT != 0
+            || session.waits_for_locks
+        {
+            return None;
+        }
+        let required = request.slots(self.worker, session, &mut None);
+        self.must_queue(session, request.command, &required).then_some(DelayReason::SlotsBusy { retry_ms: None })
+    }
+
+    /// Returns true if another client must run first, because it has waited longer for slots that the command needs.
+    fn must_queue(self, session: &mut Session, command: &Command, required: &RequiredSlots) -> bool {
+        if matches!(required, RequiredSlots::None) && !command.has(SCANS_SLOTS | RUNS_SCRIPT) {
+            return false;
+        }
+        let slots = required.slots();
+        let may_have_to_wait =
+            session.slot_reservation.is_some() || self.engine.slot_reservations.must_queue(self.engine, slots);
+        may_have_to_wait && session.reserve_slots(&self.worker.engine).queue_if_not_first(slots)
+    }
+
+    /// Returns the delay in milliseconds if the request writes while checkpoints are behind. Each request is delayed
+    /// only once.
+    fn throttle_delay_ms(self, session: &mut Session, request: Request<'_>) -> Option<u64> {
+        let writes = request.command.has(RUNS_QUEUE) || may_write(self.worker, request.command, request.args);
+        if !writes || std::mem::take(&mut session.throttled) {
+            return None;
+        }
+        session.throttled = true;
+        Some(self.engine.persistence.write_delay_ms()).filter(|delay_ms| *delay_ms > 0)
+    }
+
+    /// Delays a request if the cause of its error will end soon. Otherwise rejects the request.
+    #[cold]
+    pub fn delay_or_reject(self, session: &Session, error: ReplyError) -> NotRun {
+        if self.is_temporary(&error, session) { NotRun::Delayed(SLOTS_BUSY) } else { NotRun::Rejected(error) }
+    }
+
+    fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
+        match error.code() {
+            "MISCONF" => self.may_wait_for_space(session),
+            "LOADING" => self.may_wait_for_load(session),
+            "READONLY" => self.engine.is_becoming_primary(),
+            "CLUSTERDOWN" if !session.waits_for_locks => {
+                self.engine.cluster.read(|state| state.is_confirming_ownership()) == Some(true)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns true if the disk is full and a checkpoint is about to free space.
+    fn may_wait_for_space(self, session: &Session) -> bool {
+        let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
+        is_full && !session.waits_for_locks && self.engine.persistence.frees_space(self.worker.now_ms)
+    }
+
+    /// Returns true if the server has just begun to load a data set. Then the request waits, so that clients do not
+    /// notice a short load. In Redis, a short load also delays all clients.
+    fn may_wait_for_load(self, session: &Session) -> bool {
+        /// Longest time that a request waits.
+        const LOAD_WAIT_MS: u64 = 1000;
+        let started_ms = self.engine.persistence.load_progress.started_ms.load(Ordering::Relaxed);
+        !session.waits_for_locks && self.worker.now_ms < started_ms + LOAD_WAIT_MS
+    }
+}
+
+/// Returns true if a call may write to the log or to the replication stream.
+fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
+    if command.has(RUNS_SCRIPT) {
+        return scripts::may_write(worker, command, args);
+    }
+    command.has(WRITE | MAY_REPLICATE)
+}

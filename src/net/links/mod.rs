@@ -1,0 +1,7 @@
+//! Connections to other servers: the primary of this replica, the nodes of the cluster, and the targets of MIGRATE.
+//!
+//! A replica of this server connects like a client. So its link is in `net/connection/replica_sender.rs`.
+
+pub mod bus;
+pub mod migrate;
+pub mod primary;

@@ -1,0 +1,197 @@
+//! Stops the server after a signal or the command SHUTDOWN. This runs on the main thread.
+//!
+//! 1. Delay writes, and wait until the replicas have all changes. SHUTDOWN ABORT can cancel this step.
+//! 2. In a cluster, hand over to a replica.
+//! 3. Save the data set and close the log. If this fails, the server continues.
+//!
+//! The option NOW skips the first two steps.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::{JoinError, spawn_blocking};
+
+use crate::base::clock;
+use crate::engine::Engine;
+use crate::engine::replicas::ReplicaState;
+use crate::engine::shutdown::{ShutdownKind, ShutdownRequest};
+use crate::net::links::bus;
+use crate::persistence::{PersistenceService, snapshot};
+
+const POLL: Duration = Duration::from_millis(10);
+
+/// Waits for requests to end the process. Returns when a shutdown has succeeded.
+pub async fn wait_and_shut_down(
+    engine: &Arc<Engine>,
+    service: &Arc<PersistenceService>,
+    signals: &mut Signals,
+) -> Result<(), String> {
+    loop {
+        let request = signals.wait_for_shutdown(engine).await;
+        tracing::warn!("User requested shutdown...");
+        let outcome = tokio::select! {
+            outcome = shut_down(engine, service, &request) => outcome,
+            () = wait_for_no_save(engine) => {
+                let outcome = close_data_set(service, ShutdownKind::NoSave).await;
+                snapshot::remove_temporary(&engine.config.load());
+                outcome
+            }
+            () = signals.wait_for_second_sigint() => {
+                tracing::warn!("You insist... exiting now.");
+                snapshot::remove_temporary(&engine.config.load());
+                std::process::exit(1);
+            }
+        };
+        if outcome.map_err(|panic| format!("The shutdown has panicked: {panic}"))? {
+            engine.administer_cluster(|state| state.save());
+            return Ok(());
+        }
+        request.report_failure();
+    }
+}
+
+/// Returns true if the process can end.
+async fn shut_down(
+    engine: &Arc<Engine>,
+    service: &Arc<PersistenceService>,
+    request: &ShutdownRequest,
+) -> Result<bool, JoinError> {
+    if !request.is_urgent && !engine.is_replica() && engine.replication.replicas.count() > 0 {
+        engine.shutdown.schedule();
+        engine.pause.set_shutdown(true);
+        wait_for_replicas(engine).await;
+        if !engine.shutdown.take_scheduled() {
+            engine.pause.set_shutdown(false);
+            return Ok(false);
+        }
+        if !engine.shutdown.has_request(|request| request.is_urgent) && !engine.scripting.busy.is_busy() {
+            bus::hand_over(engine).await;
+        }
+    }
+    close_data_set(service, request.kind).await
+}
+
+/// Waits until the replicas have all changes, for at most `shutdown-timeout`. Writes must be delayed.
+async fn wait_for_replicas(engine: &Arc<Engine>) {
+    let (shutdown, stream) = (&engine.shutdown, &engine.feeds.replication_stream);
+    let deadline_ms = clock::steady_ms() + u64::from(engine.config.load().shutdown_timeout) * 1000;
+    shutdown.deadline_ms.store(deadline_ms, Ordering::Relaxed);
+    let may_wait = || {
+        clock::steady_ms() < deadline_ms
+            && shutdown.is_scheduled()
+            && !shutdown.has_request(|request| request.is_urgent)
+            && !engine.scripting.busy.is_busy()
+    };
+    // Batches that started before the delay can still write.
+    let shared_engine = engine.clone();
+    let batches = spawn_blocking(move || shared_engine.global_lock.wait_for_batches());
+    while !batches.is_finished() && may_wait() {
+        tokio::time::sleep(POLL).await;
+    }
+    let end = stream.end();
+    stream.request_acks();
+    let lagging = || {
+        let mut replicas = engine.replication.replicas.all();
+        replicas.retain(|one| one.state() == ReplicaState::Online && one.has_acked() && one.acked_offset() < end);
+        replicas
+    };
+    while !lagging().is_empty() && may_wait() {
+        tokio::time::sleep(POLL).await;
+    }
+    shutdown.deadline_ms.store(0, Ordering::Relaxed);
+    for replica in lagging() {
+        let (host, port) = replica.address();
+        tracing::warn!("Lagging replica {host}:{port} lacks {} bytes.", end.saturating_sub(replica.acked_offset()));
+    }
+    let replicas = &engine.replication.replicas;
+    tracing::info!("{} of {} replicas are in sync.", replicas.count_with_offset(end), replicas.count());
+}
+
+/// Saves the data set if `kind` requires it, and closes the log. Returns true if the process can end.
+async fn close_data_set(service: &Arc<PersistenceService>, kind: ShutdownKind) -> Result<bool, JoinError> {
+    let service = service.clone();
+    let closed = spawn_blocking(move || service.shut_down(kind)).await?;
+    if let Err(reason) = &closed {
+        tracing::error!("Error trying to save the DB, can't exit: {reason}. SHUTDOWN NOSAVE stops without a snapshot.");
+    }
+    Ok(closed.is_ok())
+}
+
+/// Returns when a script is busy and a client has sent SHUTDOWN NOSAVE.
+async fn wait_for_no_save(engine: &Engine) {
+    while !(engine.scripting.busy.is_busy()
+        && engine.shutdown.has_request(|request| request.kind == ShutdownKind::NoSave))
+    {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// The signals that the server handles.
+pub struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    /// Ignored. The terminal sends this signal when it closes.
+    _hangup: Signal,
+    /// True if a signal has started the current shutdown.
+    is_shutdown_requested: bool,
+}
+
+impl Signals {
+    pub fn watch() -> Result<Signals, String> {
+        let watch = |kind| signal(kind).map_err(|error| format!("Can't watch for signals: {error}"));
+        Ok(Signals {
+            terminate: watch(SignalKind::terminate())?,
+            interrupt: watch(SignalKind::interrupt())?,
+            _hangup: watch(SignalKind::hangup())?,
+            is_shutdown_requested: false,
+        })
+    }
+
+    /// Waits for the command SHUTDOWN or a signal.
+    pub async fn wait_for_shutdown(&mut self, engine: &Engine) -> ShutdownRequest {
+        self.is_shutdown_requested = false;
+        tokio::select! {
+            request = engine.shutdown.wait_for_request() => request,
+            (kind, is_urgent) = self.wait_for_signal(engine) => ShutdownRequest::from_signal(kind, is_urgent),
+        }
+    }
+
+    /// Waits for a signal that SHUTDOWN ABORT does not cancel. The result is true if the process must end at once.
+    async fn wait_for_signal(&mut self, engine: &Engine) -> (ShutdownKind, bool) {
+        loop {
+            let flags = tokio::select! {
+                _ = self.terminate.recv() => {
+                    tracing::warn!("Received SIGTERM scheduling shutdown...");
+                    engine.config.load().shutdown_on_sigterm
+                }
+                _ = self.interrupt.recv() => {
+                    tracing::warn!("Received SIGINT scheduling shutdown...");
+                    engine.config.load().shutdown_on_sigint
+                }
+            };
+            self.is_shutdown_requested = true;
+            engine.shutdown.schedule();
+            while engine.shutdown.paused.load(Ordering::Relaxed) && engine.shutdown.is_scheduled() {
+                tokio::time::sleep(POLL).await;
+            }
+            if engine.shutdown.take_scheduled() {
+                let kind = ShutdownKind::from_options(flags.save, flags.nosave, &engine.config.load());
+                return (kind, flags.now);
+            }
+        }
+    }
+
+    /// During a shutdown, waits for a SIGINT that is not the first signal. As in Redis, only SIGINT forces the exit.
+    /// Service managers can repeat SIGTERM, and this must not lose data.
+    async fn wait_for_second_sigint(&mut self) {
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => {}
+                _ = self.interrupt.recv() => if self.is_shutdown_requested { return },
+            }
+            self.is_shutdown_requested = true;
+        }
+    }
+}
