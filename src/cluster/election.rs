@@ -213,6 +213,7 @@ impl ClusterState {
     fn must_wait_for_restart(&self, primary: NodeKey, offset: u64) -> bool {
         let node = self.node(primary);
         self.environment.now_ms <= node.data_received_ms + self.settings.node_timeout_ms
+            && !node.has_no_log
             && offset < node.offset_expected_of_replicas(node.ended_ms)
     }
 

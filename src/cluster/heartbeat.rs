@@ -161,6 +161,7 @@ impl ClusterState {
             human_name: some(&myself.human_name),
             forgotten: forgotten.collect(),
             shard_id: Some(myself.shard_id),
+            has_no_log: !self.settings.has_log && receiver.is_some_and(|key| self.node(key).is_cairn),
             open_slots: self.open_slots_for(receiver),
         }
     }
@@ -245,7 +246,7 @@ impl ClusterState {
         if understands {
             node.set(flag::EXTENSIONS, true);
         }
-        node.is_cairn = header.is_cairn;
+        (node.is_cairn, node.has_no_log) = (header.is_cairn, extensions.has_no_log);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
         let [hostname, human_name] = names;
@@ -266,6 +267,7 @@ impl ClusterState {
         let is_replaced = |key| self.node(key).slot_count == 0 && self.node(key).shard_id == node.shard_id;
         node.is_voter()
             && header.config_epoch < node.config_epoch
+            && header.slots.intersects(&node.slots)
             && header.primary.and_then(|id| self.find(&id)).is_some_and(is_replaced)
     }
 

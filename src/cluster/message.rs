@@ -68,6 +68,8 @@ pub struct Extensions {
     pub shard_id: Option<NodeId>,
     /// Only in heartbeats from a primary to its Cairn replicas.
     pub open_slots: Vec<OpenSlot>,
+    /// True if the sender has `appendonly no`. Only in heartbeats to Cairn nodes.
+    pub has_no_log: bool,
 }
 
 /// A slot whose keys are moving from the sender to `peer`, or from `peer` to the sender if `is_import` is true.

@@ -91,6 +91,8 @@ pub struct Node {
     /// The offset of the sample before `offset_sample`.
     older_offset: u64,
     pub is_cairn: bool,
+    /// True if the node has announced `appendonly no`.
+    pub has_no_log: bool,
     /// Time from which the node has had slots but no working replica, or 0.
     pub orphaned_since_ms: u64,
     pub failure_reports: Vec<FailureReport>,
@@ -132,6 +134,7 @@ impl Node {
             offset_sample: (0, 0),
             older_offset: 0,
             is_cairn: false,
+            has_no_log: false,
             orphaned_since_ms: 0,
             failure_reports: Vec::new(),
             link: None,

@@ -5,7 +5,7 @@
 //! when it takes over. The other side of the move then refers to the successor.
 
 use super::message::OpenSlot;
-use super::node::{Node, NodeKey};
+use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
 impl ClusterState {
@@ -28,7 +28,11 @@ impl ClusterState {
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
     pub(super) fn inherit_open_slots(&mut self) {
         for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.open_slots_of_primary) {
-            let Some(peer) = self.find(&peer).filter(|peer| *peer != self.myself) else { continue };
+            let Some(peer) =
+                self.find(&peer).map(|peer| self.successor_or_same(peer)).filter(|peer| *peer != self.myself)
+            else {
+                continue;
+            };
             // If the owner has changed since the last heartbeat, the move is complete.
             match (is_import, self.is_mine(slot)) {
                 (true, false) => self.importing_from.insert(slot, peer),
@@ -38,15 +42,19 @@ impl ClusterState {
         }
     }
 
-    /// If `claimant` has replaced the target of a move, makes it the new target.
-    pub(super) fn follow_replaced_targets(&mut self, claimant: NodeKey) {
-        let shard_id = self.node(claimant).shard_id;
-        for target in self.migrating_to.values_mut() {
-            let node = &self.nodes[target];
-            if node.slot_count == 0 && node.shard_id == shard_id {
-                *target = claimant;
-            }
+    /// Updates the targets of all moves after a failover.
+    pub(super) fn follow_replaced_targets(&mut self) {
+        self.migrating_to = self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_or_same(*key))).collect();
+    }
+
+    /// Returns the node that has replaced the primary `key`. Returns `key` if no node has replaced it.
+    fn successor_or_same(&self, key: NodeKey) -> NodeKey {
+        let old = self.node(key);
+        if old.is_voter() {
+            return key;
         }
+        let is_successor = |node: &Node| node.is_voter() && !node.has(flag::MYSELF) && node.shard_id == old.shard_id;
+        self.keys_of(is_successor).pop().unwrap_or(key)
     }
 }
 

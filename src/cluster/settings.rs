@@ -18,6 +18,8 @@ pub struct Settings {
     pub require_full_coverage: bool,
     /// `cluster-replica-no-failover`
     pub no_failover: bool,
+    /// `appendonly`
+    pub has_log: bool,
     /// The address that other nodes and clients get. Its `ip` is empty if `cluster-announce-ip` is not set: then others
     /// use the address from which this node connects.
     pub announced: NodeAddress,
@@ -37,6 +39,7 @@ impl Default for Settings {
             allow_replica_migration: true,
             require_full_coverage: true,
             no_failover: false,
+            has_log: true,
             announced: NodeAddress::default(),
             hostname: String::new(),
             human_name: String::new(),

@@ -82,7 +82,7 @@ fn apply(previous: &[u8], difference: &[u8]) -> Option<Vec<u8>> {
     let mut rest = difference.get(PREFIX_BYTES..)?;
     while let Some(([a, b, c, d], after)) = rest.split_first_chunk() {
         let (equal, new) = (u16::from_be_bytes([*a, *b]), u16::from_be_bytes([*c, *d]));
-        out.extend_from_slice(previous.get(out.len()..out.len() + usize::from(equal))?);
+        out.extend_from_slice(previous.get(out.len()..).unwrap_or_default().get(..usize::from(equal))?);
         let (bytes, after) = after.split_at_checked(usize::from(new))?;
         out.extend_from_slice(bytes);
         rest = after;
@@ -129,6 +129,8 @@ mod tests {
         for body in [&[0, 101, 0, 0][..], &[0, 100, 0, 1], &[0, 1, 0]] {
             assert_eq!(apply(&previous, &short(body)), None, "{body:?}");
         }
+        let grown = vec![9; 200_000];
+        assert_eq!(apply(&previous, &difference(&previous, &grown)), Some(grown));
         let long = vec![0; HEARTBEAT_BYTES_MAX];
         assert_eq!(apply(&long, &difference(&long, &[&long[..], &[1]].concat())), None);
         let mut first = short(&[0, 1, 0, 0]);

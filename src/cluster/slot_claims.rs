@@ -46,7 +46,7 @@ impl ClusterState {
             }
         }
         if has_new_slots {
-            self.follow_replaced_targets(claimant);
+            self.follow_replaced_targets();
         }
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;

@@ -59,6 +59,8 @@ mod extension {
     // The extension types from 4 on have different meanings in Redis and Valkey. Both servers work without these types.
     /// Only between Cairn nodes: id[40] of the peer, u16 slot, u8 1 for an import or 0 for an export.
     pub const OPEN_SLOT: u16 = 0xCA01;
+    /// Only between Cairn nodes. Has no data.
+    pub const NO_LOG: u16 = 0xCA02;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -170,6 +172,9 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
     if let Some(shard_id) = &extensions.shard_id {
         put_extension(out, extension::SHARD_ID, shard_id.as_bytes());
     }
+    if extensions.has_no_log {
+        put_extension(out, extension::NO_LOG, &[]);
+    }
     for OpenSlot { slot, is_import, peer } in &extensions.open_slots {
         let data = [peer.as_bytes(), &slot.number().to_be_bytes()[..], &[u8::from(*is_import)]].concat();
         put_extension(out, extension::OPEN_SLOT, &data);
@@ -201,7 +206,7 @@ fn put_padded(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
 
 impl Extensions {
     fn count(&self) -> usize {
-        let single = [self.hostname.is_some(), self.human_name.is_some(), self.shard_id.is_some()];
+        let single = [self.hostname.is_some(), self.human_name.is_some(), self.shard_id.is_some(), self.has_no_log];
         single.iter().filter(|is_there| **is_there).count() + self.forgotten.len() + self.open_slots.len()
     }
 }
@@ -363,6 +368,7 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 extensions.forgotten.push((data.node_id()?, data.u64()?));
             }
             extension::SHARD_ID => extensions.shard_id = NodeId::parse(data),
+            extension::NO_LOG => extensions.has_no_log = true,
             extension::OPEN_SLOT => {
                 let mut data = FieldReader { bytes: data };
                 let (peer, slot) = (data.node_id()?, SlotId::new(data.u16()?)?);
@@ -409,6 +415,7 @@ mod tests {
             human_name: Some("one".into()),
             forgotten: vec![(id, 60), (id, 1)],
             shard_id: Some(id),
+            has_no_log: true,
             open_slots: vec![OpenSlot { slot: SlotId::new(300).unwrap(), is_import: true, peer: id }],
         };
         vec![
@@ -425,7 +432,7 @@ mod tests {
 
     #[test]
     fn every_body_survives_a_round_trip() {
-        let expected_bytes = [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
+        let expected_bytes = [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 + 8 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
         for (body, expected) in bodies().into_iter().zip(expected_bytes) {
             let message = message(body);
             let bytes = encode(&message);

@@ -168,7 +168,7 @@ fn transferred_keys<'a>(keys: &'a [MigratedKey], result: &'a MigrateResult) -> i
 pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result: MigrateResult) -> MigrateProgress {
     let engine = executor.worker.engine.clone();
     let Some(_shared) = executor.lock_shared(&engine) else { return MigrateProgress::FinishLater(job, result) };
-    if engine.pause.is_for_failover() {
+    if engine.pause.is_by_server() {
         return MigrateProgress::FinishLater(job, result);
     }
     if engine.cluster.is_enabled() && engine.is_replica() && !job.is_copy {

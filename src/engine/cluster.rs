@@ -125,6 +125,7 @@ pub fn cluster_settings(config: &Config) -> Settings {
         allow_replica_migration: config.cluster_allow_replica_migration,
         require_full_coverage: config.cluster_require_full_coverage,
         no_failover: config.cluster_replica_no_failover,
+        has_log: config.appendonly,
         announced: NodeAddress {
             ip: config.cluster_announce_ip.clone(),
             port: or(config.cluster_announce_port, config.port),

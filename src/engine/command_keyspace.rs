@@ -304,7 +304,7 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     /// Notifies the clients that watch the key, track it, or are blocked on it.
-    #[inline]
+    #[inline(always)]
     fn signal_clients(&mut self, location: KeyLocation, key: &[u8]) {
         let index = self.db;
         if self.slots.slot(location.slot).touch_watched_key(index, key) {

@@ -192,7 +192,9 @@ impl Evictor {
         lane: usize,
         now_ms: u64,
     ) -> EvictionResult {
-        let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica();
+        // During a pause, the data set must not change, so that a replica can catch up.
+        let ignores_limit =
+            config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current(now_ms).is_some();
         let excess = if ignores_limit { 0 } else { counted_bytes(engine).saturating_sub(config.maxmemory) };
         if excess == 0 {
             engine.memory.over_limit_timer.stop(engine);

@@ -63,10 +63,12 @@ impl Pause {
         self.active.store(state.is_active(), Ordering::Release);
     }
 
-    /// Returns true while a replica may replace this primary.
-    pub fn is_for_failover(&self) -> bool {
-        self.active.load(Ordering::SeqCst)
-            && self.state.lock().by_failover_until_ms.is_some_and(|until_ms| clock::steady_ms() < until_ms)
+    /// Returns true while a failover or a shutdown delays writes.
+    pub fn is_by_server(&self) -> bool {
+        self.active.load(Ordering::SeqCst) && {
+            let state = self.state.lock();
+            state.by_shutdown || state.by_failover_until_ms.is_some_and(|until_ms| clock::steady_ms() < until_ms)
+        }
     }
 
     /// Delays writes until `until_ms`, because of a failover. `None` ends the delay. The caller must wait for the

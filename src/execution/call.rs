@@ -7,7 +7,7 @@ use super::{effects, key_events};
 
 /// Runs the handler of `cx.command` and propagates its effect. Writes an error as the reply. Returns true if the
 /// command failed.
-#[inline]
+#[inline(always)]
 pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
     let start = cx.reply.len();
     let db = cx.keyspace.db;

@@ -13,7 +13,7 @@ use crate::store::DbIndex;
 
 /// Propagates the effect of the command that has just run. Its slots are still locked, and its reply is not sent yet.
 /// In a transaction, the effect is only collected, and EXEC propagates all effects at the end.
-#[cold]
+#[inline(never)]
 pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     cx.worker.stats.dirty.add(changes);
     let effect = std::mem::take(&mut cx.keyspace.effect);

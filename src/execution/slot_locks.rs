@@ -92,6 +92,8 @@ impl<'e> BatchRunner<'e> {
         shared_guard: &mut Option<SharedGuard<'e>>,
         exclusive_guard: &mut Option<ExclusiveGuard<'e>>,
     ) -> bool {
+        let conditions = || (self.engine.is_replica(), self.engine.pause.is_by_server());
+        let admitted_conditions = conditions();
         *shared_guard = None;
         let (global_lock, busy) = (&self.engine.global_lock, self.engine.scripting.busy.busy_flag());
         let mut lock_timeout =
@@ -104,7 +106,10 @@ impl<'e> BatchRunner<'e> {
                 Some(true) => LockTimeout::never(busy),
             };
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
-        if exclusive_guard.is_some() {
+        if conditions() != admitted_conditions && !cx.session.waits_for_locks {
+            // A failover or a shutdown began while this thread held no lock. The request must be admitted again.
+            *exclusive_guard = None;
+        } else if exclusive_guard.is_some() {
             cx.keyspace.slots.lock_all();
         } else {
             cx.session.reserve_slots(&self.worker.engine).reserve_all_slots();

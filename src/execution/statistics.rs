@@ -16,7 +16,7 @@ use crate::engine::{Engine, Session, Worker};
 const REDACTED: &[u8] = b"(redacted)";
 
 /// Records a command that took `nanos` nanoseconds.
-#[inline]
+#[inline(always)]
 pub fn record_call(
     worker: &Worker,
     session: &mut Session,

@@ -529,8 +529,9 @@ impl Entry {
     fn fits_inline(&self, value_bytes: usize) -> bool {
         let view = self.view();
         value_bytes <= INLINE_VALUE_BYTES_MAX && view.meta() & EXTERNAL == 0 && !view.is_large() && {
-            let others = view.inline_bytes() - usize::from(view.value_len_field());
-            size_class(others + value_bytes) == view.allocated_bytes()
+            let old_bytes = usize::from(view.value_len_field());
+            value_bytes == old_bytes
+                || size_class(view.inline_bytes() - old_bytes + value_bytes) == view.allocated_bytes()
         }
     }
 

@@ -207,3 +207,13 @@ fn a_returning_primary_does_not_ask_for_votes_against_its_failed_successor() {
     });
     assert!(is_replica(&world, 0) && !world.machines[0].state.as_ref().unwrap().election.is_asking());
 }
+
+#[test]
+fn a_lagging_replica_replaces_a_primary_without_a_log_at_once() {
+    let mut world = small_cluster(7, &Settings { has_log: false, ..settings(15_000) });
+    world.network.cut.extend([(0, 3), (3, 0)]);
+    world.run(10_000);
+    world.repair_network();
+    world.kill(0);
+    assert!(failover_ms(&mut world) < 2000);
+}

@@ -21,6 +21,8 @@ use crate::store::{DbIndex, Keyspace, SlotData, SlotGuard, SlotState};
 /// before they lock slots.
 static NOT_BUSY: AtomicBool = AtomicBool::new(false);
 
+// A command reads the variant many times. A separate tag needs fewer instructions than a tag inside the `Vec`.
+#[repr(u8)]
 enum SlotGuards<'a> {
     Nothing,
     One(SlotId, SlotGuard<'a>),

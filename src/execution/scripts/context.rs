@@ -12,6 +12,7 @@ use super::find::{is_read_only, learned_scope};
 use super::run::{is_memory_full, learn_key_scope};
 use crate::base::clock::{self, Ticks};
 use crate::base::key_slot::SlotId;
+use crate::cluster::topology::SlotOwner;
 use crate::engine::effect::{Effect, effect_bytes_for_request};
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
@@ -229,8 +230,16 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             return Ok(());
         }
         let exists = |db, key: &[u8]| keyspace.value_type(db, key).is_some();
+        let own_slot = || {
+            let slot = redirect::slot_of(&worker.engine, session, command, args)?;
+            (worker.engine.cluster.topology()?.owner(slot) == SlotOwner::Myself).then_some(slot)
+        };
         let slot = match redirect::check(worker, session, command, args, exists) {
             Ok(slot) => slot,
+            // The cluster went down during the script. An error now would leave only a part of the script's writes.
+            Err(error) if error.code() == "CLUSTERDOWN" && self.limits.has_written && own_slot().is_some() => {
+                own_slot()
+            }
             Err(error) => {
                 let text = match (
                     error.code(),

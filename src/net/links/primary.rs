@@ -41,8 +41,6 @@ const KEEPALIVE_MS: u64 = 1000;
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
 const BUFFER_BYTES: usize = 64 << 10;
-/// Part of the error for `PSYNC ... FAILOVER` if the server is already a primary.
-const ALREADY_PRIMARY: &str = "can't be sent to a master";
 const OUTDATED: &str = "the primary was changed meanwhile";
 
 type PrimarySocket = tokio::io::BufReader<TcpStream>;
@@ -253,14 +251,13 @@ impl ConnectAttempt<'_> {
                 commands = more;
                 continue;
             }
-            self.finish_failover(action.as_ref().err())?;
+            self.finish_failover(action.is_err())?;
             return action;
         }
     }
 
-    /// If this server hands over to the new primary, ends the failover after the reply to PSYNC, or after the error
-    /// `refusal`.
-    fn finish_failover(&self, refusal: Option<&String>) -> Result<(), String> {
+    /// Ends a running FAILOVER after the handshake. If the target has refused, this server becomes the primary again.
+    fn finish_failover(&self, is_refused: bool) -> Result<(), String> {
         let engine = &self.link.engine;
         if !engine.replication.failover.is_handing_over() {
             return Ok(());
@@ -270,11 +267,9 @@ impl ConnectAttempt<'_> {
         if !self.is_current() {
             return Err(OUTDATED.into());
         }
-        match refusal {
-            // The other server has become the primary after an earlier PSYNC, whose reply was lost.
-            Some(error) if error.contains(ALREADY_PRIMARY) => engine.end_failover(),
-            Some(_) => engine.abort_failover("Failover target rejected psync request"),
-            None => engine.end_failover(),
+        match is_refused {
+            true => engine.abort_failover("Failover target rejected psync request"),
+            false => engine.end_failover(),
         }
         Ok(())
     }

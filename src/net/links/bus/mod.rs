@@ -120,13 +120,14 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
     }
+    let has_replica = || engine.cluster.read(|state| state.best_replica()).flatten().is_some();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {
                 // A node with a busy script serves no clients. It must be silent, so that a replica can replace it.
-                while engine.scripting.busy.is_busy() {
+                while engine.scripting.busy.is_busy() && has_replica() {
                     std::thread::sleep(TICK);
                 }
                 engine.step_cluster(Input::Tick);
