@@ -47,9 +47,10 @@ pub fn parse(
     Err(errors)
 }
 
-/// Applies rules to a new user and appends errors. Every error about an unknown command or category is appended, with
-/// the rule. Of all other errors, only the first is appended, without the rule, because the rule may contain a
-/// password.
+/// Applies rules to a new user and appends error messages to `errors`.
+///
+/// - Each unknown command or category is reported with its rule.
+/// - For other errors, only the first is reported. Its rule is not shown, because it may contain a password.
 fn apply_rules(user: &mut User, words: &[&[u8]], location: &str, context: RuleContext<'_>, errors: &mut String) {
     let joined = match join_selectors(words) {
         Ok(joined) => joined,

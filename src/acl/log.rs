@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 /// Number of the newest entries that are searched for a similar denial.
 const GROUPING_ENTRIES_MAX: usize = 10;
-/// Maximum time between a denial and the last similar denial in the same entry.
+/// A denial is merged into a similar entry only if that entry was updated within this time.
 const GROUPING_MS_MAX: u64 = 60_000;
 
 /// What was denied.

@@ -50,8 +50,8 @@ pub fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0x0b || *byte == 0)
 }
 
-/// Joins the arguments of each selector, from `(` to `)`, into one rule. If a `)` is missing, fails with the argument
-/// that has the `(`.
+/// Joins the arguments of each selector, from `(` to `)`, into one rule. If a selector is not closed, returns its first
+/// argument as the error.
 pub fn join_selectors<'a>(words: &[&'a [u8]]) -> Result<Vec<Vec<u8>>, &'a [u8]> {
     let mut joined: Vec<Vec<u8>> = Vec::with_capacity(words.len());
     let mut open: Option<(&'a [u8], Vec<u8>)> = None;

@@ -1,10 +1,11 @@
 //! A selector: permissions for commands, keys and channels. A user has one root selector and may have extra selectors.
 //! A command may run if any selector allows it with all its keys and channels.
 //!
-//! `allowed_commands` has one bit for each command, so that a check is fast. `command_rules` has the rules that set
-//! these bits, for ACL GETUSER and ACL SAVE. The two fields always agree: if all rules in `command_rules` are applied,
-//! the result is `allowed_commands`. The rules start with all commands if `starts_with_all_commands` is true, and
-//! otherwise with no commands.
+//! Command permissions are stored in two forms, which always agree:
+//!
+//! - `allowed_commands` has one bit for each command, for fast checks.
+//! - `command_rules` has the rules as text, for ACL GETUSER and ACL SAVE. They follow an initial `+@all` or `-@all`, as
+//!   `starts_with_all_commands` says.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +29,10 @@ pub struct Selector {
     all_commands: bool,
     all_keys: bool,
     all_channels: bool,
-    /// True if the last rule for all commands was `+@all`.
+    /// True if `command_rules` apply on top of `+@all`, false if on top of `-@all`.
     starts_with_all_commands: bool,
     allowed_commands: Box<[u64]>,
-    /// Commands that are allowed only with certain first arguments. The map has the command id and these arguments.
+    /// Allowed first arguments by command id, from rules such as `+select|0`.
     first_arguments: BTreeMap<usize, Vec<Vec<u8>>>,
     /// Rules after the last `+@all` or `-@all`, each with its sign. A new rule replaces older rules for the same
     /// command or category.
@@ -259,9 +260,9 @@ impl Selector {
         self.all_commands &= allow;
     }
 
-    /// Adds a rule to `command_rules`, even if the rule changes no permission now. A later version may have more
-    /// commands in a category, and the rule then applies to them. The new rule replaces older rules for the same
-    /// command or category, and for subcommands of the command.
+    /// Appends a rule to `command_rules`. Removes older rules for the same name and for its subcommands.
+    ///
+    /// A rule is stored even if it changes no permission now, because a later version may add commands to a category.
     fn add_command_rule(&mut self, allow: bool, name: &[u8]) {
         let name = &name.to_ascii_lowercase()[..];
         self.command_rules.retain(|rule| {

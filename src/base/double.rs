@@ -1,7 +1,7 @@
 //! Parses doubles like C's `strtod`, with the restrictions of Redis.
 
-/// Parses a text that is a number as a whole. Decimal, hexadecimal and `inf` are valid. White space, NaN, overflow, and
-/// underflow to zero are not.
+/// Parses the whole text as a number. Accepts decimal, hexadecimal and `inf`. Rejects white space, NaN, overflow, and
+/// underflow to zero.
 #[inline]
 pub fn parse_double(text: &[u8]) -> Option<f64> {
     if let 1..=15 = text.len()
@@ -25,7 +25,8 @@ pub fn parse_bound(text: &[u8]) -> Option<f64> {
     parse_lenient(&text[start..]).map(|(value, _)| value)
 }
 
-/// Returns the value, and false if it is infinite or zero only because of overflow or underflow.
+/// Parses a number, and returns `(value, in_range)`. `in_range` is false after an overflow to infinity or an underflow
+/// to zero.
 fn parse_lenient(text: &[u8]) -> Option<(f64, bool)> {
     let unsigned = text.strip_prefix(b"-").or(text.strip_prefix(b"+")).unwrap_or(text);
     if let [b'0', b'x' | b'X', digits @ ..] = unsigned {
@@ -47,7 +48,8 @@ fn parse_lenient(text: &[u8]) -> Option<(f64, bool)> {
 
 /// Parses hexadecimal digits with an optional point and an optional exponent of two after `p`.
 fn parse_hexadecimal(text: &[u8]) -> Option<(f64, bool)> {
-    /// Larger exponents are out of range for every number of digits that a request can have.
+    /// Upper limit for the parsed exponent. A larger exponent overflows or underflows anyway, even with the longest
+    /// possible mantissa.
     const EXPONENT_MAX: i64 = 1 << 40;
     let split = text.iter().position(|byte| byte.eq_ignore_ascii_case(&b'p')).unwrap_or(text.len());
     let (digits, exponent_text) = (&text[..split], text.get(split + 1..));
@@ -63,7 +65,7 @@ fn parse_hexadecimal(text: &[u8]) -> Option<(f64, bool)> {
             mantissa = mantissa << 4 | digit;
             exponent -= if after_point { 4 } else { 0 };
         } else {
-            // If one of the remaining digits is not zero, set the lowest bit. Only rounding depends on it.
+            // The mantissa is full, so further digits only affect rounding. Record a nonzero digit in the lowest bit.
             mantissa |= u64::from(digit != 0);
             exponent += if after_point { 0 } else { 4 };
         }

@@ -16,8 +16,7 @@ pub fn matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
         return pattern.is_empty();
     }
     let (mut at_pattern, mut at_text) = (0, 0);
-    // Positions to continue from if the text after the last `*` does not match: in the pattern after the `*`, and in
-    // the text.
+    // Backtracking point for a mismatch: the pattern position after the last `*`, and the matching text position.
     let mut retry: Option<(usize, usize)> = None;
     let mut stars = 0;
     while at_text < text.len() {
@@ -55,7 +54,7 @@ pub fn has_wildcards(pattern: &[u8]) -> bool {
     pattern.iter().any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
-/// Returns the literal bytes that every match of `pattern` begins with, and whether they are the whole pattern.
+/// Returns the unescaped bytes of `pattern` before its first wildcard. The flag is true if the pattern has no wildcard.
 pub fn literal_prefix(pattern: &[u8]) -> (Vec<u8>, bool) {
     let mut prefix = Vec::new();
     let mut rest = pattern;

@@ -14,7 +14,7 @@ const EXPONENT_MIN: i32 = -16445;
 const EXPONENT_MAX: i32 = 16320;
 /// Maximum number of digits after the point in formatted numbers.
 const FRACTION_DIGITS: usize = 17;
-/// A number whose first digit is farther than this from the point overflows or underflows.
+/// Limit for the decimal exponent. Numbers above about 10^5000 or below about 10^-5000 are always out of range.
 const DECIMAL_EXPONENT_MAX: i64 = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,8 +34,8 @@ pub struct LongDouble {
 impl LongDouble {
     pub const ZERO: LongDouble = LongDouble { negative: false, magnitude: ZERO };
 
-    /// Parses a text that is a number as a whole, like C's `strtold` with the restrictions of Redis. Decimal,
-    /// hexadecimal and `inf` are valid. White space, NaN, overflow, and underflow to zero are not.
+    /// Parses the whole text as a number, like C's `strtold` with the restrictions of Redis. Accepts decimal,
+    /// hexadecimal and `inf`. Rejects white space, NaN, overflow, and underflow to zero.
     pub fn parse(text: &[u8]) -> Option<LongDouble> {
         if text.len() > TEXT_BYTES_MAX {
             return None;
@@ -87,8 +87,8 @@ impl LongDouble {
             return None;
         };
         let integer = if exponent >= 0 {
-            // The top bit of the mantissa is set, so the result does not fit into an `i64`. The shift is limited only
-            // to prevent an overflow here.
+            // The mantissa is at least 2^63, so the conversion to `i64` below always fails. `min(2)` only keeps the
+            // shift from overflowing.
             u128::from(mantissa) << exponent.min(2)
         } else {
             let wide = u128::from(mantissa);
@@ -114,7 +114,7 @@ impl LongDouble {
     }
 }
 
-/// Adds two numbers. The absolute value of the first number must not be smaller than that of the second.
+/// Adds two numbers. Requires `abs(first) >= abs(second)`.
 fn add_finite(
     (negative, a, a_exponent): (bool, u64, i32),
     (b_negative, b, b_exponent): (bool, u64, i32),
@@ -131,8 +131,8 @@ fn add_finite(
     if negative == b_negative {
         return LongDouble { negative, magnitude: round_to_nearest(large + small, exponent, lost) };
     }
-    // The lost bits make the true difference smaller. Subtract one, so that the true value is `difference` plus a
-    // fraction.
+    // If the shift lost bits of `small`, then `large - small` is slightly too high. Subtract 1 in this case, because
+    // `round_to_nearest` expects a value that was rounded down.
     let difference = large - small - u128::from(lost);
     if difference == 0 && !lost {
         return LongDouble::ZERO;
@@ -140,8 +140,10 @@ fn add_finite(
     LongDouble { negative, magnitude: round_to_nearest(difference, exponent, lost) }
 }
 
-/// Returns the number nearest to `(bits + rest) * 2^exponent`. `rest` is 0, or between 0 and 1 if `inexact`. If
-/// `inexact`, `bits` must have at least 66 significant bits, unless the result is subnormal.
+/// Rounds `bits * 2^exponent` to the nearest long double.
+///
+/// `inexact` means that `bits` was rounded down: the exact value lies between `bits` and `bits + 1`. Then `bits` must
+/// have at least 66 significant bits, unless the result is subnormal.
 fn round_to_nearest(bits: u128, exponent: i32, inexact: bool) -> Magnitude {
     if bits == 0 {
         return ZERO;
@@ -217,7 +219,7 @@ fn split_digits(text: &[u8], base: u32, mark: u8) -> Option<Digits> {
     seen_digit.then_some(found)
 }
 
-/// Parses a signed integer. Values beyond the limit are cut, because they always cause overflow or underflow.
+/// Parses a signed exponent, and clamps it to `EXPONENT_LIMIT`. Larger exponents overflow or underflow anyway.
 fn parse_exponent(text: &[u8]) -> Option<i64> {
     const EXPONENT_LIMIT: i64 = 1 << 40;
     let (negative, digits) = match text {
@@ -237,7 +239,7 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Magnitude> {
     if digits.is_empty() {
         return Some(ZERO);
     }
-    // Of the digits after the 30th, it only matters whether all are zero.
+    // Keep the first 30 digits. For rounding, it is enough to know whether the other digits are all zero.
     let (head, tail) = digits.split_at(digits.len().min(30));
     let bits = head.iter().fold(0, |bits: u128, &digit| bits << 4 | u128::from(digit));
     let exponent = exponent - 4 * after_point + 4 * tail.len() as i64;

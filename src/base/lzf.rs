@@ -30,7 +30,8 @@ const TABLE_BITS: u32 = 13;
 const SKIP_BITS: usize = 6;
 
 struct MatchTable {
-    /// Last position of each hash, counted over all strings.
+    /// Last position of each three-byte sequence, indexed by its hash. Positions keep growing from one input string to
+    /// the next.
     last_positions: Box<[u32]>,
     /// Position of the current string's first byte. Smaller positions belong to earlier strings.
     input_start: u32,

@@ -17,7 +17,7 @@ use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats, stats_print, versi
 
 use super::time_slice;
 
-/// Larger allocations use whole pages.
+/// Largest allocation that is rounded up to a size class. Larger allocations are rounded up to whole pages.
 const SIZE_CLASS_MAX: usize = 16 << 10;
 const PAGE_BYTES: usize = 4096;
 
@@ -27,8 +27,9 @@ pub fn size_class(size: usize) -> usize {
     if size <= SIZE_CLASS_MAX { round_up_size(size) } else { size.next_multiple_of(PAGE_BYTES) }
 }
 
-/// Rounds a size up to 128 bytes to a multiple of 16. Rounds a larger size up to one of four steps per power of two. A
-/// buffer that grows by these steps is copied only a few times.
+/// Rounds `size` up to the next size class. Classes of at most 128 bytes are multiples of 16. Above that, there are
+/// four classes per power of two: 160, 192, 224, 256, 320 and so on. A buffer that grows by these steps is copied only
+/// a few times.
 #[inline]
 pub fn round_up_size(size: usize) -> usize {
     if size <= 128 {
@@ -106,8 +107,8 @@ pub fn use_background_counter() {
     COUNTER_INDEX.with(|cell| cell.set(BACKGROUND_COUNTER));
 }
 
-/// Runs `work` and counts its allocations as background memory. Use this if a worker allocates memory that a thread
-/// with [`use_background_counter`] frees.
+/// Runs `work` and counts its allocations as background memory. Use this if a background thread will free the memory
+/// (see [`use_background_counter`]). Then allocating and freeing change the same counter.
 pub fn count_as_background<R>(work: impl FnOnce() -> R) -> R {
     /// Restores the thread's counter, also after a panic.
     struct Restore(usize);
@@ -126,7 +127,7 @@ pub fn thread_bytes() -> i64 {
     THREAD_COUNTERS[thread_counter()].0.load(Ordering::Relaxed)
 }
 
-/// Names of mallctl values that are as wide as an address.
+/// Names that [`read_mallctl`] accepts. Each value must have the type `usize`.
 const MALLCTL_NAMES: &[&[u8]] = &[b"arenas.page\0", b"arenas.quantum\0", b"arenas.tcache_max\0"];
 
 /// Returns the mallctl value `name` of jemalloc, or `None` if the name is not in the list.
@@ -137,7 +138,7 @@ pub fn read_mallctl(name: &[u8]) -> Option<u64> {
     Some(number as u64)
 }
 
-/// Empties the cache of this thread: the allocator gets back the freed memory in it.
+/// Returns the freed memory in this thread's jemalloc cache to the allocator.
 pub fn flush_thread_cache() {
     let nothing = std::ptr::null_mut;
     // SAFETY: the name ends with a zero byte, and the action has no input or output value.

@@ -104,8 +104,9 @@ pub const DOUBLE_AS_INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
 /// Formats a double like Redis: with the fewest digits that parse back to the same number, or as `inf`, `-inf` or
 /// `nan`.
 ///
-/// Integers above [`DOUBLE_AS_INTEGER_MAX`] get an exponent if they would need more than 7 trailing zeros. Fractions
-/// get an exponent if they would need 7 or more digits after the point, unless the number is between 0.001 and 10,000.
+/// Uses exponent notation in two cases:
+/// - An integer is above [`DOUBLE_AS_INTEGER_MAX`], and would need more than 7 trailing zeros.
+/// - A fraction is outside the range 0.001 to 10,000, and would need 7 or more digits after the point.
 pub fn format_double(value: f64) -> String {
     if value.is_nan() {
         return "nan".into();

@@ -10,7 +10,7 @@ use super::state::{Changes, ClusterState};
 use super::step::{Action, Environment};
 use crate::base::key_slot::SlotId;
 
-/// The error is the reason why the command has changed nothing.
+/// Result of a CLUSTER command. After an error, the state is unchanged.
 pub type AdminResult = Result<(), String>;
 
 /// How a replica replaces its primary.
@@ -62,7 +62,7 @@ impl ClusterState {
 
     /// CLUSTER FORGET
     pub fn forget_node(&mut self, id: &NodeId) -> AdminResult {
-        // Tools send this command to all nodes, and gossip can be faster.
+        // Tools send this command to all nodes, so gossip may have removed the node already. That is not an error.
         if self.is_forgotten(id) && self.find(id).is_none() {
             return Ok(());
         }
@@ -207,7 +207,7 @@ impl ClusterState {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
         }
-        // If a power failure removed this change, no node would claim the slot.
+        // Sync nodes.conf if this node gains the slot. Otherwise no node would claim the slot after a power failure.
         self.changes.commitment |= owner == self.myself && !was_mine;
         if owner == self.myself && self.importing_from.remove(&slot).is_some() {
             // The other nodes accept the new owner only if it has a higher epoch.
@@ -216,7 +216,8 @@ impl ClusterState {
         }
     }
 
-    /// Makes the owners of slots agree with the data that was loaded. `slots` are the slots that have keys.
+    /// Updates the slot states after the data set is loaded. `slots` are the slots with keys. A primary takes such a
+    /// slot if it has no owner, and marks it as importing if another node owns it.
     pub fn claim_loaded_slots(&mut self, slots: &SlotSet) {
         if self.myself().is_replica() {
             return;

@@ -19,11 +19,11 @@ use super::node::{NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId};
 
-/// For each replica that has more data, a replica waits for this time, or for a quarter of the node timeout if that is
-/// less.
+/// Delay of the vote request for each other replica with more data. A quarter of the node timeout is used instead if
+/// that is shorter.
 const RANK_DELAY_MS_MAX: u64 = 500;
-/// Time until a replica asks again if it has not got enough votes. Doubled after each attempt, up to twice the node
-/// timeout.
+/// Initial time to wait for enough votes before a new election starts. It doubles after each attempt, up to twice the
+/// node timeout.
 const RETRY_MS_MIN: u64 = 1000;
 
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ pub(super) struct Election {
     /// The epoch in which this node has asked for votes.
     epoch: Option<u64>,
     votes: BTreeSet<NodeKey>,
-    /// Time when the election has failed if there are not enough votes.
+    /// Deadline for the votes. Without a majority at this time, the election fails and starts again.
     retry_ms: u64,
     attempts: u32,
     /// True if the log already says that the data is too old.
@@ -115,7 +115,7 @@ impl ClusterState {
     fn schedule_election(&mut self, rank: u64) {
         let is_first = self.election.start_ms.is_none() && self.election.attempts == 0;
         let rank_delay_ms = RANK_DELAY_MS_MAX.min(self.settings.node_timeout_ms / 4);
-        // Replicas that have lost an election together must not start the next one together.
+        // A retry gets a random delay, so that competing replicas do not ask for votes at the same time again.
         let random_ms = if self.election.attempts == 0 { 0 } else { self.rng.below(rank_delay_ms + 1) };
         let delay_ms = rank * rank_delay_ms + random_ms;
         self.election.rank = rank;
@@ -191,7 +191,8 @@ impl ClusterState {
             return Err("this node has already voted in this epoch");
         }
         let primary = node.primary.filter(|_| node.is_replica()).ok_or("it is no replica of a known primary")?;
-        // Valkey sets the flag in elections after a failure, too. But a lost primary may still accept writes.
+        // Valkey also sets FORCE_VOTE in automatic failovers. So ignore the flag while the primary is unreachable but
+        // may still accept writes.
         let is_lost = self.node(primary).has(flag::FAILED | flag::SUSPECTED);
         let is_forced =
             header.message_flags & message_flag::FORCE_VOTE != 0 && !(is_lost && self.may_accept_writes(primary));
@@ -208,8 +209,8 @@ impl ClusterState {
         node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
     }
 
-    /// Returns true if a replica with this offset lags too much for a fast failover. A restart of the primary loses no
-    /// data, so the primary gets the whole node timeout for it, as in Redis.
+    /// Returns true if the vote must wait, because the replica (at `offset`) lags behind its primary. A failover would
+    /// lose data, but a restart would not. So the primary gets the whole node timeout to restart, as in Redis.
     fn must_wait_for_restart(&self, primary: NodeKey, offset: u64) -> bool {
         let node = self.node(primary);
         self.environment.now_ms <= node.data_received_ms + self.settings.node_timeout_ms

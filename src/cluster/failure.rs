@@ -19,8 +19,8 @@ use super::state::ClusterState;
 
 /// A node is suspected if its port refuses connections for this time.
 const REFUSED_MS: u64 = 300;
-/// Reports of other nodes are valid for this many node timeouts. If a failed primary answers again and no replica has
-/// taken over its slots, it counts as working after the same time at the latest.
+/// Number of node timeouts for which a failure report is valid. After the same time, an answer from a failed primary
+/// always clears its FAILED flag.
 const TIMEOUTS: u64 = 2;
 /// A node that has sent something within this time counts as working.
 const RECENT_MS: u64 = 1000;
@@ -44,7 +44,7 @@ impl ClusterState {
         let is_waiting = node.ping_sent_ms != 0;
         // Any data proves that the node is alive.
         let silent_ms = since(node.ping_sent_ms).min(since(node.data_received_ms));
-        // A node that has just sent a ping of its own needs none.
+        // A node needs no ping if there is recent proof that it is alive.
         let heard_ms = since(node.heard_ms());
         let link = node.link.filter(|_| node.is_connected);
         if link.is_some() && is_waiting && since(node.link_created_ms) > timeout_ms && silent_ms > timeout_ms / 2 {
@@ -57,7 +57,8 @@ impl ClusterState {
             return;
         }
         let node = self.node(key);
-        // A node without an address gets no pings. For example, it has lost its disk, and has a new id now.
+        // A node without an address gets no pings, but must still be suspected. Example: the node has lost its disk,
+        // and its old address now answers with a new id.
         let is_silent = (is_waiting || node.has(flag::NO_ADDRESS)) && silent_ms > timeout_ms;
         if is_silent || has_ended(node, now_ms) && self.has_successor(key) {
             self.suspect(key);
@@ -78,7 +79,7 @@ impl ClusterState {
         node.set(flag::SUSPECTED, true);
         tracing::info!("The node {} does not answer.", node.id);
         (self.changes.config, self.changes.health, self.has_suspects) = (true, true, true);
-        // Report this to the replicas of the node at once, because they also count the majority.
+        // Tell the replicas of the node at once. They count the failure reports too, to start an election.
         let replicas: Vec<_> = self.replicas_of(key).filter(|(_, node)| node.is_connected).collect();
         let links: Vec<_> = replicas.iter().filter_map(|(_, node)| node.link).collect();
         for link in links {
@@ -139,8 +140,8 @@ impl ClusterState {
         }
     }
 
-    /// Removes the suspicion when a node has answered. Also removes the mark as failed, unless a replica is probably
-    /// replacing the node.
+    /// Clears the SUSPECTED flag of a node that has answered. Also clears FAILED, unless a failover is probably
+    /// running.
     pub(super) fn clear_suspicion(&mut self, key: NodeKey) {
         let undo_ms = self.settings.node_timeout_ms * TIMEOUTS;
         let node = self.node(key);
@@ -163,8 +164,8 @@ impl ClusterState {
     }
 }
 
-/// Returns true if the process of the node has ended: its port refuses connections, its own connection to this node is
-/// closed, and nothing has arrived since.
+/// Returns true if the process of the node has ended. All of these signs are required: its port refuses connections,
+/// its connection to this node is closed, and it has sent nothing since the first refusal.
 pub(super) fn has_ended(node: &Node, now_ms: u64) -> bool {
     node.refused_since_ms.is_some_and(|since_ms| {
         now_ms.saturating_sub(since_ms) >= REFUSED_MS && node.inbound_link.is_none() && node.data_received_ms < since_ms

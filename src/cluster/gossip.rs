@@ -5,11 +5,11 @@ use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
-/// Number of other nodes in a message, which also contains all suspected nodes.
+/// Minimum number of gossip entries in a heartbeat. Entries for all suspected nodes are added to these.
 const ENTRIES_MIN: usize = 3;
 /// A message to a node of Redis or Valkey contains one tenth of all nodes. Then these nodes need to send fewer pings.
 const ENTRIES_SHARE: usize = 10;
-/// A time of another node may be this far in the future, because clocks differ.
+/// Tolerated clock difference. A timestamp from another node may be this far in the future.
 const CLOCK_DIFFERENCE_MS: u64 = 500;
 
 impl ClusterState {
@@ -25,7 +25,7 @@ impl ClusterState {
         let in_turn = self.nodes.range(self.gossip_cursor..).chain(self.nodes.range(..self.gossip_cursor));
         let mut keys: Vec<NodeKey> = in_turn.filter(is_candidate).map(|(key, _)| *key).take(count).collect();
         if !keys.is_empty() {
-            // With a fixed step, a receiver could always get news about the same nodes.
+            // Advance by a random step. With a fixed step, a receiver could always get news about the same nodes.
             self.gossip_cursor = NodeKey(keys[self.rng.below(keys.len() as u64) as usize].0 + 1);
         }
         if self.has_suspects {

@@ -17,7 +17,7 @@ use super::step::{Action, LinkId, PeerAddress};
 
 /// Time in which nobody may add a removed node again.
 pub(super) const FORGET_MS: u64 = 60_000;
-/// Maximum time for which another node can forbid this node to add a removed node again.
+/// Upper limit for a ban received from another node. During the ban, a forgotten node cannot be added again.
 const FORGET_SECONDS_MAX: u64 = 3600;
 
 impl ClusterState {
@@ -63,8 +63,8 @@ impl ClusterState {
         self.start_handshake(announced_address(header, peer), 0);
     }
 
-    /// Learns the IP address of this node from the connection of a MEET, and from the first connection after a start:
-    /// the address may have changed.
+    /// Sets the IP address of this node to the local address of the connection. This happens for each MEET, and for the
+    /// first ping after a start, because the address may have changed.
     pub(super) fn learn_own_address(&mut self, kind: HeartbeatKind, peer: &PeerAddress) {
         let is_announced = !self.settings.announced.ip.is_empty();
         let is_first = !std::mem::replace(&mut self.knows_own_address, true);
@@ -159,7 +159,7 @@ impl ClusterState {
     pub(super) fn forget_as_told(&mut self, extensions: &Extensions) {
         for (id, seconds) in &extensions.forgotten {
             let key = self.find(id).filter(|key| *key != self.myself && Some(*key) != self.my_primary());
-            // If a forgotten node is known, an operator has added it again.
+            // Keep a node that is both known and on the forgotten list: an operator has added it again.
             if let Some(key) = key.filter(|_| *seconds > 0 && !self.is_forgotten(id)) {
                 self.forget(key, (*seconds).min(FORGET_SECONDS_MAX) * 1000);
             }

@@ -24,8 +24,8 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
 /// Time for which requests wait until a majority has confirmed a new primary.
 const CONFIRMATION_MS: u64 = 1000;
-/// The permission to write ends earlier than the node timeout, by this part of it. So it also ends in time if the clock
-/// of this node is 1 % too slow, and those of the other nodes are 1 % too fast.
+/// Safety margin for clock drift: the permission to write is shorter than the node timeout by 1/40. This is enough if
+/// the local clock is 1 % too slow and the other clocks are 1 % too fast.
 const CLOCK_DRIFT_PART: u64 = 40;
 
 impl ClusterState {
@@ -37,7 +37,8 @@ impl ClusterState {
         for node in voters {
             voter_count += 1;
             reachable += usize::from(!node.has(flag::FAILED | flag::SUSPECTED));
-            // The end of a process is noticed at once. This must not stop the other slots earlier than in Redis.
+            // Cairn detects an ended process almost at once, but Redis only after the node timeout. Count the slots of
+            // the node as covered until then, so that the cluster does not go down earlier than in Redis.
             let deadline_ms = node.ended_ms + self.settings.node_timeout_ms;
             let has_time = node.is_failed() && node.ended_ms <= node.failed_ms && now_ms < deadline_ms;
             if has_time {
@@ -83,8 +84,8 @@ impl ClusterState {
         self.is_ok && self.environment.now_ms < self.claimed_ms + CONFIRMATION_MS
     }
 
-    /// Returns true if an answer of this node may still permit `primary` to write. After a restart, this node does not
-    /// know what it has answered before.
+    /// Returns true if `primary` may still have a permission to write, based on a pong from this node. Pongs from
+    /// before a restart are unknown, so the start of this node counts as a pong.
     pub(super) fn may_accept_writes(&self, primary: NodeKey) -> bool {
         let (node, now_ms) = (self.node(primary), self.environment.now_ms);
         let started_ms = if self.started_ms > 0 { self.started_ms } else { now_ms };
@@ -92,8 +93,8 @@ impl ClusterState {
         now_ms.saturating_sub(answered_ms) <= self.settings.node_timeout_ms && !has_ended(node, now_ms)
     }
 
-    /// Returns the time until which this node may accept writes without further answers of others. Before this time, no
-    /// majority can have agreed that this node is silent.
+    /// Returns the time at which this node's permission to write expires, unless new pongs extend it. Before this time,
+    /// a majority cannot declare this node failed for being silent.
     pub fn write_permission_until_ms(&self) -> u64 {
         if !self.myself().is_voter() {
             return u64::MAX;

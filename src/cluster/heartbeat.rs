@@ -74,8 +74,8 @@ impl ClusterState {
         node.is_connected = true;
         node.refused_since_ms = None;
         node.unanswered_pings.clear();
-        // The time of an earlier ping that was not answered must stay. Otherwise a node that accepts connections but
-        // does not answer would never be suspected.
+        // Keep the time of an earlier unanswered ping. Otherwise each new connection would reset the timeout, and a
+        // silent node would never be suspected.
         let unanswered_ms = node.ping_sent_ms;
         let kind = if node.has(flag::MEET) { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         node.set(flag::MEET, false);
@@ -219,7 +219,8 @@ impl ClusterState {
             self.read_role(sender, header);
             self.read_slots(link, sender, header);
         }
-        // Only messages on the same connection keep their order. The primary announces changes on its own connection.
+        // Read the open slots only from the connection that the primary has opened, because it announces changes there.
+        // A message on the other connection could be older.
         if self.my_primary() == Some(sender) && link.is_inbound {
             self.open_slots_of_primary.clone_from(&extensions.open_slots);
         }
@@ -260,8 +261,8 @@ impl ClusterState {
         self.changes.topology |= changed;
     }
 
-    /// Returns true if the sender wrote this header as a replica, and has replaced its primary since. A message can
-    /// overtake an older message on the other connection.
+    /// Returns true if the header is outdated: the sender wrote it as a replica, but has since replaced its primary.
+    /// This can happen because two nodes have two connections, so messages can arrive out of order.
     fn is_from_before_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let node = self.node(sender);
         let is_replaced = |key| self.node(key).slot_count == 0 && self.node(key).shard_id == node.shard_id;
@@ -279,8 +280,8 @@ impl ClusterState {
         let primary = self.find(&primary_id).filter(|primary| *primary != sender);
         let node = self.node(sender);
         if node.is_voter() {
-            // The claim of the successor may arrive later. The header of a replica has the same slots and epoch, so the
-            // slots need not be without an owner meanwhile.
+            // The sender was a primary and is now a replica. Its header has the slots and the epoch of its new primary.
+            // Apply them now, so that the slots have an owner even if the new primary's message is late.
             for slot in node.slots.clone().iter() {
                 self.unclaimed.insert(slot);
             }

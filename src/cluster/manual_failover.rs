@@ -100,7 +100,7 @@ impl ClusterState {
         }
         let now_ms = self.environment.now_ms;
         tracing::warn!("The replica {} wants to replace this node. Writes are paused.", self.node(sender).id);
-        // Do not end an earlier pause first: the replica may already know the offset of that pause.
+        // If writes are already paused, keep them paused. The replica may already rely on the current offset.
         let phase = Phase::Pausing { replica: sender };
         self.manual_failover = ManualFailover { phase, deadline_ms: now_ms + TIMEOUT_MS, retry_ms: 0 };
         self.actions.push(Action::PauseWrites { until_ms: now_ms + PAUSE_MS });
@@ -130,7 +130,7 @@ impl ClusterState {
         if self.environment.now_ms > self.manual_failover.deadline_ms {
             tracing::warn!("The manual failover has taken too long.");
             if self.manual_failover.is_paused() {
-                // The replica may have won, and its message may not have arrived.
+                // The replica may have won without this node knowing it. So ask a majority before writing again.
                 self.confirm_ownership();
             }
             self.reset_manual_failover();

@@ -7,7 +7,7 @@ use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use super::step::LinkId;
 
-/// A replica lags if it lacks data that its primary had this long ago.
+/// Tolerated replication delay. A replica that is further behind its primary counts as lagging.
 const LAG_MS_MAX: u64 = 1000;
 
 /// Bits of [`Node::flags`], as in messages.
@@ -45,7 +45,7 @@ pub struct NodeAddress {
     pub ip: String,
     /// Port for clients. If the cluster bus uses TLS, this is the TLS port.
     pub port: u16,
-    /// The other port for clients, or 0.
+    /// Second port for clients, or 0. Cairn announces `cluster-announce-tls-port` here.
     pub other_port: u16,
     pub bus_port: u16,
 }
@@ -181,7 +181,7 @@ impl Node {
         self.offset = offset;
     }
 
-    /// Returns an offset that each replica of the node has at `time_ms`, unless the replica lags.
+    /// Returns the minimum offset that a replica of this node needs at `time_ms` to count as up to date.
     pub fn offset_expected_of_replicas(&self, time_ms: u64) -> u64 {
         let (sample, sample_ms) = self.offset_sample;
         // After a restart, the offset is lower than the samples.

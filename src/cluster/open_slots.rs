@@ -1,8 +1,8 @@
 //! Keeps the move of a slot intact during a failover. A slot is open while its keys move to another primary.
 //!
-//! If the successor of the source did not know about the move, it would treat the moved keys as missing, and accept new
-//! values for them. So each heartbeat of a primary to a Cairn replica lists the open slots, and the replica opens them
-//! when it takes over. The other side of the move then refers to the successor.
+//! The replica that replaces the source must know about the move. Otherwise it would treat the moved keys as missing,
+//! and accept new values for them. So a primary lists its open slots in each heartbeat to a Cairn replica. After a
+//! failover, the replica opens these slots, and the other primary continues the move with this replica.
 
 use super::message::OpenSlot;
 use super::node::{Node, NodeKey, flag};

@@ -16,11 +16,12 @@ use super::wire::{self, InvalidMessage, PREFIX_BYTES, SHORT_SIGNATURE};
 
 /// Minimum length of a run of equal bytes. Shorter runs are sent again, because each run needs 4 bytes for its numbers.
 const EQUAL_BYTES_MIN: usize = 5;
-/// Maximum length of a heartbeat that is sent as a difference. Otherwise small messages of a stranger could describe
-/// ever longer heartbeats.
+/// Maximum full length of a heartbeat that is sent as a difference. Without a limit, an attacker could make the stored
+/// heartbeat grow forever with small messages.
 const HEARTBEAT_BYTES_MAX: usize = 1 << 20;
 
-/// The last heartbeats of one connection. Both ends have the same ones, because messages keep their order.
+/// The last sent and the last received heartbeat of a connection. The next short heartbeat is a difference to these.
+/// Both ends agree on them, because messages keep their order.
 #[derive(Default)]
 pub struct ShortHeartbeats {
     sent: Arc<Vec<u8>>,

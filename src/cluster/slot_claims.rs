@@ -81,7 +81,7 @@ impl ClusterState {
         }
         if self.my_primary() != Some(primary) {
             self.open_slots_of_primary.clear();
-            // The environment of this step describes the old role.
+            // `environment` was computed before this change. This node has no data of its new primary yet.
             self.environment.has_shard_data = false;
         }
         self.set_replica(self.myself, Some(primary));
@@ -89,7 +89,8 @@ impl ClusterState {
         self.reset_manual_failover();
         let address = self.node(primary).address.clone();
         self.actions.push(Action::Follow(address));
-        // Otherwise the other nodes would not know for some seconds that this node can replace the primary.
+        // Announce the new role now. Otherwise other nodes would learn only seconds later that the primary has this
+        // replica.
         self.broadcast_pong(|_, _| true);
     }
 

@@ -79,7 +79,8 @@ impl SlotSet {
 
     /// Returns the ranges of consecutive slots, with their first and last slot.
     pub fn ranges(&self) -> Vec<(SlotId, SlotId)> {
-        // The bits that differ from the bit before them are the starts of the ranges, and the slots after their ends.
+        // Find the borders: bits that differ from the previous bit. Each range has two borders, its first slot and the
+        // slot after its last.
         let mut before = 0;
         let borders = self.0.iter().enumerate().flat_map(|(at, word)| {
             let changed = word ^ (word << 1 | before);

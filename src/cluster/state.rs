@@ -34,7 +34,8 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Returns a change of nodes or slots. It needs no `commitment`, because other nodes also know it.
+    /// Returns the flags for a change of nodes or slots. Such a change needs no immediate fsync (`commitment`), because
+    /// other nodes also know it.
     pub fn visible() -> Changes {
         Changes { config: true, commitment: false, topology: true, health: true }
     }

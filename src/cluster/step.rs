@@ -109,8 +109,8 @@ impl ClusterState {
         self.finish(saves_now)
     }
 
-    /// Completes a step: elections, the health of the cluster, and the file. Returns the actions of the step. If
-    /// `saves_now` is false, changes of the file that need no `sync` wait for the next tick.
+    /// Completes a step and returns its actions. Advances failovers, updates the cluster health, and decides if
+    /// nodes.conf must be written. If `saves_now` is false, a write without fsync waits for the next tick.
     pub(super) fn finish(&mut self, saves_now: bool) -> Vec<Action> {
         self.advance_manual_failover();
         self.advance_election();

@@ -260,7 +260,7 @@ fn is_address_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte)
 }
 
-/// Returns true for a name that cannot change the format of nodes.conf or of CLUSTER NODES.
+/// Returns true if the name has no characters that could break the format of nodes.conf or CLUSTER NODES.
 pub fn is_valid_name(name: &str) -> bool {
     const SPECIAL: &[u8] = b"!#$%&()*+,/:;<=>?@[]^`{|}~\"'\\";
     name.bytes().all(|byte| byte.is_ascii_graphic() && !SPECIAL.contains(&byte))

@@ -69,7 +69,7 @@ pub fn setuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Closes the connections of `user` that are subscribed to a channel that `user` may not access.
+/// Closes each connection of `user` that is subscribed to a forbidden channel.
 fn close_subscribers(cx: &mut Cx<'_>, user: &User) {
     if user.selectors().any(Selector::allows_all_channels) {
         return;

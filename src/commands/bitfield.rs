@@ -68,8 +68,8 @@ fn run_read_only(cx: &mut Cx<'_>, key: &[u8], operations: &[BitfieldOperation]) 
     Ok(())
 }
 
-/// Returns the minimum length of the string for the operations that write, in bytes. Returns `None` if no operation
-/// writes.
+/// Returns the string length in bytes that the SET and INCRBY operations need. Returns `None` if all operations are
+/// GET.
 fn written_len(operations: &[BitfieldOperation]) -> Option<usize> {
     let writes = operations.iter().filter(|operation| operation.action != BitfieldAction::Get);
     writes.map(|operation| (operation.offset + u64::from(operation.field.bits)).div_ceil(8) as usize).max()

@@ -17,8 +17,7 @@ pub use super::bitfield::{bitfield, bitfield_ro};
 const BAD_OFFSET: ReplyError = ReplyError::new("ERR bit offset is not an integer or out of range");
 const BAD_BIT: ReplyError = ReplyError::new("ERR bit is not an integer or out of range");
 
-/// Parses the position of a bit. If `field_bits` is given, `#N` means the first bit of field N. Fields have this size
-/// and are counted from 0.
+/// Parses a bit offset. If `field_bits` is given, also accepts `#N`, which means the offset `N * field_bits`.
 pub(super) fn parse_bit_offset(cx: &Cx<'_>, argument: &[u8], field_bits: Option<u32>) -> Result<u64, ReplyError> {
     let offset = match (argument, field_bits) {
         ([b'#', number @ ..], Some(bits)) => parse_i64(number).and_then(|number| number.checked_mul(i64::from(bits))),

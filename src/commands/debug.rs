@@ -108,8 +108,8 @@ pub fn debug(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         (b"client-eviction", []) => Err(ReplyError::new("ERR maxmemory-clients is disabled.")),
         (b"reload" | b"loadaof", options) => {
             let given = |word: &[u8]| options.iter().any(|option| option.eq_ignore_ascii_case(word));
-            // The RDB file contains the present function libraries. NOFLUSH keeps these libraries in the server. So
-            // loading the same libraries from the file fails, unless MERGE is given.
+            // With NOFLUSH, the server keeps its function libraries, so the libraries in the RDB file are duplicates.
+            // Only MERGE allows duplicates.
             if given(b"noflush") && !given(b"merge") && cx.engine().scripting.libraries.current().function_count() > 0 {
                 return Err(ReplyError::new("ERR Error trying to load the RDB dump, check server logs."));
             }

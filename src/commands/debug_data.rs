@@ -286,7 +286,7 @@ mod tests {
         ] {
             assert!(!server.run(line).starts_with('-'), "{line}");
         }
-        // The replies of Valkey 9.1. Those of Redis 7.0 are the same, except for the fractions.
+        // The expected digests come from Valkey 9.1. Redis 7.0 differs only for fractional numbers.
         let digests = [
             ("string", "d59ec93db87f4cd915db3cdf44bb63755bc4a635"),
             ("number", "655ac46b180ad2f61a3cee25f0b1780fa2ec879a"),

@@ -131,7 +131,8 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => {
             let access = options.access(cx);
             let entry = from_rdb_value(key, value, expiry_ms.map(|expiry_ms| expiry_ms as u64), access);
-            // A replica may be a server of another kind or version that refuses this payload.
+            // A replica of another kind or version may refuse a non-portable payload. In this case, propagate commands
+            // that rebuild the value.
             let mut rebuild_effect = None;
             if !payload::is_portable(payload) {
                 rebuild_effect = Some(prepare_rebuild_effect(cx, args, entry.view(), cx.keyspace.db, key)?);

@@ -220,8 +220,8 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 // ---- whole databases ----------------------------------------------------------------------------------------------
 
-/// Returns true if a background thread frees the removed keys. `args` has the last argument before the option ASYNC or
-/// SYNC, and then the option, if there is one.
+/// Parses the option ASYNC or SYNC in `args[1]`. Returns true for ASYNC. Without the option, returns the value of
+/// `lazyfree-lazy-user-flush`.
 pub fn is_lazy_flush(cx: &Cx<'_>, args: &[&[u8]]) -> Result<bool, ReplyError> {
     match args {
         [_] => Ok(cx.config().lazyfree_lazy_user_flush),
@@ -231,9 +231,11 @@ pub fn is_lazy_flush(cx: &Cx<'_>, args: &[&[u8]]) -> Result<bool, ReplyError> {
     }
 }
 
-/// Frees removed databases. If `is_lazy` is true or this takes long, a background thread frees them, so that other
-/// clients do not wait. The client that sent the command waits for this thread, unless `is_lazy` is true or the client
-/// must not block.
+/// Frees removed databases.
+///
+/// - If `is_lazy` is true, a background thread frees them, and the client does not wait.
+/// - Otherwise, small databases are freed at once. Large ones go to the background thread, so that other clients can
+///   continue. The calling client waits for that thread if it is allowed to block.
 pub fn free_databases(cx: &mut Cx<'_>, databases: Vec<Db>, is_lazy: bool) {
     if !is_lazy && !lazyfree::is_slow_to_free(&databases, cx.keyspace.shared_keyspace().hasher()) {
         drop(databases);
@@ -250,8 +252,8 @@ pub fn free_databases(cx: &mut Cx<'_>, databases: Vec<Db>, is_lazy: bool) {
     }
 }
 
-/// Removes the keys of these slots and databases. Adds effects for the log only. The caller must send a command to the
-/// replicas.
+/// Removes the keys of these slots and databases. Records the removal only in the log. The caller must send its own
+/// command to the replicas.
 pub fn flush_slots(
     cx: &mut Cx<'_>,
     slots: impl Iterator<Item = SlotId> + Clone,

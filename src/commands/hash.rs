@@ -1,7 +1,7 @@
 //! Handlers of the hash commands. `hash_expiry.rs` has the commands for the expiry of fields.
 //!
-//! No command returns an expired field. Most commands that name an expired field also remove the field and propagate an
-//! HDEL. A command that reads all fields skips expired fields. The expiry cycle removes these fields later.
+//! No command returns an expired field. If an argument names an expired field, most commands remove the field and
+//! propagate an HDEL. Commands such as HGETALL only skip expired fields. The expiry cycle removes them later.
 
 use std::cell::Cell;
 

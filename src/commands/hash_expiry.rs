@@ -1,7 +1,7 @@
 //! Handlers of the commands for the expiry of hash fields.
 //!
-//! The effects of these commands are HPEXPIREAT and HSETEX with Unix times in milliseconds, HPERSIST, and HDEL. A
-//! command that sets an expiry time in the past removes the fields, so its effect is HDEL.
+//! These commands are logged and replicated as HPEXPIREAT, HSETEX, HPERSIST or HDEL, with Unix times in milliseconds.
+//! An expiry time in the past removes the fields, so it becomes an HDEL.
 
 use smallvec::SmallVec;
 
@@ -39,8 +39,7 @@ impl FieldExpiryUnit {
         matches!(self, FieldExpiryUnit::Seconds | FieldExpiryUnit::UnixSeconds)
     }
 
-    /// Returns the Unix time in milliseconds to which the argument is relative. This is 0 if the argument is a Unix
-    /// time.
+    /// Returns the milliseconds to add to the argument: `now_ms` for a relative time, 0 for a Unix time.
     fn base_ms(self, now_ms: u64) -> u64 {
         if matches!(self, FieldExpiryUnit::Seconds | FieldExpiryUnit::Milliseconds) { now_ms } else { 0 }
     }

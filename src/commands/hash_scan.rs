@@ -15,7 +15,8 @@ use crate::store::hash::{HashField, HashRef};
 const EXPIRED_FIELDS_MAX: usize = 1000;
 /// Number of random tries to find a field that has not expired. If all tries fail, all fields are read.
 const SAMPLE_TRIES_MAX: usize = 100;
-/// HRANDFIELD finds distinct fields by random tries only if the hash has more fields than this factor times the count.
+/// If `count * SPARSE_FACTOR` is below the size of a large hash, HRANDFIELD picks distinct fields by random sampling.
+/// Otherwise it walks all fields.
 const SPARSE_FACTOR: usize = 3;
 
 /// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]
@@ -170,7 +171,7 @@ impl<'a> FieldSampler<'a> {
         let mut left = len as u64;
         self.hash.for_each(|field| {
             if !field.is_expired(self.now_ms) {
-                // Each of the `left` remaining fields has the same chance to be one of the `needed` fields.
+                // Select this field with probability `needed / left`. This gives all fields the same chance.
                 if needed > 0 && random::below(left) < needed as u64 {
                     self.write_field(reply, field);
                     needed -= 1;

@@ -79,8 +79,8 @@ pub fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Returns the count of one key. If the value has no valid cached count, stores the new count in the value. This is a
-/// change with an effect. If the log has no space for the effect, the count is not stored.
+/// Returns the count of one key. If the cached count in the value is stale, updates it and logs this change. If the log
+/// is full, the cache stays stale.
 fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyError> {
     let Some(bytes) = cx.keyspace.read_string(key)? else { return Ok(0) };
     if let Some(count) = hll::cached_count(check_hyperloglog(bytes)?) {
@@ -93,7 +93,7 @@ fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyEr
             hll::set_cached_count(bytes, count);
             (1, ())
         })?;
-        // The effect is a SETRANGE with the same result. PFCOUNT cannot be replayed, because it is not a write command.
+        // Log the new cached count as SETRANGE, because only write commands can be replayed.
         let offset = DecimalText::new(hll::CACHED_COUNT_OFFSET as i64);
         cx.keyspace.effect.set(cx.keyspace.db, &[b"SETRANGE", key, offset.as_bytes(), &count.to_le_bytes()]);
     }
@@ -115,7 +115,7 @@ pub fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             target_registers = registers;
         }
     }
-    // As with PFADD, a sparse value that is too long becomes dense only if a register has changed.
+    // If no register has changed, keep the sparse encoding even above its size limit. PFADD does the same.
     let sparse_bytes_max = if registers == target_registers { usize::MAX } else { sparse_bytes_max(cx) };
     let bytes = hll::pack_registers(&registers, dense, sparse_bytes_max);
     let crosses_slots = args[2..].iter().any(|source| SlotId::of_key(source) != SlotId::of_key(target));

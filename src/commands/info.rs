@@ -25,7 +25,7 @@ use crate::store::access_clock::AccessClock;
 use crate::store::keyspace::DbStats;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
-/// Maximum number of refused slots that INFO lists with their reasons.
+/// Maximum number of refused (damaged) slots that INFO lists with their reasons.
 const REFUSED_SLOTS_SHOWN_MAX: usize = 32;
 
 /// Section of INFO. `alias` is a second name. INFO without arguments shows the sections with `by_default`.
@@ -111,7 +111,7 @@ impl InfoText {
     }
 }
 
-/// Formats a size with the largest unit that gives at least 1.
+/// Formats a size in a readable unit: B, K, M, G, T or P.
 fn format_bytes(bytes: u64) -> String {
     const UNITS: [char; 5] = ['K', 'M', 'G', 'T', 'P'];
     if bytes < 1024 {
@@ -199,7 +199,8 @@ struct BlockedCounts {
 }
 
 impl BlockedCounts {
-    /// Counts the clients and the keys. `any` is false if no client is blocked. The result is then zero.
+    /// Counts the blocked clients and their keys. Returns zeros at once if `any` is false, which means no client is
+    /// blocked.
     fn count(cx: &mut Cx<'_>, any: bool) -> BlockedCounts {
         let mut counts = BlockedCounts::default();
         if !any {
@@ -443,7 +444,8 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     ]);
     text.field("client_query_buffer_limit_disconnections", shared.query_buffer_limit_disconnections.get());
     text.field("client_output_buffer_limit_disconnections", shared.output_buffer_limit_disconnections.get());
-    // Cairn has no event loop. The closest figures are the number of reads and the CPU time of the process.
+    // Cairn has no event loop. It reports the number of reads as cycles, and the CPU time of the process as their
+    // duration.
     let command_us =
         engine.statistics.worker_total(|stats| stats.commands.iter().map(|command| command.nanos.get()).sum::<u64>())
             / 1000;

@@ -80,8 +80,8 @@ pub fn histogram(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let powers = summary.cumulative_counts_us();
         cx.reply.map(powers.len());
         for (power_us, count) in powers {
-            // `power_us` counts units of 1024 ns. Redis returns the end of the HdrHistogram bucket that contains this
-            // value. This formula gives the same numbers.
+            // Convert `power_us` (units of 1024 ns) to the number that Redis reports: the upper bound of its
+            // HdrHistogram bucket, in microseconds.
             cx.reply.integer(((power_us * 1032 - 1) / 1000) as i64);
             cx.reply.integer(count as i64);
         }

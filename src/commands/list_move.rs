@@ -1,5 +1,4 @@
-//! Handlers of list commands that move elements between lists, or that pop from the first existing list of several
-//! keys. The blocking variants are also here.
+//! Handlers of list commands with several keys: LMOVE, RPOPLPUSH, LMPOP, their blocking variants, BLPOP and BRPOP.
 //!
 //! The effects of these commands are LPOP, RPOP, LPUSH and RPUSH. Each effect uses one key, because the keys can be in
 //! different slots.

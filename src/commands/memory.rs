@@ -11,7 +11,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::keyspace::DbStats;
 
-/// Average memory of a key in the hash table, in bytes: a word of 8 bytes and a share of the free words.
+/// Average hash table memory per key, in bytes: 8 for its own table cell, and 4 for its share of the empty cells.
 const TABLE_BYTES_PER_KEY: usize = 12;
 /// MEMORY DOCTOR gives no advice below this memory use.
 const DIAGNOSIS_BYTES_MIN: u64 = 5 << 20;
@@ -179,8 +179,8 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     for (index, counts) in &stats.dbs {
         reply.bulk_text(&format!("db.{index}"));
         reply.map(3);
-        // Entries contain their expiry time, so no table for expiry times is needed. Each slot has its own tables, so
-        // no table of the keys in a slot is needed.
+        // Cairn needs no `expires` table, because each entry stores its expiry time. It needs no `slot-to-keys` table,
+        // because keys are already stored by slot.
         for (name, bytes) in [("main", counts.table_bytes), ("expires", 0), ("slot-to-keys", 0)] {
             reply.bulk_text(&format!("overhead.hashtable.{name}"));
             reply.integer(bytes as i64);

@@ -221,8 +221,10 @@ pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result
     MigrateProgress::Done
 }
 
-/// Deletes a key if the target server has accepted it. But if the key has changed since it was sent, the key stays, and
-/// the function returns the new value to send again. The caller must hold the lock of the slot.
+/// Ends the migration of one key. The caller must hold the lock of the slot.
+///
+/// Deletes the key if the target server has accepted it and it is unchanged. If an accepted key has changed meanwhile,
+/// keeps it and returns its new value, which must be sent again.
 fn finish_key(
     cx: &mut Cx<'_>,
     migrated: MigratedKey,

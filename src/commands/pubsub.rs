@@ -23,8 +23,7 @@ fn write_confirmation(cx: &mut Cx<'_>, word: &str, name: Option<&[u8]>, count: u
     }
 }
 
-/// Writes the messages that arrived before a subscription ended. These messages must precede the confirmation of the
-/// end.
+/// Writes the queued pub/sub messages of the client. They must come before the confirmation of an unsubscribe command.
 fn write_messages(cx: &mut Cx<'_>) {
     let mut messages = Vec::new();
     cx.session.write_messages(&mut messages);

@@ -66,7 +66,7 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.engine().persistence.restrictions() & restriction::PRIMARY_DOWN != 0 {
         return Err(ReplyError::new("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
-    // A connected replica gets no reply to another request.
+    // Ignore a repeated SYNC or PSYNC from a connected replica.
     if cx.session.is_connected_replica() {
         return Ok(());
     }
@@ -134,7 +134,7 @@ fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRe
             let is_new = major >= VALKEY_WITH_FIELD_EXPIRIES;
             capabilities.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
         }
-        // Cairn hands over by the cluster bus, so it does not need the id.
+        // Ignored. Cairn starts a failover through the cluster bus, so it does not need the node id here.
         b"set-cluster-node-id" => {}
         b"rdb-only" => capabilities.rdb_only = parse_u64(value)? == 1,
         // Lists the parts of the data set that the full sync must contain. The other parts are left out.
@@ -370,7 +370,7 @@ mod tests {
         ]);
     }
 
-    /// The stream contains the original command if this command has the same result on a replica.
+    /// A command is replicated unchanged if it has the same result on a replica. Other commands are rewritten.
     #[test]
     fn commands_in_the_replication_stream() {
         let mut server = TestServer::new();

@@ -13,10 +13,13 @@ use crate::store::entry_table::SHORT_CURSOR_BITS;
 
 const SLOT_BITS: u32 = SLOT_COUNT.trailing_zeros();
 
-/// Position of a scan. The cursor that clients see is a number. Its lowest 14 bits are the slot, the next 17 bits are
-/// the high bits of the position, and the next 15 bits are the low bits of the position. The low bits are 0 unless the
-/// table of the slot is very large; see [`SHORT_CURSOR_BITS`]. So cursors normally stay below 2^31, and clients can
-/// store them in 32 bits.
+/// Position of a scan. Clients see it as one number:
+///
+/// - bits 0 to 13: `slot`
+/// - bits 14 to 30: the high 17 bits of `position`
+/// - bits 31 to 45: the low 15 bits of `position`
+///
+/// Only very large tables use the last part; see [`SHORT_CURSOR_BITS`]. So a cursor normally fits in an `i32`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ScanCursor {
     slot: u16,

@@ -84,7 +84,8 @@ impl<'a> ScanOptions<'a> {
     }
 }
 
-/// Returns `None` for `*`, which means all names. As a glob pattern, `*` does not match the empty name.
+/// Returns the pattern, or `None` (no filter) for `*`. This special case is needed because the glob `*` would miss the
+/// empty name.
 fn parse_pattern(text: &[u8]) -> Option<&[u8]> {
     (text != b"*").then_some(text)
 }

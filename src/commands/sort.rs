@@ -1,8 +1,8 @@
 //! Handlers of SORT and SORT_RO.
 //!
-//! BY and GET can have patterns such as `weight_*`. A call with such patterns reads keys that its arguments do not
-//! name. This call needs the exclusive global lock (see [`reads_other_keys`]), and its effect contains the stored list.
-//! All other calls use only the keys in their arguments.
+//! With a BY or GET pattern such as `weight_*`, SORT can read any key. Such a call needs the exclusive global lock; see
+//! [`reads_other_keys`]. With STORE, the resulting list is logged instead of the command. All other calls use only the
+//! keys in their arguments.
 
 use super::arguments::ArgumentReader;
 use crate::base::double::parse_double;
@@ -28,7 +28,7 @@ enum SortPattern<'a> {
     Item,
     /// A pattern without `*`. It finds nothing.
     Constant,
-    /// Text before and after the item, and the hash field, if the pattern has one.
+    /// A pattern of the form `before*after` or `before*after->field`. The item replaces `*` to form a key name.
     Key { before: &'a [u8], after: &'a [u8], field: Option<&'a [u8]> },
 }
 
@@ -145,7 +145,7 @@ fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str) -> Result<(), ReplyE
     Ok(())
 }
 
-/// Calls `visit` with the name, the value and the index of the value of each option BY, GET and STORE.
+/// Calls `visit(name, value, value_index)` for each BY, GET and STORE option.
 fn for_each_option<'a>(args: &[&'a [u8]], mut visit: impl FnMut(&[u8], &'a [u8], usize)) {
     let mut at = 2;
     while let Some(word) = args.get(at) {
@@ -226,8 +226,8 @@ fn read_items(cx: &mut Cx<'_>, key: &[u8], request: &mut SortRequest<'_>) -> Res
             zset.range(ranks.start as u64..ranks.end as u64, reversed).for_each(|(member, _)| push(member.as_ref()));
         }
         ValueType::Set => {
-            // Sets have no fixed order. So their members are sorted even if the call requests no sorting. Stored lists
-            // and scripts need the same result every time.
+            // Sort a set even if the call requests no sorting. A set has no fixed order, but STORE and scripts need a
+            // deterministic result.
             if request.unsorted {
                 (request.unsorted, request.alphabetic, request.by_pattern) = (false, true, None);
             }

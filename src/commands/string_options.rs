@@ -108,8 +108,8 @@ pub fn string_digest(value: &[u8]) -> String {
     format!("{:0width$x}", xxh3_64(value), width = DIGEST_CHARACTERS)
 }
 
-/// Returns true if `value` exists and has this digest. Fails if `value` exists and `digest` has the wrong length. As in
-/// Redis, a digest with characters that are not hexadecimal is no error.
+/// Returns true if `value` exists and has this digest. For an existing value, a digest of the wrong length is an error.
+/// As in Redis, non-hexadecimal characters only cause a mismatch.
 fn has_digest(value: Option<&[u8]>, digest: &[u8]) -> Result<bool, ReplyError> {
     match value {
         None => Ok(false),

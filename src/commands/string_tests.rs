@@ -401,7 +401,7 @@ fn effects() {
     assert_eq!(effect("setrange a 0 \"\""), "");
 }
 
-/// The effects are commands that Redis 7 understands, without conditions. A value can have the name of an option.
+/// Conditional commands are propagated as unconditional Redis 7 commands, even if a value looks like an option.
 #[test]
 fn effects_of_conditional_commands() {
     let mut server = TestServer::new();
@@ -465,8 +465,8 @@ fn changes_count_as_in_redis() {
     assert_eq!(changes("APPEND a x"), 1);
 }
 
-/// Returns a random write command. There are only a few keys, so many commands use the same key. No key expires during
-/// the test. Otherwise a key could expire after one command in the test, but after another command in the replay.
+/// Returns a random write command on one of a few keys. No key expires during the test, because it could expire at a
+/// different point in the replay.
 fn random_write(random: &mut Rng) -> Vec<Vec<u8>> {
     const TEMPLATES: &[&str] = &[
         "SET K V",

@@ -1,4 +1,4 @@
-//! CLUSTER commands that a primary with Valkey sends to its replicas. If a client sends them, `cluster` handles them.
+//! CLUSTER commands that a Valkey primary sends to its replicas. Calls from normal clients go to the module `cluster`.
 
 use super::cluster;
 use crate::cluster::admin::FailoverMode;
@@ -19,8 +19,8 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER FAILOVER. A primary that stops sends CLUSTER FAILOVER FORCE REPLICAID id to all replicas. The replica with
-/// this id replaces it.
+/// CLUSTER FAILOVER. On shutdown, a Valkey primary sends `CLUSTER FAILOVER FORCE REPLICAID id` to all its replicas.
+/// Only the replica with this id starts a failover.
 pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let id = match args {
         [_, _, _, option, id] if is_from_primary(cx) && option.eq_ignore_ascii_case(b"replicaid") => *id,
@@ -35,8 +35,8 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER SYNCSLOTS: the progress of a slot migration between two nodes with Valkey. A replica ignores it. It gets the
-/// keys with normal commands, and their deletion if the migration fails.
+/// CLUSTER SYNCSLOTS reports the progress of a slot migration between Valkey nodes. A replica can ignore it: normal
+/// replicated commands add the migrated keys, and delete them if the migration fails.
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
         return Err(cx.unknown_subcommand(args));

@@ -1,9 +1,11 @@
 //! The command line of the server: an optional file, `-` for standard input, then `--directive value ...`.
 //!
-//! The directives become lines of configuration text. These lines are parsed after the file and standard input, so they
-//! override both. A directive takes all arguments up to the next argument that starts with `--`. Its first argument may
-//! start with `--`, as in `--requirepass --secret`. Only `--save` differs: without an argument it means an empty value.
-//! Name and value may also be one argument, as in `"--port 6380"`.
+//! The directives become lines of configuration text. They override the file and standard input.
+//!
+//! - A directive takes all arguments up to the next `--name`.
+//! - Its first argument is a value even if it starts with `--`, as in `--requirepass --secret`.
+//! - `--save` is the exception: before another `--name` or at the end, it means `save ""`.
+//! - Name and value may also be one argument, as in `"--port 6380"`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;

@@ -40,8 +40,8 @@ pub enum DirectiveKind {
     Text(TextFormat),
     /// A value with its own syntax, described by the text.
     Special(&'static str),
-    /// A directive that may occur several times in a file: the minimum and maximum number of arguments, and their
-    /// description.
+    /// A directive that may occur several times in a file. Fields: minimum argument count, maximum argument count,
+    /// syntax.
     Repeated(usize, usize, &'static str),
 }
 
@@ -51,7 +51,7 @@ pub enum TextFormat {
     Any,
     /// A file name without a directory, or an empty text.
     BaseName,
-    /// A name without a directory, not empty. Error messages use the word for the name, for example `dirname`.
+    /// A non-empty name without a directory. The field is the noun for error messages, for example `dirname`.
     RequiredBaseName(&'static str),
     Hostname,
     NodeName,
@@ -63,7 +63,7 @@ pub enum TextFormat {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Support {
     Supported,
-    /// Cairn accepts, stores and shows the value, but it has no effect for this reason.
+    /// Cairn accepts, stores and shows the value, but does not use it. The field explains why.
     NoEffect(&'static str),
 }
 
@@ -139,9 +139,9 @@ pub enum RewriteAction {
     Remove,
     /// Keep the old lines.
     Keep,
-    /// Write these lines. If a line is not [`Forced`], it is written only if it can replace an old line.
+    /// Replace the old lines by these lines. When no old line is left, append only the [`Forced`] lines.
     WriteEach(Vec<(String, Forced)>),
-    /// Write all of these lines or none, because some of them alone would have a different meaning.
+    /// Write all of these lines or none, because a subset would mean a different value.
     WriteAllOrNone(Vec<String>, Forced),
 }
 

@@ -3,10 +3,14 @@
 //! Each change is made on a copy, checked, applied by the server, and then published. If any step fails, the current
 //! configuration stays.
 //!
-//! Locks: `change_lock` is held during a whole change, including the server's hook. So the hook must not change the
-//! configuration. `current` is locked only to copy or replace the pointer. The generation increases while `current` is
-//! locked for writing. So if a thread reads a new generation and then calls `load`, it gets the configuration of this
-//! generation or a later one. This is why relaxed memory ordering is sufficient.
+//! Locks:
+//!
+//! - `change_lock` is held during a whole change, including the `apply` hook. So the hook must not change the
+//!   configuration.
+//! - `current` is locked only to copy or replace the pointer.
+//!
+//! `generation` needs only relaxed ordering, because it increases under the write lock of `current`. After a thread
+//! sees a new generation, `load` returns a configuration that is at least as new.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -150,8 +154,8 @@ impl LiveConfig {
     }
 }
 
-/// CONFIG GET: returns name and value of all directives that match a pattern, each once. An exact name also finds
-/// hidden directives and aliases, and is returned as the client wrote it.
+/// CONFIG GET: returns name and value of each matching directive, without duplicates. A pattern without wildcards also
+/// finds hidden directives, by name or alias. The result then keeps the client's spelling.
 pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(String, String)> {
     let mut found: Vec<(String, String)> = Vec::new();
     let mut add = |name: &str, directive: &Directive| {

@@ -94,8 +94,8 @@ pub fn load_text(content: &str) -> Result<Config, LoadError> {
         .map(|loaded| loaded.config)
 }
 
-/// Returns the directives that have no effect but differ from their defaults, with the reasons. The server logs a
-/// warning for each.
+/// Returns the directives that the user has changed but Cairn ignores, each with the reason. The server logs a warning
+/// for each.
 pub fn directives_without_effect(config: &Config) -> Vec<(&'static Directive, &'static str)> {
     let default = Config::default();
     let reason = |directive: &'static Directive| match directive.support {
@@ -120,7 +120,7 @@ impl Config {
 struct ConfigLoader {
     config: Config,
     parse_state: ParseState,
-    /// Error for the first directive of a module. It is reported only if no line loads a module.
+    /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
 }
 

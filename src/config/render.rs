@@ -60,7 +60,7 @@ fn push_comment(out: &mut String, text: &str) {
     out.push('\n');
 }
 
-/// Returns the lines of a directive in the default file, and false for lines that do not set a value.
+/// Returns the lines of a directive in the default file. The flag of a line is false if it is only a placeholder.
 fn default_lines(directive: &Directive, default: &Config) -> Vec<(String, bool)> {
     if let DirectiveKind::Repeated(_, _, arguments) = directive.kind {
         return vec![(format!("{} {arguments}", directive.name), false)];

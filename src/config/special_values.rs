@@ -397,8 +397,8 @@ impl DirectiveValue for KeyspaceEvents {
 
     fn to_text(&self, _directive: &Directive) -> String {
         let all = self.0 & Self::ALL == Self::ALL;
-        // `A` replaces the letters of its classes. The other classes follow it. Unlike Redis, this also shows `n` after
-        // `A`.
+        // Show `A` in place of the classes that it includes, then the remaining letters. Redis omits `n` after `A`, but
+        // Cairn shows it.
         let mut shown = if all { "A".to_string() } else { String::new() };
         let letters = Self::LETTERS.iter().filter(|(_, class)| self.has(*class));
         shown.extend(letters.filter(|(_, class)| !all || class & Self::ALL == 0).map(|(letter, _)| *letter));

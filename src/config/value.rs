@@ -210,7 +210,7 @@ impl DirectiveValue for PathBuf {
         let argument = single_argument(arguments)?;
         let joined = state.base_directory.join(argument);
         let reason = |error: std::io::Error| text::os_error_text(&error);
-        // An empty name must fail. Joined to the base directory it would be a valid path.
+        // Do not join an empty name to the base directory: the result would be valid, but an empty name must fail.
         let resolved = if argument.is_empty() { std::fs::canonicalize("") } else { std::fs::canonicalize(joined) };
         let resolved = resolved.map_err(reason)?;
         if !std::fs::metadata(&resolved).map_err(reason)?.is_dir() {

@@ -18,8 +18,8 @@
 //!  +--> DISCONNECTED          the connection was closed
 //! ```
 //! The thread that serves a client holds all slots of the client, and removes the client from all queues. If the wait
-//! ends in another way, the client is removed from each queue as soon as the slot of this queue is free. So a queue may
-//! contain clients that no longer wait. `start_serving` returns false for such clients.
+//! ends in another way, some slots may be locked, and the client leaves their queues later. So a queue may contain
+//! clients that no longer wait. `start_serving` returns false for them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -67,8 +67,8 @@ pub struct BlockedCall {
     pub no_touch: bool,
     /// True if the client switched off the reply to this command with CLIENT REPLY.
     pub no_reply: bool,
-    /// The user who sent the command. If the user list has a newer generation than `users_generation`, the permissions
-    /// must be checked again.
+    /// The user who sent the command, as of `users_generation`. If the ACL users have changed since then, the
+    /// permissions must be checked again.
     pub user: Option<SharedUser>,
     pub users_generation: u64,
 }
@@ -230,9 +230,9 @@ impl BlockedClient {
     }
 }
 
-/// Called when a key is deleted. Notifies the blocked clients whose commands must run again in this case. Each client
-/// runs its command on its own worker, because the calling thread cannot run commands. The caller must hold the lock of
-/// the slot.
+/// Asks the clients blocked on a deleted key to run their commands again. Applies only to clients with
+/// `unblock_on_nokey`. The calling thread cannot run commands, so each command runs on the worker of its client. The
+/// caller must hold the lock of the slot.
 #[cold]
 pub fn retry_on_deleted_key(slot: &SlotData, db: DbIndex, key: &[u8]) {
     let mut after = 0;

@@ -125,9 +125,9 @@ pub struct ClientHandle {
     pub output_bytes: AtomicUsize,
     /// Unused bytes of the output buffer.
     pub output_free_bytes: AtomicUsize,
-    /// Bytes of this client that [`Clients::memory_bytes`] includes.
+    /// This client's share of the total [`Clients::memory_bytes`].
     pub(super) counted_bytes: AtomicUsize,
-    /// Bytes of this client that [`Clients::closing_bytes`] includes.
+    /// This client's share of the total [`Clients::closing_bytes`].
     pub(super) closing_bytes: AtomicUsize,
     pub input_bytes_total: AtomicU64,
     pub output_bytes_total: AtomicU64,
@@ -140,7 +140,7 @@ pub struct ClientHandle {
     mailbox: Mailbox,
 }
 
-/// Says if a client waits for replicas or for the disk, and if another thread has ended the wait.
+/// State of a client's wait for replicas or the disk: not waiting, waiting, or ended by another thread.
 #[derive(Default)]
 pub struct WaitState(AtomicU8);
 

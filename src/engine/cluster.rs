@@ -6,10 +6,12 @@
 //! CLUSTER command -> Engine::administer_cluster +                                |
 //!                                                   topology, slot states <------+
 //! ```
-//! To find the owner of a slot, commands read only the topology, not the whole view. Each change of the view creates a
-//! new topology. If this node does not own a slot, or if the keys of the slot are moving away, the slot has the state
-//! `NOT_OWNED`. So if the slot of a command does not have this state, the command need not read the topology. The
-//! states of the slots are updated a little later than the topology. Until then, all commands read the topology.
+//! The topology is the part of the view that commands need: the owners of the slots. Each change of the view creates a
+//! new topology.
+//!
+//! Most commands check only the flag `NOT_OWNED` of their slot, and read the topology only if the flag is set. The flag
+//! marks slots that this node does not own, and slots that are migrating away. The flags are updated a little later
+//! than the topology. Until then, all commands read the topology.
 //!
 //! Locks are taken in this order: slots (the caller may hold some), `Cluster::driver_lock`, `Cluster::state`,
 //! `Cluster::topology`, `Cluster::actions`. No other lock is taken while `Cluster::unsent_bytes` is locked.
@@ -59,8 +61,7 @@ pub struct Cluster {
     /// See [`ClusterState::write_permission_until_ms`].
     write_permission_until_ms: AtomicU64,
     driver: OnceLock<Box<dyn ClusterDriver>>,
-    /// Actions that the driver has not carried out yet. They are added while `state` is locked, so they are in the
-    /// order in which the state requested them.
+    /// Queue of actions for the driver. Actions are added while `state` is locked, so they keep their order.
     actions: Mutex<Vec<Action>>,
     /// Held while a thread carries out actions. So two threads cannot change the order of the actions.
     driver_lock: Mutex<()>,
@@ -156,8 +157,8 @@ impl Engine {
                 status.has_primary_data && (ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port))
             })
         });
-        // The replication offset of another shard cannot be compared with the offsets in this shard. A node that loads
-        // a data set also sends 0: then CLUSTER SLOTS leaves it out.
+        // Report offset 0 if the data comes from another shard, because offsets of different shards are not comparable.
+        // Also report 0 while loading, so that CLUSTER SLOTS omits this node.
         let offset =
             if has_shard_data && !self.persistence.is_loading() { self.feeds.replication_stream.end() } else { 0 };
         Environment { now_ms: clock::steady_ms(), offset, replication_age_ms, has_shard_data }
@@ -176,8 +177,8 @@ impl Engine {
     fn change_cluster<R>(&self, change: impl FnOnce(&mut ClusterState, Environment) -> (R, Vec<Action>)) -> Option<R> {
         let mut guard = self.cluster.state.lock();
         let state = guard.as_deref_mut()?;
-        // The environment is read while the state is locked. Otherwise an old replication offset could be sent as the
-        // final offset.
+        // Lock the state before reading the replication offset. Otherwise a failover could announce an outdated offset
+        // as the final offset of this primary.
         let environment = self.cluster_environment(state);
         let (result, actions) = change(state, environment);
         let permission_ms = state.write_permission_until_ms();
@@ -198,7 +199,7 @@ impl Engine {
         Some(result)
     }
 
-    /// Carries out actions that the cluster state did not request.
+    /// Passes the caller's own actions to the driver, after the actions that are already queued.
     pub fn run_cluster_actions(&self, actions: Vec<Action>) {
         self.cluster.actions.lock().extend(actions);
         self.cluster.run_actions();
@@ -209,8 +210,8 @@ impl Engine {
         self.administer_cluster(|state| state.publish(channel, message, is_sharded));
     }
 
-    /// Stops writes if the write permission has ended, for example because the process was paused. Each worker calls
-    /// this before it runs commands.
+    /// Stops writes if this node's time-limited permission to write has expired, for example while the process was
+    /// suspended. Each worker calls this before it runs commands.
     #[inline]
     pub fn check_write_permission(&self) {
         if self.cluster.is_enabled()
@@ -220,7 +221,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if this node has replaced its primary, but the change of its role waits for running commands.
+    /// Returns true if this node is already a primary in the topology, but still acts as a replica. The role changes
+    /// only after the running commands have ended.
     pub fn is_becoming_primary(&self) -> bool {
         self.is_replica() && self.cluster.topology().is_some_and(|topology| !topology.is_replica())
     }

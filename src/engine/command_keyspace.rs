@@ -111,8 +111,8 @@ impl<'a> CommandKeyspace<'a> {
         }
     }
 
-    /// Creates the view for the replay of effects from the log. The view propagates nothing, and no key expires.
-    /// `used_ms` is the time of the last access for all keys that are changed.
+    /// Creates a view for replaying the log. The view propagates nothing, and no key expires. Changed keys get
+    /// `used_ms` as their last access time.
     pub fn for_replay(
         keyspace: &'a Keyspace,
         stats: &'a WorkerStats,
@@ -258,7 +258,7 @@ impl<'a> CommandKeyspace<'a> {
     fn update_lru(&mut self, location: KeyLocation, at: EntryPosition) {
         if self.updates_lru {
             let (clock, index) = (self.access_clock, self.db);
-            // The access clock is not part of the data set, so the observer is not called.
+            // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
             let db = self.slots.slot(location.slot).db_mut(index);
             let before = db.entry(at).lru();
             let after = clock.after_access(before, random::below);
@@ -313,8 +313,7 @@ impl<'a> CommandKeyspace<'a> {
         self.add_key_change(key, false);
     }
 
-    /// Notifies clients as if the key had changed, although the command has not changed it. Used only for commands for
-    /// which Redis also notifies clients.
+    /// Reports an unchanged key to clients as changed. Used only where Redis does the same.
     pub fn signal_unchanged_key(&mut self, key: &[u8]) {
         self.signal_clients(self.locate(key), key);
     }
@@ -408,9 +407,9 @@ impl<'a> CommandKeyspace<'a> {
         Ok(value)
     }
 
-    /// Changes a string in place. First creates the string if it is missing, and extends it with zero bytes to at least
-    /// `len` bytes. `edit` gets the string, and true if the string grew. `edit` returns the number of changes and a
-    /// result. The growth alone counts as one change.
+    /// Changes a string in place. First creates the string if it is missing, and pads it with zero bytes to at least
+    /// `len` bytes. Then calls `edit(bytes, grew)`, which returns `(change_count, result)`. If the string is new or
+    /// grew, at least one change is counted.
     pub fn edit_string<R>(
         &mut self,
         key: &[u8],
@@ -512,7 +511,8 @@ impl<'a> CommandKeyspace<'a> {
         (!entry.is_expired(now_ms)).then(|| entry.value_type())
     }
 
-    /// Prepares for a command of another client that uses the same locks. All effects must have been propagated.
+    /// Resets this view, so that another client's command can run under the same locks. The caller must propagate all
+    /// effects first.
     pub fn switch_client(&mut self, db: DbIndex, updates_lru: bool) {
         self.known_keys = KnownKeys::default();
         self.db = db;

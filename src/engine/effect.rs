@@ -31,9 +31,9 @@ pub trait EffectSink: Send + Sync {
     fn is_running(&self) -> bool;
     /// Returns the reason why the log accepts no effects.
     fn stop_reason(&self) -> Option<String>;
-    /// Returns true if the log has failed for good. Then it is unknown whether the last effects are in the log.
+    /// Returns true if the log has failed permanently. Then the last effects may be missing from the log.
     fn has_failed(&self) -> bool;
-    /// Returns a ticket for all effects that were appended so far.
+    /// Returns a ticket: a number that marks the current end of the log. See [`EffectSink::is_durable`].
     fn ticket(&self) -> u64;
     /// Returns true if the effects before the ticket are on the disk.
     fn is_durable(&self, ticket: u64) -> bool;
@@ -50,8 +50,8 @@ pub trait EffectSink: Send + Sync {
     fn write_file(&self, _name: &str, _bytes: &[u8]) {}
 }
 
-/// Returns the log space for the effects of a request with this size and number of arguments. Includes a DEL for each
-/// of its keys that has expired. Commands with larger effects must reserve more.
+/// Estimates the log space for a request, from its size in bytes and its number of arguments. The estimate includes a
+/// DEL for each key, in case the key has expired. Commands with larger effects must reserve more.
 #[inline]
 pub fn effect_bytes_for_request(bytes: usize, arguments: usize) -> usize {
     /// Space for each argument, because an argument can become a separate record.
@@ -129,7 +129,7 @@ impl EffectSink for Journal {
     }
 }
 
-/// A command that repeats a part of a change. It belongs to the slot of its key.
+/// One command of an [`Effect`]. The log stores it under the slot of its key.
 #[derive(Debug, PartialEq, Eq)]
 pub struct EffectCommand {
     pub db: DbIndex,

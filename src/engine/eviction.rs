@@ -30,8 +30,8 @@ use crate::store::{Db, EntryRef, SlotGuard};
 
 /// Age after which the keys of the slots are counted again.
 const COUNTS_MAX_AGE_MS: u64 = 1000;
-/// Number of failed attempts to find a key, after which the keys are counted again. If the next attempts fail too, the
-/// search ends.
+/// Maximum number of failed attempts to sample a key. At this limit, the search recounts the keys of all slots and
+/// starts once more. The second time, it gives up.
 const FAILED_SAMPLES_MAX: u32 = 64;
 /// Number of random entries that are checked for an expiry before the table is scanned.
 const RANDOM_SAMPLES: u32 = 8;
@@ -143,9 +143,8 @@ impl SlotKeyCounts {
     }
 }
 
-/// The key counts, shared by all evictors. One evictor at a time counts the keys again, into `next`. The other evictors
-/// continue with `current`. The memory of `current` and `next` is allocated at the start, because eviction must not
-/// allocate memory while the memory is full.
+/// Key counts of all slots, shared by all evictors. One evictor at a time writes new counts into `next`, while the
+/// others read `current`. Both buffers are allocated at startup, because eviction runs when memory is full.
 #[derive(Default)]
 pub struct SharedKeyCounts {
     current: RwLock<SlotKeyCounts>,
@@ -267,8 +266,10 @@ impl Evictor {
         result
     }
 
-    /// Returns a key to evict. Another thread may remove the key before the caller locks its slot. If no key was found,
-    /// returns the result of the eviction run: `Running` if locked slots were skipped and may have keys, else `Failed`.
+    /// Returns a key to evict. Another thread may remove the key before the caller locks its slot.
+    ///
+    /// If no key is found, returns `Err(Failed)`. Returns `Err(Running)` instead if the search was incomplete, for
+    /// example because it skipped locked slots.
     fn choose_key(&mut self, run: &EvictionRun<'_>) -> Result<EvictionCandidate, EvictionResult> {
         let policy = run.config.maxmemory_policy;
         let volatile = is_volatile(policy);

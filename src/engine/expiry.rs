@@ -1,10 +1,9 @@
 //! Active expiry: removes expired keys and expired hash fields that no command uses. Runs only on the background
 //! thread.
 //!
-//! The keyspace has a lower bound of all expiry times, so a cycle ends at once if nothing can have expired. Each
-//! database of each slot has its own bound, so most slots are skipped quickly. All other slots are scanned in steps,
-//! and each step locks the slot for a short time only. After the scan, the earliest expiry that remains is the new
-//! bound.
+//! The keyspace stores a lower bound of its expiry times. If this bound is in the future, the cycle ends at once. Each
+//! database of each slot has such a bound too, so the cycle skips most slots. It scans the other slots in short steps,
+//! and unlocks the slot between steps. After the scan, the earliest remaining expiry is the new bound.
 
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -139,8 +138,8 @@ fn expire_slot(
     let due: smallvec::SmallVec<[DbIndex; 4]> =
         guards.1.dbs().filter(|(_, db)| db.earliest_expiry_ms() < now_ms).map(|(index, _)| index).collect();
     for index in due {
-        // If a command sets an expiry while the slot is unlocked between two steps, the command lowers this bound
-        // again.
+        // Reset the bound before the scan. Commands may set expiries between two steps, and they lower the bound
+        // themselves.
         guards.1.db_mut(index).set_earliest_expiry_ms(NO_EXPIRY_MS);
         let (mut cursor, mut earliest_ms) = (0u64, NO_EXPIRY_MS);
         while cursor < CURSOR_END {

@@ -5,11 +5,11 @@
 //!  ^                      |                                                                            |
 //!  +-- ABORT, time limit -+------------------- the new primary answers PSYNC --------------------------+
 //! ```
-//! Writes are delayed until the server is idle again. In the state `HandingOver`, this server is already a replica, and
-//! the link to the new primary sends `PSYNC ... FAILOVER`. This command promotes the other replica. If that server refuses
-//! it, this server becomes the primary again.
+//! Writes are delayed until the state is `Idle` again. In the state `HandingOver`, this server is already a replica. It
+//! sends `PSYNC ... FAILOVER` to promote the chosen replica. If that replica refuses, this server becomes the primary
+//! again.
 //!
-//! One mutex guards the state. The state changes to and from `HandingOver` only while the global lock is held exclusively.
+//! One mutex guards the state. Entering or leaving `HandingOver` also needs the exclusive global lock.
 
 use parking_lot::Mutex;
 
@@ -22,7 +22,7 @@ use crate::base::clock;
 pub struct FailoverRequest {
     /// The replica that must take over. `None` for any replica.
     pub target: Option<PrimaryAddress>,
-    /// Time limit until a replica has all writes, in milliseconds as in [`clock::steady_ms`].
+    /// Deadline for a replica to catch up, as a value of [`clock::steady_ms`].
     pub deadline_ms: Option<u64>,
     /// After the time limit, the target takes over even if it does not have all writes.
     pub is_forced: bool,
@@ -77,11 +77,12 @@ impl Engine {
             return;
         }
         let _exclusive_guard = self.global_lock.lock_exclusive();
-        // FAILOVER ABORT may have been faster.
+        // FAILOVER ABORT may have run while this thread waited for the lock.
         if *self.replication.failover.state.lock() != waiting {
             return;
         }
-        // Commands that began before the pause may have written meanwhile. So only this check counts.
+        // Check the replicas again under the lock. Commands that began before the pause may have written since the
+        // first check.
         let successor = match (self.replica_with_all_writes(request), &request.target) {
             (Some(replica), _) => {
                 tracing::info!("Failover target {}:{} is synced, failing over.", replica.host, replica.port);

@@ -3,10 +3,9 @@
 //! The receivers are the log and the replication stream. A command propagates its effects while it still holds the
 //! locks of the changed slots. So each receiver gets the effects of a slot in the order of the changes.
 //!
-//! Receivers change only in [`Engine::change_feeds`], which holds the global lock exclusively, so that no command runs.
-//! A new receiver gets all effects from that moment on. An observer that is added in the same call gets each slot as it
-//! was at that moment. Together, the receiver and the observer get the whole data set, and no change is missing or
-//! repeated.
+//! Receivers change only in [`Engine::change_feeds`]. It holds the global lock exclusively, so no command runs. The
+//! same call can also add a slot observer. Then the observer gets a snapshot of that moment, and the new receiver gets
+//! all later effects. So no change is missing or repeated.
 //!
 //! A change of the role of this server also changes the source of the replication stream. The command that changes the
 //! role (REPLICAOF, for example) holds the global lock exclusively itself.
@@ -121,14 +120,14 @@ impl Engine {
     }
 }
 
-/// The receivers as one thread sees them while it holds the global lock. Propagates effects to all of them.
+/// Sends effects to the log and the replication stream. Valid only while the thread holds the global lock.
 #[derive(Clone, Copy)]
 pub struct Propagator<'a> {
     /// The log, if there is one.
     pub sink: Option<&'a dyn EffectSink>,
     /// The replication stream, which may be off.
     pub replication_stream: &'a ReplicationStream,
-    /// The lane of the thread in the log.
+    /// The lane of this thread: the part of the journal to which it appends.
     pub lane: usize,
     /// True for write commands, which reserve space in the log before they start. Other commands reserve it when they
     /// find an expired key. If the log has no space, they leave the key in memory and treat it as missing.
@@ -169,8 +168,8 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
-    /// Propagates a change for which no client waits. Ignores errors of the log, because after an error the log accepts
-    /// no further changes.
+    /// Propagates a change that needs no reply, such as the removal of an expired key. Ignores log errors: after an
+    /// error, the log rejects all further changes anyway.
     pub fn propagate(
         &self,
         slot: &mut SlotGuard<'_>,

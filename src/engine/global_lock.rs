@@ -24,7 +24,7 @@ use crate::base::lock_order::{self, LockRank};
 
 /// Interval at which a thread checks if running batches have ended.
 const BATCHES_POLL: Duration = Duration::from_micros(20);
-/// Interval at which a thread that waits for the end of an exclusive lock checks if it must give up.
+/// Interval between two checks whether to give up, while waiting for `exclusive_mutex`.
 const GIVE_UP_POLL: Duration = Duration::from_millis(1);
 
 /// Number of times that one worker locked and unlocked. The number is odd while the worker holds the lock.
@@ -38,7 +38,7 @@ impl WorkerCounter {
     }
 }
 
-/// The batches that ran at one moment: the numbers of their workers and the counters of these workers.
+/// Snapshot of the running batches: the index and the [`WorkerCounter`] value of each busy worker.
 #[derive(Clone)]
 pub struct RunningBatches(SmallVec<[(usize, u64); 4]>);
 
@@ -73,8 +73,7 @@ impl GlobalLock {
         self.lock_shared_with_mutex(counter, self.exclusive_mutex.lock())
     }
 
-    /// Locks shared while the caller holds `exclusive_mutex`. During this time, no thread can start to lock
-    /// exclusively, so waiting workers continue before the next exclusive lock.
+    /// Takes the shared lock. The caller holds `exclusive_mutex`, so no other thread can take the exclusive lock first.
     #[cold]
     fn lock_shared_with_mutex<'a>(
         &'a self,

@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::base::clock::{self, Ticks};
 
-/// Timeout for slots. A few short commands together take less time.
+/// Timeout for locking slots. Long enough to wait for a few short commands.
 const SLOT_TIMEOUT_NS: u64 = 200_000;
-/// Timeout for a client that tries again. It is shorter, because the client has already met a long command, and may try
-/// again often.
+/// Timeout for locking slots in a retry. It is short, because a long command probably still holds the slot, and retries
+/// are frequent.
 const RETRY_TIMEOUT_NS: u64 = 20_000;
-/// Timeout for the exclusive global lock. A batch of short commands takes less time. While a thread waits for this
-/// lock, no worker starts a batch.
+/// Timeout for the exclusive global lock. Long enough to wait for a batch of short commands. It must stay small,
+/// because no worker can start a batch during the wait.
 const GLOBAL_LOCK_TIMEOUT_NS: u64 = 1_000_000;
-/// Delay after which a client tries again if a long command held a lock that the client needs.
+/// Delay between a lock timeout and the client's next attempt.
 pub const RETRY_DELAY_MS: u64 = 1;
 
 /// The time limit of one wait.

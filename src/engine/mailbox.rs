@@ -7,9 +7,9 @@
 //! A sender may wake the connection later, at the end of its batch. So a connection that gets a hundred messages is
 //! woken once. Short messages are copied into one buffer. Long messages are shared by all clients that get them.
 //!
-//! A busy machine can delay the connection's thread, and the messages with it. So a connection that has nothing to send
-//! lets other threads use its socket, see [`SocketAccess`]. Then the sender writes the messages itself, before its own
-//! client gets the reply to the command that caused the messages.
+//! On a busy machine, the connection's thread may run late and delay the messages. So an idle connection lets other
+//! threads use its socket, see [`SocketAccess`]. Then the sender writes the messages itself. For example, it writes to
+//! the subscribers before it replies to PUBLISH.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -24,8 +24,8 @@ use crate::resp::Protocol;
 
 /// Messages up to this length are copied.
 const COPIED_BYTES_MAX: usize = 1024;
-/// If a batch has messages for more clients than this, it does not write to their sockets. It wakes the connections, so
-/// that all workers share the work.
+/// Maximum number of client sockets to which a batch writes messages directly. With more clients, the batch only wakes
+/// their connections, so that all workers share the work.
 const DIRECT_WRITES_MAX: usize = 16;
 /// An emptied buffer keeps at most this much memory.
 const KEPT_BUFFER_BYTES_MAX: usize = 4 * 1024;
@@ -64,7 +64,7 @@ impl Message {
 #[derive(Debug, Default)]
 pub struct MessageBuffer {
     copied: Vec<u8>,
-    /// Long messages. The number is the position in `copied` before which the message belongs.
+    /// Long messages, each with its insertion offset in `copied`.
     shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
 }

@@ -10,9 +10,9 @@
 //! During the second step, the slots are marked but not locked. A client whose command needs a marked slot waits, and
 //! all other clients continue.
 //!
-//! During the second step, some commands can still change a key: a script that uses undeclared keys, or a blocked
-//! BLMOVE that adds an element to the key when its client is served. The key can also expire. Each of these changes
-//! sets the flag [`MigratedKey::changed`], as for WATCH. Then the key is sent again and not deleted.
+//! A key can still change during the second step. It can expire, a script can use it without declaring it, or a blocked
+//! BLMOVE can push to it. Each such change sets the flag [`MigratedKey::changed`], as for WATCH. Then the key is sent
+//! again instead of being deleted.
 //!
 //! The marks are described in `engine/slots.rs`.
 

@@ -31,8 +31,8 @@ struct PauseState {
     by_client: Option<(PauseKind, u64)>,
     /// True while the server shuts down. Writes are delayed, because they would be lost.
     by_shutdown: bool,
-    /// Until this time, a replica may replace this primary. Writes are delayed, because they would be lost. The time is
-    /// in milliseconds, as in [`clock::steady_ms`].
+    /// End of the failover pause, as a value of [`clock::steady_ms`]. Until then, writes are delayed, because they
+    /// would be lost if a replica takes over.
     by_failover_until_ms: Option<u64>,
 }
 

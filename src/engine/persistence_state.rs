@@ -28,7 +28,7 @@ pub mod restriction {
     pub const IS_REPLICA: u32 = 1 << 6;
     /// This replica has no link to its primary.
     pub const PRIMARY_DOWN: u32 = 1 << 7;
-    /// Clients queue for slots that long commands hold. Other clients must not use these slots first.
+    /// Some clients are queued for busy slots. New requests for these slots must wait their turn.
     pub const SLOTS_RESERVED: u32 = 1 << 8;
     /// This node may not serve keys, because too few nodes of the cluster work.
     pub const CLUSTER_DOWN: u32 = 1 << 9;

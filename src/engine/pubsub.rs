@@ -32,7 +32,7 @@ use crate::base::glob;
 pub enum SubscriptionKind {
     Channel = 0,
     Pattern = 1,
-    /// A channel that belongs to the slot of its name, and is only known in the shard of this slot.
+    /// A channel of SSUBSCRIBE. Its name hashes to a slot, and its messages stay in the shard of that slot.
     ShardChannel = 2,
 }
 
@@ -86,8 +86,8 @@ impl ChannelMap {
         });
     }
 
-    /// Sends a message to the subscribers of a channel. Then runs `then`, while other publishers cannot send to this
-    /// channel.
+    /// Sends a message to the subscribers of a channel, and returns their number. Calls the closure `then` before it
+    /// unlocks the channel.
     fn send(
         &self,
         message_type: &str,

@@ -1,10 +1,9 @@
 //! Removes the registrations of clients from slots. A client is registered under each key that it watches (WATCH), and
 //! under each key on which it is blocked.
 //!
-//! When a registration is no longer needed, a long command may hold the lock of the slot. The client does not wait for
-//! the lock. The registration is stored here, and the background thread removes it when the slot is free. Until then,
-//! the registration has no effect: a client whose wait is over is not served, and the flag of an old watched key is no
-//! longer read.
+//! Removing a registration needs the lock of the slot. If the slot is busy, the client queues the registration here,
+//! and the background thread removes it later. The delay is harmless: clients that have stopped waiting are skipped,
+//! and nobody reads an old WATCH flag.
 
 use parking_lot::Mutex;
 

@@ -204,8 +204,8 @@ impl ReplicaRole {
 }
 
 impl Engine {
-    /// Returns the command REPLCONF ACK for the primary. It contains the offsets up to which this server has received
-    /// the stream, and up to which it has the stream on its disk.
+    /// Builds REPLCONF ACK for the primary. It reports two stream offsets: the received offset and, if known, the
+    /// offset that is on disk.
     pub fn replconf_ack_command(&self) -> Vec<u8> {
         let numbers =
             [self.feeds.replication_stream.end(), self.replication.role.durable_offset.load(Ordering::Relaxed)]
@@ -306,9 +306,8 @@ impl Engine {
         true
     }
 
-    /// Continues the stream of the primary at `offset`, after the data set of the primary was loaded. `id` is the
-    /// replication id of the primary. Returns false if there was a newer REPLICAOF. The caller must not hold the global
-    /// lock.
+    /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
+    /// Returns false if there was a newer REPLICAOF. The caller must not hold the global lock.
     pub fn begin_relay(&self, generation: u64, id: &str, offset: u64) -> bool {
         let exclusive_guard = self.global_lock.lock_exclusive();
         if !self.replication.role.is_current(generation) {
@@ -326,7 +325,7 @@ impl Engine {
 
     /// Continues the stream after a partial sync. `id` is the new replication id, if the primary sent one.
     pub fn continue_relay(&self, id: Option<&str>) {
-        // The primary has the whole stream of this server, so the positions are no longer needed.
+        // The stream positions are only used to find lost writes. A partial sync proves that none were lost.
         self.replication.stream_positions.clear();
         let mut ids = self.replication.ids.lock();
         if let Some(id) = id.filter(|id| *id != ids.current) {

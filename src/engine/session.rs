@@ -109,12 +109,12 @@ pub struct Session {
     /// everything.
     user: Option<SharedUser>,
     users_generation: u64,
-    /// False if the user may run all commands, so that no check is needed.
+    /// True if each command needs a permission check.
     restricted: bool,
     pub reply_mode: ReplyMode,
     pub close_mode: CloseMode,
     pub transaction: Option<Box<Transaction>>,
-    /// The slot of the last queued command that has keys. EXEC counts for this slot in CLUSTER SLOT-STATS. Only set if
+    /// The slot to which CLUSTER SLOT-STATS attributes EXEC: the slot of the last queued command with keys. Only set if
     /// `cluster-slot-stats-enabled` is on.
     pub queued_slot: Option<SlotId>,
     watched_keys: Vec<WatchedKey>,
@@ -145,15 +145,15 @@ pub struct Session {
     /// The commands come from a file that is being loaded. They are allowed while the server is loading, and when
     /// memory is full.
     pub is_loading_file: bool,
-    /// Only set if the client is the primary of this server. Contains the commands of an incomplete transaction, which
-    /// are not yet relayed to the replicas of this server.
+    /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
+    /// transaction is complete. `Some` only if the client is the primary.
     pub relay_buffer: Option<Vec<u8>>,
     pub blocked_on: Option<BlockedOn>,
     /// True if the next write was already delayed once, because checkpoints are slower than the writes.
     pub throttled: bool,
     /// The client's positions in the queues for slots, while long commands block its next request.
     pub slot_reservation: Option<Box<SlotReservation>>,
-    /// The commands cannot be tried again later. So they wait for locks without a time limit.
+    /// True if commands wait for locks without a time limit. Used for commands that cannot be retried later.
     pub waits_for_locks: bool,
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
@@ -397,8 +397,8 @@ impl Session {
         self.handle.watched_bytes.fetch_add(key.len() + WATCHED_KEY_BYTES, Ordering::Relaxed);
     }
 
-    /// Ends the watch of all keys. `with_slot_if_locked` must run the closure on the slot and return true if the caller
-    /// holds the slot. Otherwise it must return false.
+    /// Unwatches all keys. `with_slot_if_locked` gives access to the slots that the caller holds: for these, it runs
+    /// the closure and returns true. For other slots, it returns false.
     pub fn unwatch(
         &mut self,
         engine: &Engine,
@@ -418,7 +418,7 @@ impl Session {
         if are_removed {
             self.watch_flag.store(false, Ordering::Relaxed);
         } else {
-            // Some slots still have the old flag and may set it. Nobody reads the old flag any more.
+            // Use a new flag, because some slots still refer to the old flag and may set it.
             self.watch_flag = WatchFlag::default();
         }
         self.handle.watched_keys.store(0, Ordering::Relaxed);

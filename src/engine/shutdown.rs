@@ -4,10 +4,10 @@
 //! ```text
 //! signal, SHUTDOWN --> scheduled: waits for replicas --> saving --> process ends
 //! ```
-//! If the data set cannot be saved, the server continues, and the client that sent SHUTDOWN gets an error. Other
-//! SHUTDOWN commands wait until the first attempt has failed. Then each of them is a new attempt with its own options.
-//! They also wait in Redis, because the save of Redis blocks all commands. There is one exception: SHUTDOWN NOSAVE does
-//! not wait if a script is busy, because the first attempt may wait for this script.
+//! If the data set cannot be saved, the server continues, and the client that sent SHUTDOWN gets an error.
+//!
+//! As in Redis, only one attempt runs at a time. If it fails, the next waiting SHUTDOWN runs with its own options.
+//! Exception: while a script is busy, SHUTDOWN NOSAVE runs at once, because the script may block the current attempt.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -76,7 +76,7 @@ pub struct Shutdown {
     scheduled: AtomicBool,
     /// End of the wait for replicas, on the steady clock. 0 if the server does not wait.
     pub deadline_ms: AtomicU64,
-    /// Set by DEBUG PAUSE-CRON. While this is true, signals stay scheduled.
+    /// Set by DEBUG PAUSE-CRON. While this is true, a signal schedules a shutdown, but the shutdown does not start.
     pub paused: AtomicBool,
 }
 
@@ -127,8 +127,8 @@ impl Shutdown {
         self.scheduled.load(Ordering::Relaxed)
     }
 
-    /// Removes the scheduled shutdown. Returns false if there is none. The server calls this to continue the shutdown,
-    /// and SHUTDOWN ABORT to cancel it. So only one of them succeeds.
+    /// Atomically clears the `scheduled` flag and returns its old value. The shutdown and SHUTDOWN ABORT both call
+    /// this, and only the first caller proceeds.
     pub fn take_scheduled(&self) -> bool {
         self.scheduled.swap(false, Ordering::Relaxed)
     }

@@ -8,9 +8,9 @@
 //! A client has the same ticket in all queues. The client with the lowest ticket waits only for running commands, never
 //! for other clients. So no client waits forever, and a deadlock cannot occur.
 //!
-//! If a client needs several slots, a long command may hold only one of them. Until this slot is free, other clients
-//! can use the other slots. If a client needs all slots, it must first wait for the batches that run at that moment.
-//! Until these batches have ended, other clients continue.
+//! A client may need several slots while only one of them is busy. Other clients can use the remaining slots until the
+//! busy slot is free. Similarly, a client that needs all slots first waits for the running batches. Other clients
+//! continue during this wait.
 //!
 //! If the command of a client was short, all clients behind this client leave the queue and try again at once.
 //!
@@ -30,7 +30,7 @@ use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 
-/// After a command that took less time than this, all clients in its queues may try again at once.
+/// Commands faster than this count as short. After a short command, all clients queued behind it retry at once.
 const SHORT_NS: u64 = 1_000_000;
 
 pub struct SlotReservations {
@@ -58,7 +58,7 @@ struct QueuePosition {
     blocks_from: BlocksFrom,
 }
 
-/// Time from which clients with later tickets must wait for this client.
+/// The event after which this client blocks the clients behind it.
 #[derive(Clone)]
 enum BlocksFrom {
     Now,
@@ -93,7 +93,8 @@ fn insert_by_ticket(queue: &mut Vec<QueuePosition>, position: QueuePosition) {
 }
 
 impl QueueState {
-    /// Returns a queue of these slots in which a client with an earlier ticket must run first.
+    /// Returns a queue in which `ticket` must wait for an earlier client. Checks the queue for all slots, and then the
+    /// queues of `slots`.
     fn find_queue_ahead(&self, engine: &Engine, ticket: u64, slots: &[SlotId]) -> Option<QueueAhead> {
         let is_blocked = |queue: &[QueuePosition]| {
             queue.iter().take_while(|position| position.ticket < ticket).any(|position| position.blocks_others(engine))
@@ -208,8 +209,8 @@ impl SlotReservation {
         engine.slot_reservations.update_flags(&queues, &engine);
     }
 
-    /// Returns `None` if the client did not reserve all slots. Otherwise returns true if the batches that ran at the
-    /// time of this reservation have ended.
+    /// Returns whether all batches noted by [`SlotReservation::reserve_all_slots`] have ended. Returns `None` if the
+    /// client did not reserve all slots.
     pub fn all_slots_ready(&self) -> Option<bool> {
         self.batches.as_ref().map(|batches| self.engine.global_lock.are_finished(batches))
     }
@@ -259,7 +260,7 @@ impl Drop for SlotReservation {
             if self.was_short {
                 woken.extend(queue.drain(at..).map(|position| position.client));
             } else {
-                // Wakes the next clients, up to and including the first client that blocks the clients behind it.
+                // Wake the next clients in order. Stop after the first client that blocks the rest of the queue.
                 let behind = queue[at..].iter();
                 let last = behind.clone().position(|position| position.blocks_others(engine));
                 woken.extend(

@@ -69,8 +69,9 @@ impl Slots {
 
     // ---- migrating slots ----------------------------------------------------------------------------------------
 
-    /// Wakes the client when the next migration ends. Returns the current generation for [`Slots::is_migration_over`].
-    /// Returns `None` if no slot is migrating, which is impossible while the caller has locked a migrating slot.
+    /// Registers the client to be woken when a migration ends. Returns the generation to pass to
+    /// [`Slots::is_migration_over`], or `None` if no slot is migrating. If the caller holds a migrating slot, the
+    /// result is always `Some`.
     pub fn wait_for_migration(&self, client: &Arc<ClientHandle>) -> Option<u64> {
         let mut migrating = self.migrating.lock();
         if migrating.slots.is_empty() {
@@ -107,8 +108,8 @@ impl Drop for MigratingSlots {
     fn drop(&mut self) {
         let slots = &self.engine.slots;
         for id in &self.slots {
-            // The slot is locked here, so that each client that found it migrating is in `waiting_clients` and is woken
-            // below.
+            // Clients join `waiting_clients` while they hold the slot. So locking the slot here ensures that no client
+            // misses the wake-up below.
             let mut slot = self.engine.keyspace.lock(*id);
             let mut migrating = slots.migrating.lock();
             if let Some(at) = migrating.slots.iter().position(|other| other == id) {

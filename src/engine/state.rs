@@ -63,7 +63,7 @@ pub struct Engine {
     pub acl_log: AclLog,
 
     pub global_lock: GlobalLock,
-    /// Guards the worker number and the log lane of background work.
+    /// Lets one background thread at a time use [`Engine::background_lane`], in the log and in the global lock.
     pub background_lock: OrderedMutex<()>,
     pub pause: Pause,
     /// Clients that wait for slots that long commands hold.

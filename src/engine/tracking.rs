@@ -247,7 +247,7 @@ impl Tracking {
     }
 }
 
-/// Sends a message to the client that gets the invalidation messages of `client`.
+/// Sends an invalidation message to `client`, or to its REDIRECT target if it has one.
 fn send_invalidation(
     clients: &Clients,
     client: &Arc<ClientHandle>,

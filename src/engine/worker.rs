@@ -19,7 +19,8 @@ use crate::metrics::WorkerStats;
 use crate::store::access_clock::AccessClock;
 use crate::store::blocked_clients::ReadyKey;
 
-/// Changed keys whose blocked clients are served later, because a long command holds slots that their commands need.
+/// Changed keys that still have blocked clients to serve. These clients need slots that a long command holds, so the
+/// worker retries later.
 #[derive(Default)]
 pub struct UnservedKeys {
     keys: Vec<ReadyKey>,
@@ -201,7 +202,7 @@ impl Worker {
     /// Evicts keys before a command runs if memory is over its limit. The caller holds the global lock, and no slot.
     #[inline]
     pub fn evict(&self) {
-        // While the data set is loaded, effects of evictions would not reach the log.
+        // Do not evict during loading, because the deletions would not reach the log.
         let out_of_memory = self.config.maxmemory > 0 && !self.engine.persistence.is_loading() && {
             let (effects, mut evictor) = (self.effect_sink.as_deref(), self.evictor.borrow_mut());
             evictor.run(&self.engine, &self.config, effects, self.index, self.now_ms) == EvictionResult::Failed

@@ -83,7 +83,7 @@ impl Denial {
         ReplyError::Bytes([b"NOPERM ", &self.text(user, command)[..]].concat())
     }
 
-    /// Returns the error reply in EXEC to a command that was allowed when it was queued.
+    /// Returns the error reply for a queued command if the user has lost the permission before EXEC.
     pub fn error_in_exec(self) -> ReplyError {
         let reason = match self.reason {
             DenialReason::Command => "no permission to execute the command or subcommand",
@@ -147,8 +147,8 @@ impl CheckedCall<'_> {
 }
 
 /// Checks if a user may make this call. One selector that allows the call is enough. Each selector checks the command
-/// first, then the keys, then the channels. If all selectors deny the call, returns the denial that came last in this
-/// sequence of checks.
+/// first, then the keys, then the channels. If all selectors deny the call, returns the denial of the selector that
+/// passed the most checks.
 pub fn check(user: &User, command: &Command, args: &[&[u8]]) -> Result<(), Denial> {
     let rank = |denial: &Denial| {
         let reason = match denial.reason {

@@ -132,11 +132,11 @@ impl Cx<'_> {
 
 // ---- serving ------------------------------------------------------------------------------------------------------
 
-/// Serves the clients that are blocked on keys that the current command has changed. Returns the keys whose clients
-/// need slots that are not locked.
+/// Serves the clients blocked on keys that the current command has changed. If a client needs a slot that is not
+/// locked, its key is returned for [`serve_after_unlock`].
 #[cold]
 pub fn serve_blocked_clients(cx: &mut Cx<'_>) -> Vec<ReadyKey> {
-    // A transaction may have taken long, so that its new keys have already expired.
+    // Refresh the time: after a long transaction, its new keys may already have expired.
     cx.keyspace.refresh_time();
     let mut unserved_keys = Vec::new();
     let mut ready = VecDeque::from(cx.keyspace.notifications.take_ready_keys());
@@ -150,8 +150,8 @@ pub fn serve_blocked_clients(cx: &mut Cx<'_>) -> Vec<ReadyKey> {
     unserved_keys
 }
 
-/// Serves the clients that are blocked on one key and have a ticket above `after`. Updates `after` for each client.
-/// Stops at a client that needs slots that are not locked, and returns all slots of this client.
+/// Serves the clients blocked on one key, in queue order. `after` is the ticket (queue position) of the last handled
+/// client, and is updated. If a client needs a slot that is not locked, stops and returns all slots of that client.
 fn serve_key(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option<SmallVec<[SlotId; 4]>> {
     loop {
         let mut seen = *after;
@@ -181,8 +181,8 @@ fn holds_slots_of(cx: &Cx<'_>, blocked: &BlockedClient) -> bool {
     blocked.call.slots.iter().all(|slot| cx.keyspace.slots.is_locked(*slot))
 }
 
-/// Returns a client that came before `blocked` and waits for data that `blocked` could take. All slots of `blocked`
-/// must be locked.
+/// Returns a client that has waited longer than `blocked` and competes for the same data. All slots of `blocked` must
+/// be locked.
 fn earlier_client(cx: &mut Cx<'_>, blocked: &BlockedClient) -> Option<Arc<BlockedClient>> {
     let call = &blocked.call;
     if !matches!(call.value_type, ValueType::List | ValueType::Zset) {
@@ -276,7 +276,8 @@ pub fn with_locked_slots<R>(
     Ok(result)
 }
 
-/// Returns the next client with a ticket above `after` whose command must run again. Updates `after`.
+/// Returns the next blocked client whose command must run again. The search starts after the ticket (queue position)
+/// `after`, and updates it.
 fn next_client(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option<Arc<BlockedClient>> {
     if cx.keyspace.expire_if_needed(ready_key.db, &ready_key.key) {
         // If this fails, the log has stopped and the later writes fail as well. So the error can be ignored here.

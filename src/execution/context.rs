@@ -66,8 +66,8 @@ impl<'a> Cx<'a> {
         }
     }
 
-    /// Returns an error if `count` random elements are too many for one reply. If the length of replies is limited,
-    /// there is no other limit.
+    /// Returns an error if `count` random elements are too many for one reply. If the output buffer has a hard limit,
+    /// any count is accepted, because that limit already bounds the reply.
     pub fn check_random_count(&self, count: u64) -> Result<(), ReplyError> {
         /// Maximum number of elements in one reply if the output buffer has no limit.
         const COUNT_MAX: u64 = 1 << 24;

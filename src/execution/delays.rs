@@ -37,7 +37,7 @@ pub enum DelayReason {
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
 
 impl BatchRunner<'_> {
-    /// Returns why the request must wait before its admission, or `None` if it need not wait.
+    /// Returns why the request must wait, or `None` if it can proceed. Called before the admission checks.
     #[inline]
     pub fn delay_reason(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
         if let Some((kind, deadline_ms)) = self.engine.pause.current(self.worker.now_ms)

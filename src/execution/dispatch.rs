@@ -120,7 +120,7 @@ impl Executor {
         progress
     }
 
-    /// Serves the clients that are blocked on these keys, if the thread that changed the keys could not serve them. If
+    /// Serves the clients blocked on these keys. Used if the thread that changed the keys could not do this itself. If
     /// a long command holds a needed slot, stores the keys in [`Worker::unserved_keys`].
     pub fn serve_blocked_clients(&mut self, keys: Vec<ReadyKey>) {
         let engine = self.worker.engine.clone();
@@ -169,8 +169,8 @@ pub(super) struct BatchRunner<'e> {
 }
 
 impl<'e> BatchRunner<'e> {
-    /// Runs the requests of a batch. Returns `None` if the effect sink of the engine was replaced. Then the worker must
-    /// load the new effect sink and try again.
+    /// Runs the requests of a batch. Returns `None` if the log (the effect sink) was replaced. Then the worker must
+    /// refresh its effect sink and try again.
     fn run_batch(
         self,
         session: &mut Session,
@@ -350,7 +350,7 @@ impl<'e> BatchRunner<'e> {
         if !session.push_messages.is_empty() {
             out.append(&mut session.push_messages);
         }
-        // Messages that the command has caused for its own client directly follow the reply.
+        // The command may have sent messages to its own client. Write them directly after the reply.
         session.write_messages(out);
         Ok(ended)
     }
@@ -458,7 +458,8 @@ impl<'e> BatchRunner<'e> {
             Some(_) => LockTimeout::for_retry(busy),
         };
         let (failed, missed_slot) = {
-            // The context is large. It is created here and never moved, because a move would take longer than a lock.
+            // The context is large. It is created here and never moved, because copying it costs more than locking a
+            // slot.
             let mut cx = Cx {
                 worker: self.worker,
                 lookup: self.lookup,
@@ -528,8 +529,8 @@ impl<'e> BatchRunner<'e> {
             }
             (failed, cx.keyspace.slots.skipped_busy_slot)
         };
-        // The global lock is still held. So a thread that locks it exclusively sees both the change and the relayed
-        // command, or neither.
+        // Relay the command while the global lock is still held. Then a thread with the exclusive lock sees both the
+        // change and the relayed command, or neither.
         self.relay_from_primary(session, &[]);
         if exclusive_guard.take().is_some() {
             *shared_guard = self.relock_shared();

@@ -67,9 +67,9 @@ pub enum BeginSearch {
 /// Which arguments after the start are keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FindKeys {
-    /// `last` is the distance between the first and the last key. If it is negative, it counts from the end of the
-    /// arguments. With a `limit` of 2, only the first half of the remaining arguments is used. With a `limit` of 3,
-    /// only the first third is used, and so on.
+    /// Keys in a range of arguments. `last` is the index of the last key, relative to the first key. A negative `last`
+    /// counts from the end of the arguments. If `limit` is 2 or more, only the first 1/`limit` of the remaining
+    /// arguments is used.
     Range {
         last: i16,
         step: u16,
@@ -111,12 +111,12 @@ pub const fn keys_from(index: u16, step: u16, flags: KeyFlags) -> KeySpec {
     spec(flags, BeginSearch::Index(index), FindKeys::Range { last: -1, step, limit: 0 })
 }
 
-/// Describes keys that follow their number. The number is at `index`.
+/// Describes a key count at `index`, followed by the keys.
 pub const fn counted_keys_at(index: u16, flags: KeyFlags) -> KeySpec {
     spec(flags, BeginSearch::Index(index), FindKeys::KeyNum { count_index: 0, first: 1, step: 1 })
 }
 
-/// Describes keys after their count, which is at `index`. A value follows each key.
+/// Describes a key count at `index`, followed by pairs of key and value.
 pub const fn counted_pairs_at(index: u16, flags: KeyFlags) -> KeySpec {
     spec(flags, BeginSearch::Index(index), FindKeys::KeyNum { count_index: 0, first: 1, step: 2 })
 }
@@ -241,7 +241,7 @@ pub fn key_range_and_positions(specs: &[KeySpec]) -> (KeyRange, KeyPositions, bo
 }
 
 /// Writes the keys of a call and their flags to `out`. `args[0]` is the name of the command. Arguments with the flag
-/// `NOT_KEY` are left out. Returns an error if there is no key, unless the command takes none.
+/// `NOT_KEY` are left out. Returns an error if the command takes keys but none is found.
 ///
 /// If the command has a key finder, its key specs are not used here. Key specs only inform clients. They can miss keys:
 /// if several options name a key, the key specs find only the first of these keys.

@@ -5,7 +5,7 @@ use super::name_index::NameIndex;
 use super::registry::{self, Command, CommandId};
 use crate::resp::ReplyError;
 
-/// Maximum number of bytes that an error quotes: from the name, and from all arguments together.
+/// Maximum number of bytes that an error quotes from the command name. All arguments together have the same limit.
 const QUOTED_BYTES_MAX: usize = 128;
 
 /// Why no command was found for a call.
@@ -92,8 +92,8 @@ impl CommandLookup {
         self.top_level_names.get(name).map(|id| &self.commands[id.index()])
     }
 
-    /// Finds the command of a call. If it has subcommands, the second argument selects one of them. If there is no
-    /// second argument, returns the command itself, whose arity then rejects the call.
+    /// Finds the command of a call. If it has subcommands, the second argument selects one of them. Without a second
+    /// argument, returns the parent command. The arity check rejects such a call later.
     #[inline]
     pub fn resolve(&self, args: &[&[u8]]) -> Result<&'static Command, UnknownCommand> {
         let name = args.first().ok_or(UnknownCommand::Command)?;

@@ -3,11 +3,10 @@
 //! The hash uses the first and the last eight bytes of the name, in lower case. A `HashMap` would need a copy of the
 //! whole name in lower case for each lookup. Names with the same hash follow each other in the table (linear probing).
 
-/// Converts letters to lower case: sets the bit in which upper and lower case differ. This can make other bytes equal,
-/// so `NameEntry::matches` also compares the whole name if necessary.
+/// Mask that converts eight ASCII letters to lower case with a bitwise OR. It also changes bytes that are not letters,
+/// so `NameEntry::matches` compares names with such bytes in full.
 const LOWER_CASE_BITS: u64 = 0x2020_2020_2020_2020;
-/// Positions in the table for each name. With so many empty positions, most names are at the first position that a
-/// lookup reads.
+/// Table positions per name. The table is mostly empty, so most lookups need only one probe.
 const POSITIONS_PER_NAME: usize = 4;
 
 /// The part of a name that is hashed and compared first.

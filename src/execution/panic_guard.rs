@@ -40,8 +40,8 @@ impl<'c, 'a> PanicGuard<'c, 'a> {
         std::mem::forget(self);
     }
 
-    /// Refuses the slots that the command may have changed, and empties them in memory. The log does not record this.
-    /// Without a log, the slots stay as they are, because a restart could not load them.
+    /// Marks the slots that the command may have changed as refused, so that they reject commands. Empties them in
+    /// memory, but not in the log. Without a log, the slots stay as they are, because a restart could not load them.
     fn refuse_slots(&mut self) {
         let mut slots: SmallVec<[SlotId; 16]> = SmallVec::new();
         keys::add_slots(self.command, self.args, &mut slots);

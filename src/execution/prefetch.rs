@@ -13,7 +13,7 @@ use crate::engine::command_keyspace::KeyLocation;
 use crate::store::Keyspace;
 use crate::store::collection::{PrefetchHint, PrefetchTarget};
 
-/// Maximum number of steps from a large collection to the element.
+/// Maximum number of prefetch steps to reach an element inside a large collection.
 const COLLECTION_STEPS_MAX: u32 = 4;
 /// Index of the first key in a call of a script.
 const SCRIPT_FIRST_KEY: usize = 3;

@@ -43,7 +43,7 @@ pub fn emit_rebuild_commands(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnM
         {
             emit_collection(entry, key, &mut emit);
         }
-        // The payload would be different for Redis and Valkey, and the replicas can be both.
+        // Avoid RESTORE: Redis and Valkey encode field expiry times differently, and a replica can be either server.
         ValueType::Hash if earliest_field_expiry_ms(entry).is_some() => emit_collection(entry, key, &mut emit),
         _ => {
             let expiry = DecimalText::new(entry.expiry_ms().unwrap_or(0) as i64);
@@ -53,8 +53,8 @@ pub fn emit_rebuild_commands(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnM
     }
 }
 
-/// Emits commands of the form `command key item ...`, each with about [`CHUNK_BYTES`]. `for_each_item` must call its
-/// parameter for each item, with all arguments of the item.
+/// Emits commands of the form `command key item ...`, each with about [`CHUNK_BYTES`]. `for_each_item` gets a callback,
+/// and must call it once per item with the arguments of that item.
 fn emit_in_chunks<'e>(
     key: &[u8],
     command: &[u8],
@@ -138,8 +138,8 @@ fn emit_large_stream(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[
     emit(&command);
 }
 
-/// Returns the commands that rebuild an entry under the name `key` of database `db`. These commands become a part of
-/// the effect of a command that copies or moves a value to another slot.
+/// Returns the commands that rebuild an entry under the name `key` in database `db`. They are propagated when a value
+/// is copied or moved to another slot.
 pub fn rebuild_effect(entry: EntryRef<'_>, db: DbIndex, key: &[u8]) -> Vec<EffectCommand> {
     let mut commands = Vec::new();
     emit_rebuild_commands(entry, key, |command| commands.push(EffectCommand::new(db, command)));

@@ -111,7 +111,7 @@ impl<'a> RoutedKeys<'a> {
     }
 }
 
-/// Returns the slot that the client names by its number instead of a key.
+/// Returns the slot argument of CLUSTER FLUSHSLOT, or `None` for other commands.
 fn named_slot(command: &Command, args: &[&[u8]]) -> Option<SlotId> {
     let text = args.get(2).filter(|_| command.full_name == "cluster|flushslot")?;
     parse_i64(text).and_then(|number| u16::try_from(number).ok()).and_then(SlotId::new)

@@ -171,7 +171,8 @@ impl Replayer {
     }
 }
 
-/// Returns what an effect SET with these options does to the expiry of the key. Returns `None` for other options.
+/// Parses the options of a logged SET, and returns how it changes the expiry. Returns `None` for options other than
+/// PXAT and KEEPTTL.
 fn expiry_of_set(options: &[&[u8]]) -> Option<Expiry> {
     match options {
         [] => Some(Expiry::Clear),
@@ -275,8 +276,8 @@ impl EffectClassifier for CommandClassifier {
                     return EffectClass::Replaces(key);
                 }
                 2 if is(b"DEL") || is(b"UNLINK") => return EffectClass::Removes(key),
-                // Without REPLACE, RESTORE fails if the key exists. So an earlier record that removes the key is still
-                // needed, because there may be older values of the key.
+                // RESTORE counts as replacing only with REPLACE. Without this option, it fails if the key exists. So
+                // compaction must keep an earlier record that removes the key.
                 _ if is(b"RESTORE") && arguments.skip(2).any(|word| word.eq_ignore_ascii_case(b"REPLACE")) => {
                     return EffectClass::Replaces(key);
                 }

@@ -22,8 +22,8 @@ pub(super) enum RequiredSlots {
     One(KeyLocation),
     /// Only these slots. Also contains the locations of the keys, if they are already computed.
     Several(SmallVec<[SlotId; 16]>, KnownKeys),
-    /// These slots, and the permission to lock more slots while the command runs (`LockExtension`). Used for scripts
-    /// that never ran, because they may use other keys than they declare.
+    /// These slots, and the permission to lock more slots while the command runs (`LockExtension`). Used for the first
+    /// run of a script, because it may access undeclared keys.
     AtLeast(SmallVec<[SlotId; 16]>),
     All,
 }
@@ -74,8 +74,8 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
     }
 }
 
-/// Returns true if a command changes data outside of the slots while replicas receive effects. Then it runs alone, so
-/// that replicas get these changes in the correct order.
+/// Returns true for a write without keys, such as FUNCTION LOAD, while the replication stream is active. Such a command
+/// must lock all slots, so that replicas get it in the correct order.
 fn changes_data_outside_slots(worker: &Worker, command: &Command) -> bool {
     command.key_positions == KeyPositions::None
         && command.has(WRITE)

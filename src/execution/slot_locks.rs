@@ -21,7 +21,7 @@ use crate::engine::persistence_state::restriction;
 use crate::resp::ReplyError;
 use crate::store::SlotState;
 
-/// Time for which a script waits for the permission to lock more slots, before its client tries again later.
+/// Maximum time that a script waits for the permission to lock undeclared slots. Then its request is retried later.
 const EXTENSION_TIMEOUT: Duration = Duration::from_micros(200);
 
 impl<'e> BatchRunner<'e> {
@@ -67,8 +67,8 @@ impl<'e> BatchRunner<'e> {
         }
     }
 
-    /// Gets the permission to lock more slots later, for a script that may use other keys than it declares. Returns
-    /// false if another script has the permission for a long time.
+    /// Gets the permission to lock more slots later, for a script that may access undeclared keys. Returns false if
+    /// another script holds this permission for too long.
     pub fn acquire_extension(self, cx: &mut Cx<'e>) -> bool {
         let has_reservation = cx.session.slot_reservation.is_some();
         loop {
@@ -184,9 +184,9 @@ impl<'e> BatchRunner<'e> {
         NotRun::Delayed(generation.map_or(SLOTS_BUSY, |generation| DelayReason::Migration { generation }))
     }
 
-    /// Like [`BatchRunner::check_slots`], for a command that has locked all slots. The command waits until no slot is
-    /// migrating. If there are refused slots, the command is rejected only if it names a key in them, or if it changes
-    /// all slots.
+    /// Like [`BatchRunner::check_slots`], for a command that has locked all slots. Delays the command while any slot is
+    /// migrating. Rejects it if it names a key in a refused (damaged) slot. If any slot is refused, also rejects
+    /// commands that change all slots, such as FLUSHALL.
     #[cold]
     fn check_all_slots(self, cx: &Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
         let slots = &self.engine.slots;

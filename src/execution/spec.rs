@@ -204,9 +204,9 @@ pub struct Deprecation {
     pub replaced_by: &'static str,
 }
 
-/// Finds the keys of a call if key specs cannot find them or cannot return the correct flags. The finder must read the
-/// arguments in the same way as the handler. If the arguments are invalid, the finder leaves `out` empty, and the
-/// handler returns the error.
+/// Function that finds the keys of a call. Used if key specs cannot describe the keys or their flags. It must parse the
+/// arguments in the same way as the handler. If the arguments are invalid, it leaves `out` empty, and the handler
+/// returns the error.
 pub type KeyFinder = fn(args: &[&[u8]], out: &mut KeyRefs);
 
 /// Returns true if a call accesses other keys than those in its arguments.

@@ -80,7 +80,7 @@ pub fn record_slot_usage(
     input_bytes: usize,
     output_bytes: usize,
 ) {
-    /// MULTI itself has no slot. As in Valkey, its length is added to that of EXEC.
+    /// Size of a MULTI request. MULTI has no slot, so its bytes count for the slot of EXEC, as in Valkey.
     const MULTI_BYTES: usize = b"*1\r\n$5\r\nMULTI\r\n".len();
     let is_exec = command.has(RUNS_QUEUE);
     let slot = if is_exec { session.queued_slot.take() } else { redirect::slot_of(engine, session, command, args) };

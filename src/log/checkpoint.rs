@@ -33,15 +33,17 @@ use super::tablespace::Tablespace;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 
-/// A slot log is compacted when it is longer than 1.5 times its compacted part plus this many bytes.
+/// Extra growth that a slot log needs before its next compaction. The log must reach
+/// `1.5 * compacted_bytes + COMPACTION_SLACK_BYTES` bytes.
 const COMPACTION_SLACK_BYTES: u64 = 4096;
-/// A slot log is compacted only if the share of superseded records is at least 1 divided by this number.
+/// Threshold for compaction: at least one third of the records in a slot log must be superseded.
 const DEAD_RECORDS_DIVISOR: u64 = 3;
-/// Upper limit of [`JournalSource::publish_bytes`]. A checkpoint must publish from time to time, because this makes it
-/// possible to free the space of the replaced logs.
+/// Upper limit of [`JournalSource::publish_bytes`]. A checkpoint must publish a new manifest regularly. Only then can
+/// the space of replaced slot logs be freed.
 const PUBLISH_BYTES_MAX: u64 = 64 << 20;
-/// Lower limit of [`JournalSource::publish_bytes`], because each publication writes a manifest. If the new records of
-/// one slot need more bytes than this, they are only written if the disk has space for them.
+/// Lower limit of [`JournalSource::publish_bytes`]. It keeps a checkpoint from writing manifests too often.
+///
+/// Also the threshold for a space check: before a larger write for one slot, the checkpoint checks the free disk space.
 const PUBLISH_BYTES_MIN: u64 = 1 << 20;
 
 /// Maximum time for the sync of the journal. If the sync takes longer, the checkpoint fails.
@@ -73,7 +75,7 @@ impl Pacer for NoPacer {
 pub trait JournalSource {
     /// Makes the sealed segments durable.
     fn sync(&self) -> io::Result<()>;
-    /// Returns the information about the journal for the next manifest, without the segments in `checkpointed`.
+    /// Returns the journal bounds to store in the next manifest. They exclude the segments in `checkpointed`.
     fn journal_bounds(&self, checkpointed: &[Arc<Segment>]) -> JournalBounds;
     /// Returns how many bytes a checkpoint writes before it publishes them.
     fn publish_bytes(&self) -> u64;
@@ -93,8 +95,8 @@ impl JournalSource for Journal {
         JournalBounds { last_segment, heads, segment_ends: Vec::new() }
     }
 
-    /// Returns a quarter of the free disk space, within the limits. Clients that write during the checkpoint need the
-    /// other space.
+    /// Returns a quarter of the free disk space, clamped to the limits. The rest stays free for client writes during
+    /// the checkpoint.
     fn publish_bytes(&self) -> u64 {
         (self.free_bytes() / 4).clamp(PUBLISH_BYTES_MIN, PUBLISH_BYTES_MAX)
     }
@@ -106,8 +108,8 @@ pub struct CheckpointOptions<'a> {
     pub segments: &'a [Arc<Segment>],
     /// If true, all slot logs are compacted, even those without new records.
     pub compact_all: bool,
-    /// Unix time in milliseconds. Records from this time on are all kept, even if they are superseded. With `u64::MAX`,
-    /// all superseded records can be dropped.
+    /// Start of the history to keep, as Unix time in milliseconds. Records from this time on are kept even if they are
+    /// superseded. `u64::MAX` keeps no history.
     pub keep_from_ms: u64,
 }
 
@@ -129,8 +131,8 @@ pub struct CheckpointOutcome {
     pub replaced_bytes: u64,
     pub appended_slots: u64,
     pub compacted_slots: u64,
-    /// Problems of single slots. The records of such a slot stay in the journal. But if only the compaction has failed,
-    /// the new records were appended to the slot log.
+    /// Problems that affect only one slot. Normally, the new records of that slot stay in the journal. If only
+    /// compaction failed, they were appended to the slot log without compaction.
     pub problems: Vec<SlotProblem>,
 }
 
@@ -155,10 +157,11 @@ pub enum SlotProblem {
 }
 
 impl SlotProblem {
-    /// Checks that the disk has space for the new bytes of a slot log: the bytes of the buffer after `start`. If there
-    /// are only few bytes, checks nothing. If there is no space, removes the bytes from the buffer and returns an
-    /// error. The slot then keeps its old log. The checkpoint continues with the other slots, and can free the space of
-    /// their old logs.
+    /// Checks that the new records of `slot` fit on the disk. They begin at offset `start` in the batch buffer. Skips
+    /// the check if they have at most `PUBLISH_BYTES_MIN` bytes.
+    ///
+    /// If the records do not fit, removes them from the buffer and returns `NoSpace`. The slot keeps its old log. The
+    /// checkpoint continues, because compacting other slots can free space.
     fn check_space(slot: SlotId, batch: &mut SlotLogBatch<'_>, start: usize) -> Result<(), CheckpointSlotError> {
         let bytes = batch.buffer().len() - start;
         if bytes as u64 <= PUBLISH_BYTES_MIN || batch.has_space_for_buffer().map_err(CheckpointSlotError::Io)? {
@@ -487,7 +490,7 @@ mod tests {
         }
     }
 
-    /// Simulates crashes at random steps, and keeps the disks that the crashes leave.
+    /// A pacer that simulates crashes at random steps. It saves the state of the disk after each crash.
     struct CrashingPacer<'a>(&'a SimulatedDisk, &'a mut Rng, Vec<SimulatedDisk>);
 
     impl Pacer for CrashingPacer<'_> {

@@ -44,8 +44,8 @@ pub trait EffectClassifier: Send + Sync {
 
 /// Replays records in an empty slot.
 pub trait HistoryRebuilder: Send {
-    /// Replays the records. Then calls `emit` for each command that is needed to create the resulting keys, with the
-    /// database and the arguments of the command.
+    /// Replays the records, and describes the resulting keys as commands. Calls `emit(database, arguments)` for each
+    /// command.
     fn rebuild(
         &mut self,
         slot: SlotId,
@@ -60,13 +60,14 @@ pub trait LiveKeyCounter: Send + Sync {
     fn live_keys(&self, slot: SlotId) -> Option<u64>;
 }
 
-/// Histories with at most this many records are copied. The commands of the rebuilder would hardly be shorter.
+/// Maximum number of records of one key that compaction copies unchanged. Rebuilding so few records saves little space.
 const VERBATIM_RECORDS_MAX: u32 = 3;
-/// Histories with more bytes than this are rebuilt, unless they have only one record.
+/// Maximum total bytes of one key's records that compaction copies unchanged. Above this limit, it rebuilds the key. A
+/// single record is always copied.
 const VERBATIM_BYTES_MAX: u64 = 1024;
 const NO_INDEX: u32 = u32::MAX;
 
-/// Bytes of a record, and the epoch of its checksum.
+/// Bytes of a record, and the epoch that is mixed into its checksum: the segment number, or 0 in a slot log.
 pub type RawRecord<'a> = (&'a [u8], u64);
 
 /// Result of a compaction.
@@ -74,8 +75,7 @@ pub type RawRecord<'a> = (&'a [u8], u64);
 pub struct CompactionStats {
     /// Number of records that were written.
     pub records: u64,
-    /// Unix time in milliseconds. The written records can restore every state that the slot had since then. 0 means no
-    /// limit.
+    /// Earliest time to which the written records can restore the slot, as Unix time in milliseconds. 0 means no limit.
     pub restorable_from_ms: u64,
 }
 
@@ -133,8 +133,8 @@ impl Compactor {
         Compactor { hasher, cells: Vec::new(), generation: 0, histories: Vec::new() }
     }
 
-    /// Writes new records to `out`, with epoch 0, and leaves out superseded records. The first record with a time of
-    /// `keep_from_ms` or later, and all records after it, are always written.
+    /// Copies the records of `run` to `out` in slot log format (epoch 0), and drops superseded records. Dropping stops
+    /// at the first record with `time_ms >= keep_from_ms`. From there on, all records are copied.
     pub fn drop_superseded<'a>(
         &mut self,
         classifier: &dyn EffectClassifier,
@@ -170,8 +170,8 @@ impl Compactor {
         CompactionStats { records, restorable_from_ms: last.unwrap_or(0) }
     }
 
-    /// Compacts all records of a slot, and writes the result to `out`, with epoch 0. The first record with a time of
-    /// `keep_from_ms` or later, and all records after it, are copied. After an error, `out` is unchanged.
+    /// Compacts the records of a slot into `out`, in slot log format (epoch 0). Compaction stops at the first record
+    /// with `time_ms >= keep_from_ms`. From there on, all records are copied. After an error, `out` is unchanged.
     pub fn compact<'a>(
         &mut self,
         classifier: &dyn EffectClassifier,
@@ -254,8 +254,8 @@ impl Compactor {
                 None => self.histories.push(new_history),
                 Some(known) => {
                     let history = &mut self.histories[known as usize];
-                    // A record that sets or removes the key supersedes the history. So does a change after a removal,
-                    // because the removal is not needed any more.
+                    // Start a new history if this record sets or removes the key. Also start one if the previous record
+                    // removed the key: a replay begins without the key, so it needs no removal.
                     if entry.class != EffectClassTag::Changes
                         || entries[history.last as usize].class == EffectClassTag::Removes
                     {
@@ -326,8 +326,8 @@ impl Compactor {
         }
     }
 
-    /// Searches the hash table for the key of `entry`. Returns the `index` of its cell. If the key is missing, returns
-    /// the position of the free cell for it as an error. `same` checks if an index belongs to the key.
+    /// Looks up the key of `entry` in the hash table. Returns `Ok(stored index)` if the key exists, or else
+    /// `Err(position of a free cell)`. `same(index)` must return true if a stored index belongs to this key.
     #[inline]
     fn find_key(&self, entry: &ClassifiedRecord<'_>, same: impl Fn(u32) -> bool) -> Result<u32, usize> {
         let mask = self.cells.len() - 1;
@@ -349,8 +349,8 @@ impl Compactor {
         self.find_key(entry, |index| entries[index as usize].has_same_key(entry)).is_ok()
     }
 
-    /// Returns the index that the hash table has for the key of `entry`. If the key is missing, inserts it with the
-    /// index `new`, and returns `None`. `entry_of` maps an index in the table to a record with the same key.
+    /// Looks up the key of `entry`, and returns its stored index. If the key is missing, stores the index `new` and
+    /// returns `None`. To compare keys, `entry_of` converts a stored index to a position in `entries`.
     #[inline]
     fn find_or_insert(
         &mut self,
@@ -397,8 +397,8 @@ impl<'a> ClassifiedRecord<'a> {
     }
 }
 
-/// Returns the number of records that may be dropped or replaced: all records before the first one with a time of
-/// `keep_from_ms` or later.
+/// Counts the records before the first record with `time_ms >= keep_from_ms`. Compaction may drop or replace only these
+/// records.
 fn count_compactable(entries: &[ClassifiedRecord<'_>], keep_from_ms: u64) -> usize {
     if keep_from_ms == u64::MAX {
         return entries.len();

@@ -45,7 +45,7 @@ impl Disk {
         Ok(Disk { directory, is_writable: false })
     }
 
-    /// Returns true if `path` is this directory now.
+    /// Returns true if `path` currently refers to this open directory.
     pub fn is_at(&self, path: &Path) -> bool {
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let here = self.directory.metadata().map(identity);
@@ -101,8 +101,8 @@ impl Storage for Disk {
 
     fn file_names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        // The directory is opened again, because a descriptor has only one position, and several threads may read the
-        // directory.
+        // Open a separate descriptor for this listing. With a shared descriptor, threads would move each other's read
+        // position.
         let directory = self.open_at(".", libc::O_RDONLY | libc::O_DIRECTORY)?.into_raw_fd();
         // SAFETY: the descriptor is open, and belongs to the stream from now on.
         let stream = unsafe { libc::fdopendir(directory) };

@@ -19,8 +19,8 @@ pub const EXTENT_UNITS_MAX: u32 = 16_384;
 pub const FILE_UNITS_MAX: u32 = 1 << 20;
 /// Length of the file header, in units.
 pub const HEADER_UNITS: u32 = 1;
-/// Shortest unpunched range for which a hole is punched. Shorter ranges wait until their neighbours are free, too,
-/// unless the disk has little space.
+/// Minimum length of a free range for hole punching. A shorter range keeps its disk space until it merges with free
+/// neighbours. The minimum does not apply if the disk is nearly full.
 pub const PUNCH_UNITS_MIN: u32 = 16;
 /// Number of size classes. The class of a free range is the logarithm of its length to base 2, rounded down.
 const SIZE_CLASSES: usize = 21;
@@ -50,9 +50,9 @@ impl Extent {
     }
 }
 
-/// Returns the lengths of new extents for a log that has `capacity_units` and needs `needed_bytes` more. Each extent at
-/// least doubles the log, up to the maximum length of an extent. So a log has few extents, and at most about half of
-/// its space is unused.
+/// Returns the lengths of the extents to add, so that a log can grow by `needed_bytes`. `capacity_units` is the current
+/// capacity. Each new extent at least doubles the capacity, but is limited to `EXTENT_UNITS_MAX`. So a log has few
+/// extents, and at most about half of its space is unused.
 pub fn extents_for_growth(mut capacity_units: u64, needed_bytes: u64) -> impl Iterator<Item = u32> {
     let mut needed_units = needed_bytes.div_ceil(UNIT_BYTES);
     std::iter::from_fn(move || {
@@ -190,9 +190,10 @@ impl FreeSpace {
         self.unpunched.insert(extent, drop);
     }
 
-    /// Removes and returns the unpunched ranges that are long enough, so that the caller can punch holes there. Keeps
-    /// the first `kept_units` units of unpunched space. If `kept_units` is 0, the disk may be full, so short ranges are
-    /// returned, too. The caller must not allocate before it has punched the holes.
+    /// Takes free ranges that may still use disk space. The caller must punch holes in them before it allocates again.
+    ///
+    /// Skips the ranges within the first `kept_units` units of such space, and ranges shorter than `PUNCH_UNITS_MIN`.
+    /// If `kept_units` is 0, takes all ranges, because the disk may be full.
     pub fn take_unpunched(&mut self, kept_units: u64) -> Vec<Extent> {
         let (mut taken, mut seen_units) = (Vec::new(), 0);
         let least_units = if kept_units == 0 { 1 } else { PUNCH_UNITS_MIN };

@@ -24,10 +24,10 @@
 //! record covers are durable. All changes on which they depend are durable, too: earlier changes in the lane, and
 //! earlier changes of the same slots in other lanes.
 //!
-//! To guarantee this, a round reads the ends of all lanes twice. During the first reading, a change can be appended to
-//! a lane whose end was already read. A second change, which depends on the first change, can be appended to a lane
-//! whose end was not read yet. Then the first reading includes only the second change. So the round syncs up to the
-//! ends of the second reading, and the `synced` records contain the ends of the first reading.
+//! To guarantee this, a round reads the ends of all lanes twice. One pass could miss a dependency. For example, the
+//! round reads the end of lane 1. Then lane 1 gets change A, and lane 2 gets change B, which depends on A. Then the
+//! round reads the end of lane 2. This pass includes B but misses A. The second pass includes A. So the round syncs up
+//! to the ends of the second pass, and the `synced` records contain the ends of the first pass.
 //!
 //! **Policy.** Every policy runs rounds on request. If there are new changes, `Always` and `EverySecond` also run a
 //! round once per `fsync_period_ms`. With `Always`, the server requests a round for every write.
@@ -179,8 +179,8 @@ impl FsyncRounds {
         self.state.lock().stats
     }
 
-    /// Returns how far each lane is durable. The positions are available when the fsync thread has stopped after
-    /// `close`. Before that, or if the last round failed, the result is empty.
+    /// Returns the final durable position of each lane. The result is empty until the fsync thread has stopped after
+    /// `close`. It stays empty if the last round failed.
     pub fn lane_ends(&self) -> Vec<SyncedPosition> {
         self.state.lock().lane_ends.clone()
     }

@@ -68,7 +68,8 @@ pub const RECOVERED_GENERATION: u64 = 0;
 const KEPT_SPACE_DIVISOR: u64 = 8;
 /// Upper limit for the space that the journal reserves, on a large file system.
 const KEPT_SPACE_BYTES_MAX: u64 = 128 << 20;
-/// Lower limit for `preallocate_bytes`. Checkpoints need this much: see [`JournalCore::checkpoint_space_bytes`].
+/// Lower limit for `preallocate_bytes` on small disks. The free space for checkpoints is a multiple of that option, and
+/// must not get too small. See [`JournalCore::checkpoint_space_bytes`].
 const PREALLOCATE_BYTES_MIN: usize = 512 << 10;
 
 /// Options of a new journal.
@@ -84,10 +85,10 @@ pub struct JournalOptions {
     /// Space that is preallocated after the end of each lane.
     pub preallocate_bytes: usize,
     pub fsync_policy: FsyncPolicy,
-    /// If this journal replaces another one, the number of the last fsync round of the old journal. Otherwise 0. New
-    /// rounds get higher numbers, so the tickets of the old journal count as durable.
+    /// Number of the last fsync round of the previous journal, or 0 if this journal replaces none. The numbering
+    /// continues from here, so a wait for an old round succeeds at once.
     pub last_fsync_round: u64,
-    /// Time between two rounds that were not requested, and between two `synced` records of a lane.
+    /// Interval of the periodic fsync rounds. Also the minimum time between two `synced` records of a lane.
     pub fsync_period_ms: u64,
     /// Segments that recovery found. The first rotation returns them, too.
     pub recovered_segments: Vec<Arc<Segment>>,
@@ -115,8 +116,8 @@ impl JournalOptions {
     /// Reduces `preallocate_bytes` on a small file system. So the journal does not keep too much space for itself and
     /// for checkpoints.
     fn fit_to_disk(&mut self, disk_bytes: u64) {
-        // The journal keeps `kept_parts` times `preallocate_bytes`. Each lane needs 2.5 parts: two preallocated files,
-        // and half a part in the reserve file. The other parts are for checkpoints.
+        // Count the reserved disk space in parts of `preallocate_bytes` each. A lane needs 2.5 parts: one for its
+        // current segment, one for its next segment, and half a part in the reserve file. Checkpoints need the rest.
         let kept_parts = self.lanes as u64 * 5 / 2 + CHECKPOINT_SPACE_PARTS as u64;
         let affordable = (disk_bytes / KEPT_SPACE_DIVISOR).min(KEPT_SPACE_BYTES_MAX) / kept_parts;
         let whole_steps = affordable as usize / PREALLOCATE_STEP_BYTES * PREALLOCATE_STEP_BYTES;
@@ -252,8 +253,8 @@ impl Journal {
         self.reserve_space(lane, bytes)
     }
 
-    /// Like [`Journal::reserve`], for the remaining changes of a transaction whose first changes are already in memory.
-    /// If the journal is full, these changes may still use the space that is preallocated.
+    /// Like [`Journal::reserve`], but for the rest of a transaction that has already changed memory. It can use
+    /// preallocated space even in the state `Full`.
     pub fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError> {
         if self.core.health.has_failed() { Err(JournalError::Failed) } else { self.reserve_space(lane, bytes) }
     }
@@ -274,9 +275,9 @@ impl Journal {
 
     // ---- segments ------------------------------------------------------------------------------------------------
 
-    /// Seals the current segments. Returns all sealed segments that are not released. The returned segments and the
-    /// released segments together contain the history of every slot up to some change. If the disk is full, the call
-    /// fails and nothing is lost.
+    /// Seals the current segments, and returns all sealed segments that still wait for release. For each slot, their
+    /// records continue the already released records without a gap. If the disk is full, the call fails and nothing is
+    /// lost.
     pub fn rotate(&self) -> io::Result<Vec<Arc<Segment>>> {
         let _rotation = self.rotation_lock.lock();
         match self.try_rotate() {
@@ -358,9 +359,10 @@ impl Journal {
         JournalHeads { numbers: live.heads(checkpointed), last_segment }
     }
 
-    /// Returns the offset up to which each segment is durable, for the last manifest before the server stops. Leaves
-    /// out segments without records. All changes on which the durable records depend are durable, too. Must be called
-    /// after [`Journal::close`]. If the last sync failed, the result is empty.
+    /// Returns the durable end offset of each segment that has records. The server stores the offsets in its last
+    /// manifest at shutdown. The dependencies of all records before these offsets are durable, too.
+    ///
+    /// Must be called after [`Journal::close`]. If the last sync failed, the result is empty.
     pub fn segment_ends(&self) -> Vec<SegmentEnd> {
         let (lanes, mut ends) = (self.core.fsync_rounds.lane_ends(), Vec::new());
         if lanes.is_empty() {
@@ -415,7 +417,7 @@ impl Journal {
         self.core.health.state()
     }
 
-    /// Returns the Unix time in milliseconds since which the disk is full, or `None` if it is not full.
+    /// Returns when the disk became full, as Unix time in milliseconds. Returns `None` if the disk is not full.
     pub fn full_since_ms(&self) -> Option<u64> {
         self.core.health.full_since_ms()
     }
@@ -436,8 +438,8 @@ impl Journal {
         self.core.fsync_rounds.set_policy(policy);
     }
 
-    /// Returns the number of an fsync round. When this round has succeeded, all changes that this thread has appended
-    /// so far are durable.
+    /// Returns the number of the next fsync round. When that round succeeds, all earlier appends of this thread are
+    /// durable.
     #[inline]
     pub fn ticket(&self) -> u64 {
         self.core.fsync_rounds.ticket()

@@ -55,7 +55,7 @@ pub struct JournalCore {
     pub free_bytes: AtomicU64,
     /// Length of the largest slot log.
     pub largest_slot_bytes: AtomicU64,
-    /// Upper limit for the length of the largest slot log when the journal computes the space for checkpoints.
+    /// Upper limit for the extra disk space that stays free to compact the largest slot log.
     pub largest_slot_bytes_max: u64,
     pub live_segments: Mutex<LiveSegments>,
     pub spare_files: Mutex<SpareFiles>,
@@ -66,11 +66,14 @@ pub struct JournalCore {
 pub struct LiveSegments {
     /// Segments that are not released. Older segments of a lane come first.
     pub segments: Vec<Arc<Segment>>,
-    /// Numbers of the segments whose records are all in slot logs, but whose previous segment is not released yet.
+    /// Numbers of checkpointed segments that wait for release. The previous segment of their lane must be released
+    /// first.
     pub checkpointed: Vec<u64>,
-    /// Length of all released segments, minus the length of the recovered segments.
+    /// Total length of the released segments, for `Journal::appended_bytes`. It starts below zero (wrapping) by the
+    /// length of the recovered segments, so that they do not count as appended.
     pub released_bytes: u64,
-    /// Highest segment number for the manifest until the lanes have segments. `None` afterwards.
+    /// Highest segment number from before this journal was created. Manifests store this number until the lanes get
+    /// their first segments. From then on, it is `None`.
     pub last_segment_before_start: Option<u64>,
 }
 
@@ -121,9 +124,9 @@ impl JournalCore {
         Ok(file)
     }
 
-    /// Preallocates a segment up to `target`. Fails if a checkpoint needs the space. A checkpoint releases segments
-    /// only after it has written all their changes to slot logs. So the disk must keep enough free space for a copy of
-    /// all unreleased changes.
+    /// Preallocates a segment up to offset `target`. Fails if the disk has too little free space for a checkpoint. A
+    /// checkpoint needs space for a copy of all unreleased changes, because it copies them before it releases their
+    /// segments.
     pub fn preallocate(&self, file: &SegmentFile, target: usize) -> io::Result<()> {
         if target.min(file.capacity()) > file.preallocated_bytes() {
             self.check_free_space(self.checkpoint_space_bytes() + self.unreleased_bytes() as usize)?;
@@ -131,9 +134,11 @@ impl JournalCore {
         file.preallocate(target, self.preallocate_step_bytes())
     }
 
-    /// Returns how much free space of the disk is left to checkpoints. This is 24 MiB by default and 3 MiB on the
-    /// smallest disks, plus the length of the largest slot log. A checkpoint can free space each time it publishes. On
-    /// a full disk, it writes 1 MiB or one larger slot log before it publishes, and then a manifest of less than 1 MiB.
+    /// Returns how many bytes the journal leaves free for checkpoints: a base amount plus the length of the largest
+    /// slot log. The base amount is 24 MiB by default, and 3 MiB on the smallest disks.
+    ///
+    /// This is enough for one checkpoint step on a full disk. A step writes 1 MiB of records (or one larger slot log),
+    /// and a manifest below 1 MiB. After each step, the checkpoint can free space.
     pub fn checkpoint_space_bytes(&self) -> usize {
         let slot_bytes = self.largest_slot_bytes.load(Ordering::Relaxed).min(self.largest_slot_bytes_max);
         CHECKPOINT_SPACE_PARTS * self.options.preallocate_bytes + slot_bytes as usize
@@ -158,7 +163,7 @@ impl JournalCore {
         let start = |(number, file)| SegmentWriter::start_segment(file, number, 0, 0, clock::unix_ms());
         let writers: Vec<SegmentWriter> = (0..).zip(files).map(start).collect();
         {
-            // All segments are added together, so that a manifest names all first segments or none.
+            // Add the first segments of all lanes at once, so a manifest lists all or none.
             let mut live = self.live_segments.lock();
             live.segments.extend(writers.iter().map(|writer| Arc::clone(writer.segment())));
             live.last_segment_before_start = None;
@@ -264,7 +269,8 @@ impl JournalCore {
         self.free_bytes.store(bytes, Ordering::Relaxed);
     }
 
-    /// Removes the name of a released segment, and keeps its file if it can be used again.
+    /// Renames the file of a released segment to a spare file, for reuse. Deletes the file instead if there are enough
+    /// spare files, or if its size differs from `segment_bytes`.
     pub fn recycle_segment(&self, segment: Arc<Segment>) {
         let number = segment.number();
         let mut spare_files = self.spare_files.lock();
@@ -287,8 +293,8 @@ impl JournalCore {
 }
 
 impl LiveSegments {
-    /// Removes and returns the segments that can be released: all their records are in slot logs, and the previous
-    /// segment of the lane is released.
+    /// Marks the sealed `segments` as checkpointed. Then removes and returns the checkpointed segments at the start of
+    /// each lane. So a segment is never released before an older segment of its lane.
     pub fn take_releasable(&mut self, segments: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
         self.checkpointed.extend(segments.iter().filter(|segment| segment.is_sealed()).map(|segment| segment.number()));
         let mut releasable = Vec::new();
@@ -305,8 +311,8 @@ impl LiveSegments {
         }
     }
 
-    /// Returns the first segment of each lane. Ignores the segments in `checkpointed`, and other segments whose records
-    /// are all in slot logs.
+    /// Returns the number of the first segment in each lane that still needs a checkpoint. The segments in
+    /// `checkpointed` count as done.
     pub fn heads(&self, checkpointed: &[Arc<Segment>]) -> Vec<u64> {
         let is_there = |number: u64| {
             self.segments.iter().any(|other| other.number() == number)

@@ -217,7 +217,8 @@ fn run_seed(seed: u64) -> (usize, usize) {
         drop(journal);
         let recovered = model.check_recovered(&disk, seed);
         if is_kill && !failed {
-            // A segment that an earlier crash has truncated is reported again, but loses nothing more.
+            // A kill loses no data. Recovery may report a truncation from an earlier crash again, but with 0 dropped
+            // bytes.
             let lost: usize = recovered
                 .truncations
                 .iter()

@@ -83,7 +83,7 @@ impl JournalHealth {
         self.state.load(Ordering::Relaxed) == FAILED
     }
 
-    /// Fails if a record may be missing in the file of its segment, although it was stored into the mapping.
+    /// Fails if a write to a memory-mapped segment has raised SIGBUS. The record may then be missing in the file.
     #[inline]
     pub fn check_stores(&self) -> io::Result<()> {
         self.store_faults.check()
@@ -106,14 +106,14 @@ impl JournalHealth {
         }
     }
 
-    /// Returns the Unix time in milliseconds since which the journal is full, or `None` if it is not full.
+    /// Returns when the journal became full, as Unix time in milliseconds. Returns `None` if the journal is not full.
     pub fn full_since_ms(&self) -> Option<u64> {
         let is_full = self.state.load(Ordering::Relaxed) == FULL;
         is_full.then(|| self.full_since_ms.load(Ordering::Relaxed))
     }
 
-    /// Handles an error that occurred while space for later changes was allocated. Changes the state, and returns the
-    /// reason why changes are refused. `doing` describes the operation.
+    /// Handles a failed allocation of disk space. A full disk leads to the state `Full`, any other error to `Failed`.
+    /// Returns the error for refused changes. `doing` names the operation in the log message.
     pub fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
         if !is_disk_full(error) {
             return self.fail(&format!("{doing}: {error}"));

@@ -7,9 +7,9 @@
 //!
 //! All other segments were released. They can still exist, because a crash can undo the removal of a file name.
 //!
-//! A byte was *synced* if a `synced` record contains a later offset of the same segment, or an offset of a later
-//! segment in the same lane. All changes on which a synced byte depends were synced, too. If the server was stopped
-//! normally, the manifest has such an offset for every segment.
+//! A `synced` record contains a position in a lane: a segment and an offset. All bytes of the lane before this position
+//! count as *synced*. All changes on which a synced byte depends were synced, too. If the server was stopped normally,
+//! the manifest has such an offset for every segment.
 //!
 //! | case | what is found | what recovery does |
 //! |---|---|---|
@@ -33,10 +33,10 @@
 //! If recovery fails, the server does not start. A hole is not damage, because the disk can write unsynced pages in any
 //! order.
 //!
-//! Dropped records must not come back when later records get the same sequence numbers. So the truncation of a file is
-//! synced. Dropped records between other records stay in the file, and [`RecoveredJournal::dropped`] names their slots.
-//! Before the caller appends anything, it must move all live segments to the slot logs. If the caller cannot release
-//! these segments, the slots with dropped records must continue after the sequence numbers of the dropped records.
+//! New records reuse the sequence numbers of dropped records, so a later recovery must never load the dropped ones. For
+//! this reason, recovery syncs each truncation. But a truncation cannot remove dropped records between kept records.
+//! [`RecoveredJournal::dropped`] lists the slots of such records. The caller must then checkpoint all live segments
+//! before it appends anything. If it cannot release the segments, these slots must skip the dropped sequence numbers.
 //!
 //! If the disk is full, the truncation may fail. The file then still has the dropped records. In this case, too, the
 //! caller must move all live segments to the slot logs before it appends anything.
@@ -116,7 +116,8 @@ pub struct RecoveredJournal {
     pub damaged_slots: Vec<SlotDamage>,
     /// Segments whose header is damaged, but whose records are valid.
     pub damaged_headers: Vec<u64>,
-    /// Number of records that were dropped because of a gap in their slot or in another slot of their transaction.
+    /// Number of records dropped because an earlier record of their slot is missing. Includes the other parts of their
+    /// transactions, and the later records of those slots.
     pub dropped_records: usize,
     /// The dropped records by slot. If there are any, a checkpoint must run before the first append.
     pub dropped: Vec<DroppedRecords>,
@@ -133,7 +134,7 @@ pub struct Truncation {
     pub lane: u32,
     pub segment: u64,
     pub offset: usize,
-    /// Why the bytes at `offset` are no record. `None` if they are zeros.
+    /// Error from reading a record at `offset`. `None` if the bytes there are zeros.
     pub fault: Option<RecordFault>,
     pub dropped_bytes: usize,
     /// Number of valid records that were dropped.
@@ -153,7 +154,7 @@ pub struct SlotDamage {
 pub enum DamageCause {
     /// The record at this position is damaged.
     CorruptRecord(RecordFault),
-    /// The record with this sequence number is missing before the record at this position.
+    /// Sequence number of a missing record. The [`SlotDamage`] points to the first record after the gap.
     MissingRecord(u64),
 }
 
@@ -419,9 +420,9 @@ impl JournalFiles {
                 pending.push(follower);
             }
         }
-        // Recovery may also need segments without a valid header that nothing links with other segments. Most likely
-        // they were released, and their header was never synced. No `synced` record covers them. The sequence numbers
-        // of their records decide whether recovery uses the records.
+        // Also scan the remaining files that lack a valid header. Most likely, they were released before their header
+        // was synced, but they may contain needed records. No `synced` record covers these files. The check of sequence
+        // numbers later decides which records are used.
         let without_header = self
             .files
             .iter()
@@ -430,7 +431,7 @@ impl JournalFiles {
             self.live_segments.insert(number);
             self.scan_file(number)?;
         }
-        // Leaves out segments that have no records and that nothing names. They were prepared for later use.
+        // Drop empty segments that are unreferenced. They were only prepared for later use.
         let files = &self.files;
         self.live_segments.retain(|number| {
             let file = &files[number];
@@ -523,8 +524,8 @@ impl JournalFiles {
         UNKNOWN_LANE
     }
 
-    /// Truncates the live segments and makes them durable, if the mode allows it. The second result is true if the disk
-    /// was full. Some file systems need space even to shorten a file.
+    /// Returns the live segments. Truncates and syncs them first, if `mode` allows it. The returned flag is true if
+    /// this step failed on a full disk: some file systems need space even to shorten a file.
     fn into_segments(
         mut self,
         decisions: &RecoveryDecisions,

@@ -357,7 +357,7 @@ fn transactions_are_complete_or_absent() {
 #[test]
 fn records_after_a_gap_are_dropped_with_their_transactions() {
     let disk = disk();
-    // Lane 0 has lost record 2 of slot 5, and no invalid bytes show this.
+    // Lane 0 has lost record 2 of slot 5, but its segment looks intact.
     let mut first = SegmentImage::new(1, 0, 0);
     first.add_change(5, 1);
     first.add_change(9, 3);
@@ -561,8 +561,8 @@ fn a_segment_truncated_to_zero_can_be_opened_again() {
     assert_clean(&open(&disk).unwrap());
 }
 
-/// The first sector of a segment still has old content of the file, but the second one is new. According to their
-/// headers, the old records end exactly where a new record begins.
+/// Simulates a crash in a reused file: one sector still has old records, and the next sector has new records. The last
+/// old record ends exactly where a new record begins.
 #[test]
 fn old_content_never_begins_a_transaction() {
     for (open_before, following) in [(0, 1), (0, 3), (2, 1), (2, 2), (2, 0)] {

@@ -61,8 +61,8 @@ pub struct Lane {
     /// Appends up to this offset need no further checks.
     fast_path_end: usize,
     generation: u64,
-    /// Highest generation that has a change in a segment of an older generation, because there was no space for a new
-    /// segment. The rotation that started this generation must fail.
+    /// Generation of the latest rotation that must fail. The lane had no space for a new segment, so it wrote a change
+    /// of this generation into an older segment.
     failed_generation: u64,
     /// True if the segment has changes.
     has_changes: bool,
@@ -161,8 +161,8 @@ impl Lane {
         Ok(())
     }
 
-    /// Updates whether the lane has headroom. If the current segment is preallocated up to its end, the lane only has
-    /// headroom if the file for the next segment has enough preallocated space.
+    /// Updates the flag for [`PaddedLane::has_headroom`]. Normally, checks the preallocated space left in the current
+    /// segment. If that segment is fully preallocated, checks the file for the next segment instead.
     pub fn update_headroom(&mut self, core: &JournalCore) {
         self.writer.refresh_preallocated();
         let wanted = headroom_bytes(core) + SEGMENT_OVERHEAD_BYTES;
@@ -226,9 +226,10 @@ impl Lane {
         }
     }
 
-    /// Seals the segment and starts the next one, with preallocated space for at least `bytes` bytes. A rotation passes
-    /// 0. The new segment then has space for the reserved bytes and for the headroom. After an error, nothing has
-    /// changed.
+    /// Seals the current segment and starts the next one. After an error, nothing has changed.
+    ///
+    /// Preallocates space for at least `bytes` bytes. A rotation passes 0: then the space must cover `reserved_bytes`
+    /// or [`headroom_bytes`], whichever is larger.
     fn start_next_segment(&mut self, core: &JournalCore, bytes: usize, generation: u64) -> io::Result<()> {
         let headroom = self.reserved_bytes.max(headroom_bytes(core));
         let file = match self.take_next_file(core, bytes.max(headroom), bytes == 0) {
@@ -242,8 +243,8 @@ impl Lane {
         self.writer.refresh_preallocated();
         self.writer
             .append(SEALED_RECORD_BYTES, |into, epoch| record::write(into, header, &[b""], SEALED_EFFECT_BYTES, epoch));
-        // The new segment is added before it has changes, and after the old one has its `sealed` record. So a round
-        // that sees the new segment also syncs the old one to its end.
+        // The order matters: write the `sealed` record, register the new segment, and only then append changes. So if
+        // an fsync round sees the new segment, it also syncs the whole old segment.
         core.add_live_segment(Arc::clone(writer.segment()));
         mem::replace(&mut self.writer, writer).seal();
         self.generation = generation;
@@ -253,8 +254,8 @@ impl Lane {
         Ok(())
     }
 
-    /// Makes sure that the sealed segments of the lane have all changes of older generations, and no changes of
-    /// `generation`.
+    /// Moves the lane to `generation`, so that all older changes are in sealed segments. Fails if an older segment
+    /// already contains a change of `generation`.
     pub fn rotate(&mut self, core: &JournalCore, generation: u64) -> io::Result<()> {
         if self.failed_generation >= generation {
             return Err(io::ErrorKind::StorageFull.into());
@@ -279,8 +280,10 @@ impl Lane {
             .append(SYNCED_RECORD_BYTES, |into, epoch| record::write(into, header, &arguments, effect_bytes, epoch));
     }
 
-    /// Returns the work for the preallocator: the current segment, the next file if it needs more space, and whether
-    /// there is no next file.
+    /// Returns the work for the preallocator:
+    /// - The current segment.
+    /// - The file for the next segment, if it needs more preallocation. The file is taken out of the lane.
+    /// - True if the lane now has no `next_file`.
     pub fn take_preallocation_work(&mut self, next_bytes: usize) -> (Arc<Segment>, Option<SegmentFile>, bool) {
         let unfilled = self.next_file.take_if(|next| next.preallocated_bytes() < next_bytes.min(next.capacity()));
         (Arc::clone(self.writer.segment()), unfilled, self.next_file.is_none())

@@ -45,7 +45,7 @@ impl LiveKeyCounter for FixedKeyCount {
     }
 }
 
-/// Simulates a crash at a random step, and keeps the disk that the crash leaves.
+/// A pacer that simulates a crash at a random step. It saves the state of the disk after the crash.
 struct CrashingPacer<'a> {
     disk: &'a SimulatedDisk,
     rng: Rng,

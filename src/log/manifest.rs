@@ -26,7 +26,8 @@ const MAGIC: &[u8; 8] = b"CAIRNMAN";
 /// Version of new manifests. Version 1 can still be read. It has no segment ends.
 const VERSION: u32 = 2;
 const OLDEST_VERSION: u32 = 1;
-/// Since this version, every directory has a file of function libraries, even if the server has no libraries.
+/// First manifest version that requires a file of function libraries in the directory. The file exists even if there
+/// are no libraries.
 const FUNCTIONS_SINCE: u32 = 2;
 const VERSION_OFFSET: u64 = 8;
 const NUMBER_OFFSET: u64 = 16;
@@ -42,14 +43,14 @@ pub struct SlotLog {
     pub extents: Vec<Extent>,
     /// CRC32 of the checksum fields of all records, one after another.
     pub checksum: u32,
-    /// Sequence number of the last record that a checkpoint has processed, even if it was superseded and left out. 0 if
-    /// there was none.
+    /// Last checkpointed sequence number of the slot, or 0 if there is none. The record itself may have been dropped as
+    /// superseded.
     pub last_sequence: u64,
     pub bytes: u64,
     pub records: u64,
     /// Length of the part that the last compaction wrote.
     pub compacted_bytes: u64,
-    /// Unix time in milliseconds. Every state that the slot had since then can be restored.
+    /// Earliest time to which this log can restore the slot, as Unix time in milliseconds.
     pub restorable_from_ms: u64,
 }
 
@@ -63,11 +64,12 @@ impl SlotLog {
 /// Information about the journal in the manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JournalBounds {
-    /// Highest segment number that was in use when the manifest was written, or before.
+    /// Highest segment number assigned before the manifest was written.
     pub last_segment: u64,
-    /// Segments that must exist. From each of them, `sealed` records lead to the next segments of the lane.
+    /// First needed segment of each lane. These segments must exist. Recovery follows their `sealed` records to find
+    /// the later segments.
     pub heads: Vec<u64>,
-    /// Written when the server stops: how far each segment with records was durable.
+    /// Durable end offset of each segment that has records. Written at shutdown.
     pub segment_ends: Vec<SegmentEnd>,
 }
 

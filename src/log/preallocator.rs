@@ -22,7 +22,7 @@ use crate::base::clock;
 
 /// Time after which the thread runs again if nothing wakes it.
 const CHECK_PERIOD_MS: u64 = 1000;
-/// Time until the next attempt after an error, or if released segments still have readers.
+/// Delay until the thread retries. Used after an error, and while released segments still have readers.
 const RETRY_MS: u64 = 100;
 
 /// Wakes and stops the preallocator.
@@ -74,8 +74,8 @@ pub fn run(core: &JournalCore) {
             last_check = Some(clock::ticks());
             released.clear();
         }
-        // Removes the pages of sealed segments at once, because fast writers fill many segments. The regular check
-        // removes pages that a checkpoint has loaded again.
+        // Release the memory pages of a segment as soon as it is sealed, because fast writers fill many segments. The
+        // periodic check repeats this for all segments, because a checkpoint loads pages again.
         let mut segments = Vec::new();
         core.for_each_live_segment(|segment| {
             if is_due || segment.is_sealed() && !released.contains(&segment.number()) {

@@ -42,8 +42,8 @@ const HEADER_CHECK_OFFSET: usize = 27;
 pub enum RecordKind {
     /// A change of one slot.
     Effect = 0,
-    /// Only in the journal. The effect is the number of a segment. When this record was written, all bytes of that
-    /// segment before the offset in the sequence field were durable.
+    /// Journal marker: a segment was durable up to an offset when this record was written. The effect field holds the
+    /// segment number, and the sequence field holds the offset.
     Synced = 1,
     /// Only in the journal, as the last record of a segment. The sequence field is the number of the next segment in
     /// the lane.
@@ -293,7 +293,8 @@ impl HeaderFields {
         (self.time_and_slot >> 48) as u16
     }
 
-    /// Returns `None` if the kind is unknown, does not match the slot field, or if the sequence number is too high.
+    /// Decodes the header. Returns `None` for an unknown kind, a slot field that is wrong for the kind, or a sequence
+    /// number above `NUMBER_MAX`.
     #[inline]
     fn header(&self) -> Option<RecordHeader> {
         let slot = SlotId::new(self.slot());

@@ -31,9 +31,9 @@ use super::storage::{Mapping, Storage, StorageFile};
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 pub const VERSION: u32 = 1;
 pub const MAGIC: [u8; 8] = *b"CAIRNJNL";
-/// Bytes that one write preallocates. The page cache keeps the pages of one write as a unit, and a sync writes the
-/// whole unit if a record in it has changed. So large steps make preallocation cheap. Small steps make it cheap to sync
-/// after every record.
+/// Bytes that one write preallocates. Large steps make preallocation cheap, but small steps are better for frequent
+/// syncs. The reason: the page cache treats the pages of one write as a unit. After one new record, a sync writes the
+/// whole unit.
 pub const PREALLOCATE_STEP_BYTES: usize = 256 << 10;
 pub const SMALL_PREALLOCATE_STEP_BYTES: usize = 16 << 10;
 const NAME_PREFIX: &str = "journal-";
@@ -224,7 +224,7 @@ pub struct Segment {
     generation: AtomicU64,
     /// Ranges of a recovered segment that readers skip, in ascending order: dropped records and damaged bytes.
     skipped_ranges: Vec<Range<usize>>,
-    /// True if the segment has damaged records of refused slots. Then no checkpoint may release it.
+    /// True if recovery has refused a slot because of damage in this segment. Checkpoints must not release the segment.
     is_damaged: bool,
 }
 
@@ -327,8 +327,7 @@ impl Segment {
         self.segment_file
     }
 
-    /// Removes pages from the memory of the process if the writer will not write to them again. Readers load the pages
-    /// again when necessary.
+    /// Removes the completely written pages from the memory of the process. Readers load them again when necessary.
     pub(super) fn release_pages(&self) {
         if self.is_sealed() {
             self.segment_file.release_pages();

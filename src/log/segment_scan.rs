@@ -1,6 +1,6 @@
-//! Scans the bytes of one segment as they are on the disk. Finds the valid records, and the bytes between and after
-//! them that are no valid records. This file does not decide whether such bytes are damage or a torn tail: that depends
-//! on other segments.
+//! Scans one segment file, and finds its valid records and its invalid byte ranges. Invalid bytes can be damage, or an
+//! incomplete write from a crash (a torn tail). `journal_recovery.rs` decides this, because the answer depends on other
+//! segments.
 
 use super::record::{self, RecordFault, RecordHeader, RecordKind, RecordReadResult};
 use super::segment::SEGMENT_HEADER_BYTES;
@@ -19,9 +19,9 @@ pub struct SegmentScan {
     pub record_count: usize,
     /// Ranges before `end` that contain no valid record.
     pub damaged_ranges: Vec<DamagedRange>,
-    /// Why the bytes at `end` are no record. `None` if they are zeros or the file ends there.
+    /// Error from reading a record at `end`. `None` if the bytes there are zeros or the file ends there.
     pub tail_fault: Option<RecordFault>,
-    /// Length of the bytes after `end`, up to the last byte before a long run of zeros.
+    /// Length of the invalid data after `end`. A long run of zeros marks the end of this data.
     pub tail_bytes: usize,
     /// The transaction that is incomplete at `end`: its offset, and how many of its parts were found.
     pub open_transaction: Option<(usize, usize)>,
@@ -38,9 +38,8 @@ pub struct DamagedRange {
     pub end: usize,
     /// `None` if the range begins with zeros.
     pub fault: Option<RecordFault>,
-    /// The damaged records in this range with their offsets, if their headers are valid. Each of them ends where the
-    /// next one begins, and the last one ends where a valid record begins. Empty if the headers do not fit together in
-    /// this way.
+    /// Offset and header of each damaged record in this range. Filled only if all headers are valid and the records
+    /// cover the range exactly. Otherwise empty.
     pub damaged_records: Vec<(usize, RecordHeader)>,
     /// The transaction that was incomplete before this range: its offset, and how many of its parts were found.
     pub open_transaction: Option<(usize, usize)>,
@@ -63,8 +62,10 @@ struct OpenTransaction {
     parts_after: u32,
 }
 
-/// The damaged records with their offsets, the offset of the next valid record, and the transaction that is incomplete
-/// there.
+/// Result of [`read_damaged_records`]:
+/// - Offset and header of each damaged record.
+/// - Offset of the next valid record.
+/// - The transaction that is still open at that offset.
 type DamagedRecords = (Vec<(usize, RecordHeader)>, usize, Option<OpenTransaction>);
 
 /// Scans the bytes of segment `number`.
@@ -125,7 +126,8 @@ pub fn scan_segment(bytes: &[u8], number: u64) -> Result<SegmentScan, InvalidRec
     Ok(scan)
 }
 
-/// Updates the incomplete transaction for the record at offset `at`. Fails if the record does not continue it.
+/// Returns the transaction that is open after the record at offset `at`. Fails if `open` is a transaction and the
+/// record is not its next part.
 fn track_transaction(
     open: Option<OpenTransaction>,
     at: usize,
@@ -153,9 +155,8 @@ fn track_transaction(
 /// Reads damaged records with valid headers, from `at` up to the next valid record. Returns `None` if the headers are
 /// not reliable.
 ///
-/// Old content of the file has valid headers, too, and may end where a valid record begins. So this function also
-/// checks that the damaged records and the valid record continue the transaction before them. Old content often does
-/// not continue this transaction.
+/// A reused file can contain old records, which look like damaged records. To detect them, the function checks that
+/// each record continues the open transaction. This includes the final valid record. Old records often fail this check.
 fn read_damaged_records(
     bytes: &[u8],
     mut at: usize,

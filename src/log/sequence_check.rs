@@ -116,8 +116,8 @@ impl GapSearch<'_> {
             let Some(transaction) = transaction_of.get(&position) else { continue };
             for (slot, sequence) in &parts[*transaction] {
                 let slot = slot.index();
-                // Records in slot logs are kept. This splits no transaction: a checkpoint syncs all parts before it
-                // moves one of them.
+                // Keep the parts that are already in slot logs. This cannot split a transaction: a checkpoint first
+                // makes all parts durable, and durable records are never dropped.
                 if *sequence > self.checkpointed[slot] {
                     self.drop_records_from(slot, (*sequence - self.checkpointed[slot] - 1) as usize);
                 }

@@ -163,8 +163,8 @@ impl Inode {
         Arc::new(Inode { cache, content: Mutex::new(content) })
     }
 
-    /// Calls `each` for every sector that the operating system considers as not written, with its position and its
-    /// cached content.
+    /// Calls `each` with the byte range and the cached content of every dirty sector. A sector is dirty if the cache
+    /// differs from `assumed_durable`.
     fn for_each_dirty_sector(
         &self,
         content: &mut FileContent,
@@ -480,7 +480,7 @@ impl StorageFile for SimulatedFile {
         let len = content.len.max(range.end);
         content.set_len(len);
         self.inode.cache.write(bytes, range.start);
-        // Marks the sectors as not written, even if their content did not change.
+        // Marks the sectors as dirty, even if their content is unchanged.
         for at in (range.start / SECTOR_BYTES * SECTOR_BYTES..range.end).step_by(SECTOR_BYTES) {
             let mut byte = [0];
             self.inode.cache.read(&mut byte, at);
@@ -508,7 +508,8 @@ impl StorageFile for SimulatedFile {
             (state.check_failure(DiskOperation::Sync), state.sync_delay, Rng::from_seed(seed))
         };
         std::thread::sleep(delay);
-        // A simulated crash holds this lock, and may not include this sync. So the sync waits for the end of the crash.
+        // Wait while `after_crash` copies the disk under this lock. Otherwise this sync could report success for data
+        // that is missing in the copy.
         let _state = self.disk.0.state.lock();
         let mut content = self.inode.content.lock();
         let failed = outcome.is_err();

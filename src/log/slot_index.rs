@@ -19,7 +19,8 @@ const PREFETCH_DISTANCE: usize = 8;
 const OFFSET_BITS: u32 = 40;
 /// Number of records that are read between two pauses.
 const RECORDS_PER_STEP: usize = 4096;
-/// Number of records that are sorted in about the time of reading one.
+/// Number of sorted records that count as one step between pauses. Sorting them takes about as long as reading one
+/// record.
 const RECORDS_PER_SORT_STEP: usize = 8;
 
 /// Position of a record in the segments of a [`SlotIndex`].
@@ -46,7 +47,7 @@ impl RecordPosition {
 /// The effects in several segments, by slot and sequence number.
 pub struct SlotIndex {
     segments: Vec<Arc<Segment>>,
-    /// For each slot, the index of its first position, and at the end the number of all positions.
+    /// Start of each slot's range in `positions`. An extra last element holds `positions.len()`.
     slot_starts: Vec<u32>,
     positions: Vec<RecordPosition>,
 }
@@ -134,7 +135,8 @@ impl SlotIndex {
     pub fn build(segments: &[Arc<Segment>], pause: &mut dyn FnMut()) -> SlotIndex {
         let SortedRecords { slot_starts, records } =
             SortedRecords::build(segments.iter().map(|segment| &**segment), &[0; SLOT_COUNT], pause);
-        // `collect` reuses the memory of `records`, whose items are twice as large. So a checkpoint needs less memory.
+        // `collect` converts `records` in place, which saves a second allocation. The new items are half as large, so
+        // `shrink_to_fit` frees the rest.
         let mut positions: Vec<RecordPosition> = records.into_iter().map(|entry| entry.position).collect();
         positions.shrink_to_fit();
         SlotIndex { segments: segments.to_vec(), slot_starts, positions }
@@ -202,8 +204,8 @@ impl SlotIndex {
         self.segments[position.segment_index()].record(position.offset())
     }
 
-    /// Returns the bytes of the record, and the number of its segment. The number is the parameter `from` of
-    /// [`super::record::change_epoch`].
+    /// Returns the bytes of the record, and the number of its segment. That number is the epoch of the record's
+    /// checksum: pass it as `from` to [`super::record::change_epoch`].
     #[inline]
     pub fn record_bytes(&self, position: RecordPosition) -> (&[u8], u64) {
         let segment = &self.segments[position.segment_index()];

@@ -11,8 +11,8 @@
 //!   batch can leave bytes there, and the next batch overwrites them.
 //!
 //! If `publish` fails when it renames the manifest or syncs the directory, a crash can leave the old or the new
-//! manifest. The next version becomes current anyway, because all its data is durable. The extents that the next
-//! version no longer uses are not reused until a later manifest is durable. So the old manifest stays valid, too.
+//! manifest. The next version becomes current anyway, because all its data is durable. The extents of replaced logs
+//! stay reserved until a later manifest is durable. So the old manifest stays valid, too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -35,7 +35,7 @@ const BUFFER_BYTES: usize = 4 << 20;
 const WRITE_BYTES: usize = 64 << 10;
 /// Number of slots between two pauses.
 const STEP_SLOTS: usize = 1024;
-/// The manifest has 16 bits for the number of extents.
+/// Maximum number of extents of one slot log. The manifest stores the number in 16 bits.
 const EXTENTS_MAX: usize = u16::MAX as usize;
 
 /// Reason why the log of a slot could not be changed.
@@ -84,7 +84,7 @@ pub struct SlotLogBatch<'t> {
     writes: Vec<BufferedWrite>,
     /// Range of each file that was written since the last sync.
     unsynced: BTreeMap<u32, Range<u64>>,
-    /// Space that was needed since the last `publish`: the length of each change, in whole units.
+    /// Bytes added since the last `publish`. Each change is rounded up to a multiple of `UNIT_BYTES`.
     added_bytes: u64,
 }
 
@@ -126,7 +126,7 @@ impl Tablespace {
 /// A change of one slot log. The records of the change are in the buffer of the batch.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotLogChange {
-    /// Offset of the first record in the buffer. The last record ends with the buffer.
+    /// Offset in the buffer where the records begin. They extend to the end of the buffer.
     pub buffer_start: usize,
     /// Last sequence number of the slot, even if its record was superseded and left out.
     pub last_sequence: u64,
@@ -205,8 +205,8 @@ impl SlotLogBatch<'_> {
         Ok(())
     }
 
-    /// Schedules the writes of the records at the end of the buffer. They come after the first `at` bytes of the log.
-    /// `first_new` is the index of the first extent that was allocated for this change. Updates `log`.
+    /// Queues the file writes for the records of `change`, and updates `log`. `at` is the offset in the slot log where
+    /// the records go. `first_new` is the index of the first newly allocated extent.
     fn schedule_writes(&mut self, log: &mut SlotLog, at: u64, first_new: usize, change: SlotLogChange) {
         let records = &self.buffer[change.buffer_start..];
         let len = records.len() as u64;

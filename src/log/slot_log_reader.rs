@@ -4,8 +4,8 @@
 //! number and padding. After the last record it checks the number of records and the checksum of the log. The first
 //! fault ends the iteration with a [`SlotFault`], which contains the position.
 //!
-//! Sequence numbers ascend. Only the part that compaction wrote can have several records with the same number: if new
-//! records replace a group of older records, they all get the number of the last record in the group.
+//! Sequence numbers ascend. They can repeat only in the compacted part of the log. There, compaction replaces a group
+//! of records with new records. Each new record gets the last sequence number of the group.
 
 use std::fmt;
 

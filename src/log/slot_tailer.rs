@@ -8,9 +8,9 @@
 //! 3. If the manifest has changed since step 1, start again: a checkpoint may have moved records that were not read
 //!    yet.
 //!
-//! A record can be read before its predecessor if the segment of the predecessor was read too early. Then a later call
-//! returns the record. If a record is incomplete, the server is still writing it, and the next call reads the record
-//! again. All parts of a transaction are read together.
+//! Segments are read one after another, so a call can find record N + 1 but miss record N. The tailer then holds back
+//! record N + 1 until it has found record N. If a record is incomplete, the server is still writing it, and the next
+//! call reads the record again. All parts of a transaction are read together.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,8 +34,8 @@ const READ_ATTEMPTS_MAX: u32 = 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TailedRecord {
     pub header: RecordHeader,
-    /// Number of this part in its transaction, and number of all parts. `None` for single changes and for records in
-    /// slot logs, which do not contain this information.
+    /// Position in the transaction: `(2, 3)` means part 2 of 3. `None` for a single change. Also `None` for a record
+    /// from a slot log, because slot logs do not store this information.
     pub transaction_part: Option<(u32, u32)>,
     effect: Vec<u8>,
 }
@@ -75,7 +75,7 @@ impl std::error::Error for TailError {}
 struct SegmentProgress {
     offset: u64,
     is_sealed: bool,
-    /// Why the bytes at `offset` are no record. `None` if they are zeros.
+    /// Error from reading the records at `offset`. `None` if the bytes there are zeros.
     fault: Option<RecordFault>,
 }
 
@@ -123,8 +123,8 @@ impl SlotTailer {
         }
     }
 
-    /// Returns the reasons why the history may continue after the last returned record: invalid bytes or a missing
-    /// record. Only reliable if no other process writes to the log.
+    /// Returns a message for each fault that may hide later records: invalid bytes or a missing record. The result is
+    /// reliable only if no other process writes to the log.
     pub fn blocking_faults(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (number, progress) in &self.segments {

@@ -68,7 +68,8 @@ pub enum PageAccess {
     Release,
 }
 
-/// Prepares the pages of `len` bytes at an address for this access, or releases them.
+/// Function that loads or releases mapped pages. Its arguments are the start address, the length in bytes, and the
+/// action.
 pub type PopulateFn = fn(*mut u8, usize, PageAccess) -> io::Result<()>;
 
 /// The bytes of a file in memory. Stores change the file.
@@ -102,8 +103,8 @@ impl Mapping {
     /// Returns a mapping of `len` bytes at `address`.
     ///
     /// # Safety
-    /// While `owner` lives, the bytes must be readable and must not move. Ranges for which the file's `write_at`
-    /// succeeded must be writable. `populate` gets a part of these bytes and must not access others.
+    /// While `owner` lives, the bytes must be readable and must not move. After a successful `write_at` on the file,
+    /// the written range must be writable. `populate` must access only the range in its arguments.
     pub unsafe fn new(
         address: *mut u8,
         len: usize,

@@ -5,9 +5,9 @@
 //! has no space for the new place, or if the file system has shut down after an error, the kernel sends SIGBUS to the
 //! thread that stores.
 //!
-//! The handler of this signal replaces the page with memory of the same content that belongs to no file. So the thread
-//! can continue, and readers of the mapping still see all stores. But stores into this page no longer reach the file.
-//! So after a store, the journal asks a [`StoreFaultDetector`], and fails if a page was replaced.
+//! The signal handler replaces the page with a copy in anonymous memory. The thread can continue, and readers of the
+//! mapping still see all stores. But stores into the copy never reach the file. So the journal checks a
+//! [`StoreFaultDetector`] after each store, and fails if a page was replaced.
 
 #![allow(unsafe_code)]
 
@@ -22,7 +22,7 @@ const PAGE_BYTES: usize = 4096;
 /// Number of pages that were replaced since the process started.
 static REPLACED_PAGES: AtomicU64 = AtomicU64::new(0);
 
-/// Detects pages that were replaced after its creation.
+/// Detects failed stores into mapped files. It ignores failures from before the detector was created.
 pub struct StoreFaultDetector {
     replaced_before: u64,
 }
@@ -34,7 +34,8 @@ impl Default for StoreFaultDetector {
 }
 
 impl StoreFaultDetector {
-    /// Fails if a page was replaced. The file may then lack bytes that this thread has stored into a mapping.
+    /// Fails if the SIGBUS handler has replaced a mapped page with a copy in memory. Writes of this thread may then be
+    /// missing in the file.
     #[inline]
     pub fn check(&self) -> io::Result<()> {
         // Relaxed is enough: the handler runs on the thread that stores.
@@ -82,12 +83,14 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::
 /// cannot be read.
 ///
 /// # Safety
-/// `page` must be the start of a page of a shared file mapping, in which only this thread stores.
+/// `page` must be the start of a page in a shared file mapping. Only this thread may store into it.
 unsafe fn replace_page(page: *mut libc::c_void) -> bool {
     let mut pipe = [0; 2];
-    // SAFETY: the calls get valid arguments. The copy goes through a pipe, because `write` returns an error if it
-    // cannot read the page. A pipe always has space for one page. The memory is shared, so that releasing the pages of
-    // the mapping does not clear it. `mremap` replaces the page with the copy in one step, so no thread sees a gap.
+    // SAFETY: the calls get valid arguments.
+    // - The page is copied through a pipe: for an unreadable page, `write` returns an error instead of a signal.
+    // - A pipe always has space for one page.
+    // - The copy uses `MAP_SHARED`, so it keeps its content after `Mapping::release_pages`.
+    // - `mremap` replaces the page in one step, so no thread sees an unmapped page.
     unsafe {
         let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
         let copy = libc::mmap(ptr::null_mut(), PAGE_BYTES, protection, flags, -1, 0);

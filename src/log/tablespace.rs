@@ -98,8 +98,8 @@ impl TablespaceVersion {
 
     /// Opens the current version for reading, and changes nothing on the disk. Returns `None` if the directory is new.
     ///
-    /// A server may use the directory at the same time. If the server reuses space of this version, the checks of the
-    /// records fail, and the manifest has a new number.
+    /// A running server may overwrite the extents of this version. Reading a slot log then fails its checks. The caller
+    /// can recognise this case by a changed manifest number.
     pub fn open_read_only(storage: &dyn Storage) -> Result<Option<(TablespaceVersion, JournalBounds)>, ManifestError> {
         let Some(manifest) = manifest::read(storage)? else { return Ok(None) };
         let files = Arc::new(open_files(storage, &manifest));
@@ -326,10 +326,11 @@ impl Tablespace {
         Ok(space)
     }
 
-    /// Frees retired extents that nobody reads any more, and returns free disk space to the file system. Keeps
-    /// `kept_bytes` of free space for the next compaction, because writes to space that was never returned are much
-    /// cheaper. Called after each checkpoint, when the segments of the journal are released, and from time to time.
-    /// Calls `pause` between short steps.
+    /// Frees the extents of replaced logs if they have no readers. Then returns free space to the file system. Keeps
+    /// `kept_bytes` allocated for the next compaction, because writes to allocated space are much cheaper.
+    ///
+    /// Runs periodically, and after each checkpoint has released its journal segments. Calls `pause` between short
+    /// steps.
     pub fn free_unused_space(&self, kept_bytes: u64, pause: &mut dyn FnMut()) {
         let mut writer = self.writer.lock();
         writer.free_retired(pause);
@@ -338,10 +339,11 @@ impl Tablespace {
 }
 
 impl TablespaceWriter {
-    /// Retires `extents`, which version `number` no longer uses. `retired` is the last version that uses them.
+    /// Queues `extents` to be freed later. `retired` is the last version that uses them. `number` is the first manifest
+    /// without them.
     pub(super) fn retire_extents(&mut self, number: u64, retired: &Arc<TablespaceVersion>, extents: Vec<Extent>) {
-        // The version is added even if `extents` is empty. Readers may hold this version for longer than later
-        // versions, and this version can use extents that later versions have retired.
+        // Add an entry even if `extents` is empty. A reader of this version may need extents that are retired later.
+        // The queue is freed in order, so this entry protects those extents.
         self.retired_extents.push_back(RetiredExtents {
             first_manifest_without: number,
             last_version: Arc::downgrade(retired),

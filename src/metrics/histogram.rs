@@ -69,8 +69,7 @@ impl MergedHistogram {
         self.total
     }
 
-    /// Returns the duration that `percent` of the samples do not exceed, in nanoseconds. Returns zero if there are no
-    /// samples.
+    /// Returns the given percentile of the durations, in nanoseconds. Returns 0 if there are no samples.
     pub fn percentile_ns(&self, percent: f64) -> u64 {
         let wanted = ((percent / 100.0) * self.total as f64).ceil().max(1.0) as u64;
         let mut seen = 0;
@@ -83,8 +82,8 @@ impl MergedHistogram {
         0
     }
 
-    /// Returns pairs for LATENCY HISTOGRAM: a power of two in microseconds, and the number of samples up to this
-    /// duration. Leaves out powers that add no samples.
+    /// Returns `(limit, count)` pairs for LATENCY HISTOGRAM. `limit` is a power of two in microseconds. `count` is the
+    /// number of samples up to this limit. Skips a pair if its count has not increased.
     pub fn cumulative_counts_us(&self) -> Vec<(u64, u64)> {
         let mut powers = Vec::new();
         let (mut seen, mut bucket, mut limit_us) = (0, 0, 1u64);

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use super::counter::SharedCounter;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 
-/// What the requests for the keys of one slot have used.
+/// Run time and network traffic of the requests for one slot.
 #[derive(Debug, Default)]
 pub struct SlotUsage {
     pub run_time_ns: SharedCounter,

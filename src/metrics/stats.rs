@@ -94,7 +94,7 @@ impl CommandStats {
     }
 }
 
-/// Counters that all threads write. They are not used for every command, because shared counters are slow.
+/// Counters that all threads write. Shared counters are slow, so counters for every command are in [`WorkerStats`].
 #[derive(Default)]
 pub struct SharedStats {
     pub connections_received: SharedCounter,
@@ -113,8 +113,7 @@ pub struct SharedStats {
     pub used_memory_peak_bytes: SharedCounter,
     pub evicted_keys: SharedCounter,
     pub evicted_clients: SharedCounter,
-    /// Time during which memory was above its limit. If memory is above the limit now, the current period is not
-    /// included.
+    /// Total time with memory above its limit. A period is added only when it ends.
     pub eviction_exceeded_us: SharedCounter,
     pub full_syncs: SharedCounter,
     pub partial_syncs: SharedCounter,

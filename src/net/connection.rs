@@ -44,7 +44,8 @@ use crate::execution::dispatch::CLIENT_TIME_SLICE_NS;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::PartialRequest;
 
-/// While an argument of at least this size is incomplete, `qbuf` in CLIENT LIST counts only the bytes of this argument.
+/// Minimum size of a large argument. While such an argument is being received, `qbuf` in CLIENT LIST counts only its
+/// bytes.
 const LARGE_ARGUMENT_BYTES: usize = 32 * 1024;
 /// Number of times that one poll reads and runs requests. Then other connections are polled.
 const ROUNDS_PER_POLL_MAX: usize = 16;
@@ -65,7 +66,7 @@ pub struct Connection {
     unsent: OutputBuffer,
     /// Why requests must wait, or `None` if they can run.
     delay: Option<RequestDelay>,
-    /// With `appendfsync always`: the replies in `unsent` must wait until this ticket of the log is durable.
+    /// Log position that must be on disk before the replies in `unsent` are sent. Only set with `appendfsync always`.
     awaited_ticket: Option<u64>,
     /// Wakes the task at the deadline of a blocked command.
     wait_timer: Option<Pin<Box<Sleep>>>,
@@ -300,8 +301,8 @@ impl Drop for Connection {
         self.handle.unshare_socket();
         let engine = self.worker_shared.borrow().executor.worker.engine.clone();
         if let Some(sender) = self.replica_sender.take() {
-            // Free this memory while the client is still in the list of replicas. Eviction ignores the buffers of
-            // replicas.
+            // Free the output before the client leaves the list of replicas. After that, the buffer would count towards
+            // `maxmemory` and could cause evictions.
             self.unsent = OutputBuffer::default();
             sender.close(&engine);
         }
@@ -316,8 +317,8 @@ impl Drop for Connection {
     }
 }
 
-/// Wakes the task after the runtime has checked all sockets for new input. After a normal wake, the runtime would poll
-/// the task dozens of times before this check.
+/// Reschedules the task, but lets the runtime check all sockets for input first. With a normal wake, the task could run
+/// dozens of times before other sockets are checked.
 fn yield_task(cx: &mut Context<'_>) {
     let ended = std::pin::pin!(tokio::task::yield_now()).poll(cx);
     debug_assert!(ended.is_pending());

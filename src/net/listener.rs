@@ -223,7 +223,7 @@ impl Acceptor {
         self.assign_worker(NewConnection { socket, handle, primary_input: None });
     }
 
-    /// Assigns the connection to the primary to a worker. `first_bytes` is the part of the replication stream that was
+    /// Hands the link with the primary over to a worker. `first_bytes` is the part of the replication stream that was
     /// already read. The limit `maxclients` does not apply. Closes the connection if `generation` is no longer current.
     pub fn admit_primary(&self, generation: u64, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> io::Result<()> {
         let peer = Peer::Tcp { peer: socket.peer_addr()?, local: socket.local_addr()? };

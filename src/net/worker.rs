@@ -138,7 +138,7 @@ struct WorkerThread {
     connection_count: Arc<AtomicUsize>,
     /// All open connections. Some entries can be from closed connections.
     connections: RefCell<Vec<Weak<RefCell<Connection>>>>,
-    /// Runs the commands that are allowed while a busy script on this thread uses the normal executor.
+    /// Second executor. It serves clients while a busy script occupies the first.
     busy_script_executor: RefCell<Executor>,
 }
 
@@ -156,7 +156,7 @@ async fn serve_connections(worker_thread: Rc<WorkerThread>) {
     }
 }
 
-/// Serves blocked clients that could not be served when their keys changed, because a long command held a slot.
+/// Retries serving blocked clients. Their keys have changed, but the first attempt found a slot busy.
 async fn retry_unserved_keys(worker_thread: Rc<WorkerThread>) {
     loop {
         std::future::poll_fn(|cx| {

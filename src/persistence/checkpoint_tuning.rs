@@ -19,7 +19,7 @@ pub const IDLE_BYTES: u64 = 4 << 20;
 /// needed during the checkpoint: the checkpoint writes the changes again before it frees the journal, and clients
 /// continue to write.
 const DISK_PERCENT: u64 = 25;
-/// If the disk has less free space than this, the log keeps no free space for later use.
+/// Free disk space below which the log releases its spare files and its unused space.
 const FREE_BYTES_MIN: u64 = 256 << 20;
 /// Minimum free space that the tablespace keeps while there are many writes. Compaction needs space for new data before
 /// it can free the old data.
@@ -27,16 +27,16 @@ const KEPT_FREE_BYTES_MIN: u64 = 96 << 20;
 /// CPU share of a checkpoint that is on time, in percent. If the checkpoint falls behind, the share first grows slowly,
 /// because a steady share gives steady latencies. It is 100% when writes are delayed.
 const CPU_PERCENT_MIN: u64 = 12;
-/// Writes are delayed when the journal has this multiple of the size that starts a checkpoint.
+/// Writes are delayed when the journal is this many times larger than `start_bytes`.
 const THROTTLE_MULTIPLE: u64 = 4;
-/// Writes are not delayed below this size of the journal, because a checkpoint moves so few bytes quickly.
+/// Minimum journal size for delaying writes because a checkpoint is behind. A smaller journal is moved quickly.
 const THROTTLE_BYTES_MIN: u64 = 32 << 20;
 const WRITE_DELAY_MS_MAX: u64 = 100;
 
 /// Settings for checkpoints, the disk space of the log, and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointTuning {
-    /// A checkpoint starts when the journal has more bytes than this for the slot logs.
+    /// A checkpoint starts when more journal bytes than this wait to be moved to the slot logs.
     pub start_bytes: u64,
     /// CPU share of a checkpoint, in percent of one CPU.
     pub cpu_percent: u64,
@@ -58,8 +58,8 @@ impl CheckpointTuning {
 
         let limit = (start_bytes * THROTTLE_MULTIPLE).max(THROTTLE_BYTES_MIN);
         let behind_ms = due_bytes.saturating_sub(limit) * WRITE_DELAY_MS_MAX / limit;
-        // A checkpoint may need as much space as the journal has. So the journal stops if there is less free space, and
-        // writes are delayed before this happens. If the journal has few bytes, delayed writes would not help.
+        // A checkpoint may need as much free space as the size of the journal. With less free space, the journal stops
+        // accepting writes. Slow down writes before that point, unless the journal is too small for this to help.
         let missing_bytes = due_bytes.saturating_sub((status.free_bytes / 2).max(SCARCE_BYTES_MIN));
         let scarce_ms = missing_bytes * WRITE_DELAY_MS_MAX / due_bytes.max(1);
         let behind_percent = match missing_bytes {

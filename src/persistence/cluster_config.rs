@@ -7,8 +7,9 @@
 //! | `nodes.conf.lock` | Only one process may use the files: two nodes with the same id would damage the cluster |
 //!
 //! Replacing a file takes milliseconds, and each moved slot changes the text several times. So these changes first go
-//! to `nodes.conf.recent`. That file has a CRC32 in 8 hexadecimal digits, the text, and a zero byte. The CRC32 is that
-//! of `nodes.conf` followed by the text. So the file is ignored if it is incomplete, or if `nodes.conf` has changed.
+//! to `nodes.conf.recent`. That file has a CRC32 in 8 hexadecimal digits, the new text, and a zero byte. The CRC32
+//! covers the content of `nodes.conf` and then the new text. So `nodes.conf.recent` is ignored if it is incomplete, or
+//! if `nodes.conf` has changed.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
@@ -32,7 +33,7 @@ fn checksum(synced_text: &str, text: &str) -> String {
     format!("{:0CHECKSUM_DIGITS$x}", crc32fast::hash([synced_text, text].concat().as_bytes()))
 }
 
-/// Returns the text in the content of `nodes.conf.recent`, if it is valid.
+/// Extracts the text from the bytes of `nodes.conf.recent`. Returns `None` if the checksum is invalid.
 fn recent_text<'c>(content: &'c [u8], synced_text: &str) -> Option<&'c str> {
     let content = std::str::from_utf8(content.split(|byte| *byte == 0).next()?).ok()?;
     let (stored, text) = content.split_at_checked(CHECKSUM_DIGITS)?;

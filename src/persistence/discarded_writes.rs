@@ -1,14 +1,12 @@
 //! Saves the writes that a full sync discards: changes of this server that its new primary has never received.
 //!
-//! This happens to a primary that was replaced by one of its replicas. `engine::replicas::stream_positions` knows the
-//! time after which the new primary can miss changes. The old log has these changes until the full sync replaces the
-//! log. They are written to a file in the data directory, as commands of the Redis protocol, and the server logs a
-//! warning. A person must decide what to do with these changes, because clients may have changed the same keys since
-//! then.
+//! This happens to a primary that was replaced by one of its replicas. `engine::replicas::stream_positions` estimates
+//! the time of the first missed change. All changes since that time are copied from the old log to a file in the data
+//! directory, as Redis commands. The server also logs a warning. A person must decide what to do with the file, because
+//! clients may have changed the same keys on the new primary.
 //!
-//! The known time is a little too early, so the new primary already has some of the changes in this period. The changes
-//! of a key are left out if the new data set has their result. This means that the key has the value that the last
-//! change has set, or that the key does not exist and the last change has removed it.
+//! The estimated time is a little too early, so the new primary already has some of these changes. A key is left out if
+//! the new data set matches its last change: the key has the same value, or it is removed in both.
 //!
 //! The file has the changes of one slot after the other. The changes of a slot are in their original order.
 
@@ -36,7 +34,7 @@ use crate::resp::write_command;
 use crate::store::DbIndex;
 
 const FILE_BYTES_MAX: u64 = 1 << 30;
-/// Maximum number of keys in the server log, and of bytes of each key.
+/// Limits for the warning in the server log: the number of example keys, and the bytes shown of each key.
 const NAMED_KEYS_MAX: usize = 10;
 const KEY_NAME_BYTES_MAX: usize = 100;
 
@@ -53,7 +51,7 @@ struct DiscardedWrites {
 }
 
 impl DiscardedWrites {
-    /// Adds a change. `key` is the only key that it changes, or `None` if it can change others.
+    /// Adds a change. `key` is the changed key, or `None` if the change can affect several keys.
     fn add(&mut self, record: &Record<'_>, key: Option<&[u8]>) {
         let arguments: Vec<&[u8]> = record.effect.arguments().collect();
         self.count += 1;

@@ -69,18 +69,18 @@ fn read_options(config: &Config) -> RdbReadOptions {
 /// Maximum number of empty keys whose names are logged.
 const LOGGED_EMPTY_KEYS_MAX: u64 = 10;
 
-/// Finds the data set of Redis in a directory, with the file names in the configuration. Like Redis, prefers
-/// append-only files to a snapshot, unless `appendonly` is off. But if redis-server has stopped writing append-only
-/// files, they are old. So a snapshot that it began after their last change is preferred: it has all their data.
+/// Finds the data set of Redis in a directory, with the file names in the configuration. If `appendonly` is on, prefers
+/// append-only files to a snapshot, like Redis. Exception: the snapshot wins if it was started after the last change of
+/// the append-only files, because it then has all their data.
 ///
-/// Fails if the append-only files were imported into a log that is missing now, and no snapshot is newer than this import.
+/// Fails if the append-only files were already imported, their log is missing, and there is no newer snapshot.
 pub fn find_data_set(directory: &Path, config: &Config) -> Result<Option<ImportSource>, String> {
     let snapshot = directory.join(&config.dbfilename);
     if config.appendonly {
         let files = AofFiles::find(directory, &config.appenddirname, &config.appendfilename, read_options(config));
         let files = files.map_err(|error| error.to_string())?;
         if let Some(files) = files {
-            // A snapshot of Cairn has the data of a log, and not that of the files.
+            // A snapshot of a Cairn log may lack the data of the append-only files. So prefer the files to it.
             if is_data_in_log(&snapshot, config) || !is_newer_snapshot(&snapshot, files.files(), config) {
                 return Ok(Some(ImportSource::AppendOnly(Box::new(files))));
             }
@@ -167,9 +167,8 @@ pub fn import_into_log(
     Ok(())
 }
 
-/// Checks the append-only files of Redis, if the log already has a data set. After an import, these files are marked as
-/// imported. If a crash has prevented this, marks them now. If the files were not imported, logs a warning that they
-/// are not read.
+/// Checks leftover append-only files of Redis when the log already has a data set. If a crash came between their import
+/// and their marking, marks them as imported now. If they were never imported, warns that they are ignored.
 pub fn check_old_aof_files(directory: &Path, config: &Config) -> Result<(), String> {
     let Some(first) = first_aof_file(directory, config)? else { return Ok(()) };
     match import_state::read_state(&first) {
@@ -187,13 +186,14 @@ pub fn check_old_aof_files(directory: &Path, config: &Config) -> Result<(), Stri
     Ok(())
 }
 
-/// Keeps the snapshot file under a second name if the log may not have its data, because the next save would replace
-/// the file. This is the case if both conditions are true:
+/// Creates a backup (a hard link) of the snapshot file, because the next save would replace the file. This is only
+/// needed if the log may lack the data of the snapshot, which means that both conditions are true:
 /// - The snapshot was written by redis-server, or by Cairn without a log.
 /// - The file was written or moved here after the last change of the log.
 ///
-/// `log` is `None` if the data set comes from append-only files and not from this snapshot. Must be called before the
-/// log is opened, because that changes the files of the log. The lock file is ignored, because it has already changed.
+/// `log` is the directory of the log, or `None` if the data set is imported from append-only files. Must be called
+/// before the log is opened, because opening changes the times of its files. The lock file is ignored, because its time
+/// has already changed.
 pub fn keep_foreign_snapshot(directory: &Path, config: &Config, log: Option<&Path>) {
     // The time of the last change of the inode: moving or copying a file changes it, too.
     let changed = |path: &Path| path.metadata().ok().map(|found| (found.ctime(), found.ctime_nsec()));
@@ -220,7 +220,7 @@ pub fn keep_foreign_snapshot(directory: &Path, config: &Config, log: Option<&Pat
     }
 }
 
-/// Gives a snapshot file a second name, with the time of its last change. Each file gets only one such name.
+/// Creates a hard link to the snapshot, with its modification time in the name. Reuses an existing link to this file.
 fn link_backup(snapshot: &Path) -> std::io::Result<PathBuf> {
     let identity = |path: &Path| path.metadata().map(|found| (found.dev(), found.ino()));
     let seconds = snapshot.metadata()?.mtime();
@@ -245,7 +245,7 @@ fn is_newer_snapshot(snapshot: &Path, files: &[PathBuf], config: &Config) -> boo
     created_s.is_some_and(|created_s| changes_s.max().is_some_and(|changed_s| (created_s as i64) > changed_s))
 }
 
-/// Returns true if the snapshot says that the log has its data, too.
+/// Returns true if the snapshot has the field [`DATA_IN_LOG`]: Cairn wrote it while the log was on.
 fn is_data_in_log(snapshot: &Path, config: &Config) -> bool {
     snapshot_field(snapshot, DATA_IN_LOG, config).is_some()
 }
@@ -380,7 +380,7 @@ pub fn check_snapshot(snapshot: impl Read, config: &Config) -> Result<(), String
 /// Removes all keys and function libraries, and propagates this. The caller must have called `begin_loading`, and
 /// nobody else may use the background lane.
 pub fn flush_all(engine: &Arc<Engine>) -> Result<(), String> {
-    // An empty data set has no damaged slots. FLUSHALL is rejected while slots are refused.
+    // Put refused (damaged) slots back into service first, because they block FLUSHALL. The flush removes the damage.
     engine.slots.accept_all(&engine.keyspace);
     Importer::new(engine).run_command(&[b"FLUSHALL", b"ASYNC"])?;
     engine.scripting.libraries.update(|set| {
@@ -438,8 +438,8 @@ impl<'e> Importer<'e> {
         }
     }
 
-    /// Runs the commands of append-only files. No key expires meanwhile: a later command may need a key that existed
-    /// when the command first ran, but has expired since.
+    /// Runs the commands of append-only files. Keys expire only at the end, because a command may need a key that has
+    /// expired since the command first ran.
     fn read_commands(&mut self, mut files: AofFiles) -> Result<(), String> {
         self.keep_expired = true;
         let mut done = 0;

@@ -14,7 +14,7 @@ use crate::store::SlotGuard;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::keyspace::SlotObserver;
 
-/// Appends commands that create the keys of each slot to a new log, before the slot changes.
+/// Copies each slot to a new log before the slot first changes. The keys are written as commands that rebuild them.
 pub struct InitialLogWriter {
     engine: Arc<Engine>,
     sink: Arc<dyn EffectSink>,

@@ -102,7 +102,7 @@ pub fn write_snapshot(
     config: &Config,
     pacer: &mut dyn Pacer,
 ) -> Result<SnapshotStats, String> {
-    // When the server stops, this can run on a thread whose memory otherwise counts as part of the data set.
+    // Count the allocations as background memory. During a shutdown, this thread may otherwise count them as data.
     memory::count_as_background(|| write_uncounted(engine, path, config, pacer))
 }
 
@@ -141,7 +141,7 @@ pub(super) fn read_slots(
     add: &mut dyn FnMut(DbIndex, EntryRef<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     for id in SlotId::all() {
-        // Calls only this copier. Other observers would have to keep a copy until they read the slot.
+        // Notify only this copier. Other observers would copy the slot too early, and keep the copy in memory.
         copier.before_change(id, &mut engine.keyspace.lock(id));
         let copies = std::mem::take(&mut *copier.copies.lock());
         for (db, entry) in copies.iter().flatten() {

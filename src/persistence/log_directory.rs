@@ -97,8 +97,8 @@ impl LogDirectory {
         self.active_path().exists()
     }
 
-    /// Locks the current directory. Completes or removes what a crash has left beside it. Returns `None` if there is no
-    /// directory.
+    /// Locks the directory of the current log. If a crash has interrupted a replacement of the log, completes or undoes
+    /// the replacement. Returns `None` if there is no directory.
     pub fn lock(&self) -> Result<Option<LockedDirectory>, String> {
         loop {
             let path = self.active_path();
@@ -161,8 +161,8 @@ impl LogDirectory {
         File::open(self.parent())?.sync_all()
     }
 
-    /// Starts a new log. `old` is the current directory, if there is one. It stays locked until the new log has
-    /// replaced it or is dropped.
+    /// Starts a new log. `old` is the current directory, if there is one. `old` stays locked until the new log is
+    /// activated or dropped.
     pub fn create_new(&self, old: Option<LockedDirectory>) -> Result<NewLog, String> {
         let device = |path: Option<&Path>| path.and_then(|path| fs::metadata(path).ok()).map(|found| found.dev());
         if self.path.exists() && device(Some(&self.path)) != device(Some(self.parent())) {

@@ -78,7 +78,7 @@ pub struct LogStore {
     engine: Arc<Engine>,
     /// Records that recovery has dropped. Empty after the first checkpoint.
     dropped_records: Mutex<Vec<DroppedRecords>>,
-    /// Length of the segments that the last checkpoint could not release, because slots in them are damaged.
+    /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
     /// Locked while the log is open.
     pub directory: LockedDirectory,
@@ -168,7 +168,7 @@ impl LogStore {
             directory: directory.clone(),
         };
         log.update_largest_slot();
-        // If the disk is full, a later checkpoint does these steps. The data set can already be read.
+        // Tolerate a full disk in the next steps, because a later checkpoint repeats them. Reads already work.
         let if_full = |error: io::Error| {
             if !is_disk_full(&error) {
                 return Err(failed(&error));
@@ -181,8 +181,8 @@ impl LogStore {
         if needs_checkpoint {
             log.run_checkpoint(false, u64::MAX, &mut NoPacer).map(drop).or_else(if_full)?;
         }
-        // After this manifest is written, the new segments must exist. The manifest leaves out recovered segments
-        // without records, so these segments can be released.
+        // Write a manifest that lists the new segments, so that recovery requires them from now on. It leaves out the
+        // recovered segments without records, so these can be released.
         let unused: Vec<_> =
             recovered.segments.iter().filter(|segment| segment.end() <= SEGMENT_HEADER_BYTES).cloned().collect();
         let bounds = log.journal.journal_bounds(&unused);
@@ -219,7 +219,8 @@ impl LogStore {
         };
         let options = CheckpointOptions { segments: &segments, compact_all, keep_from_ms };
         let outcome = match checkpointer.run(&options, &*self.journal, pacer) {
-            // The preallocator creates the reserve file again when there is space.
+            // Free the space of the reserve file and retry. The preallocator creates the file again when there is
+            // space.
             Err(error) if is_disk_full(&error) && self.journal.delete_reserve_file() => {
                 checkpointer.run(&options, &*self.journal, pacer)?
             }
@@ -236,8 +237,8 @@ impl LogStore {
         Ok(outcome)
     }
 
-    /// Makes new records of a slot continue after the sequence numbers of its dropped records. So later recoveries
-    /// ignore the dropped records, although these are still in segments with records of refused slots.
+    /// Advances the sequence number of each slot past the records that recovery has dropped. Later recoveries then
+    /// ignore these records. This is needed if their segments stay in the journal because of a refused (damaged) slot.
     fn skip_dropped_records(&self) -> io::Result<()> {
         let dropped = self.dropped_records.lock();
         if dropped.is_empty() {
@@ -262,15 +263,15 @@ impl LogStore {
         Ok(())
     }
 
-    /// Passes the length of the largest slot log to the journal, so that the journal leaves space to compact this log.
+    /// Tells the journal the size of the largest slot log. The journal keeps enough disk space free to compact it.
     fn update_largest_slot(&self) {
         let largest_bytes = self.tablespace.current().slot_logs().map(|(_, log)| log.bytes).max();
         self.journal.set_largest_slot_bytes(largest_bytes.unwrap_or(0));
     }
 
-    /// Sets the sequence number after which the records of each slot begin in a new log. Without these numbers, the
-    /// next recovery would report that earlier records are missing. Must be called before the first checkpoint.
-    /// `sequences` has one number per slot.
+    /// Stores the starting point of each slot in a new log. `sequences` has one number per slot: the last sequence
+    /// number before this log. Without it, the next recovery would report the earlier records as missing. Must be
+    /// called before the first checkpoint.
     pub fn set_first_sequences(&self, sequences: &[u64]) -> Result<(), String> {
         let mut batch = self.tablespace.start_batch();
         for (slot, &last_sequence) in SlotId::all().zip(sequences).filter(|(_, sequence)| **sequence > 0) {
@@ -307,11 +308,11 @@ impl LogStore {
     /// durable, so that the next recovery detects missing bytes. The caller must not append any more.
     pub fn close(&self) -> Result<(), String> {
         self.journal.close().map_err(|_| self.stop_reason().unwrap_or_default())?;
-        // If a checkpoint still runs, a busy script may block it. The server must not wait for the script.
+        // Do not wait for a running checkpoint, because a busy script may block it.
         let Some(mut checkpointer) = self.checkpointer.try_lock() else { return Ok(()) };
         *checkpointer = None;
         if !self.dropped_records.lock().is_empty() {
-            // The dropped records are in the segments, but must not count as durable.
+            // Skip the manifest update. The segments still contain dropped records, which must not count as durable.
             return Ok(());
         }
         let bounds = JournalBounds { segment_ends: self.journal.segment_ends(), ..self.journal.journal_bounds(&[]) };
@@ -330,11 +331,11 @@ impl LogStore {
         new.activate()
     }
 
-    /// Makes `cairn restore` refuse all times before now. Called when a new log has the whole data set: at any earlier
-    /// time it had only a part.
+    /// Makes `cairn restore` refuse all times before now. Called when a new log is complete, because earlier it had
+    /// only a part of the data set.
     pub fn forbid_earlier_restores(&self) -> io::Result<()> {
-        // A restore respects the limits of all slots. So it is enough to set the limit of one slot. Its records do not
-        // change. An empty data set needs no limit.
+        // A restore checks `restorable_from_ms` of every slot, so it is enough to set it in one slot. The records of
+        // this slot stay unchanged. An empty data set needs no limit.
         let has_keys = |slot: &SlotId| self.key_counter.live_keys(*slot).is_some_and(|keys| keys > 0);
         let Some(slot) = SlotId::all().find(has_keys) else { return Ok(()) };
         let mut batch = self.tablespace.start_batch();

@@ -42,8 +42,8 @@ fn open(disk: &SimulatedDisk) -> (Arc<Engine>, LogStore) {
     (engine, log)
 }
 
-/// A refused slot keeps a segment in the journal. This segment also has a dropped record of another slot. The dropped
-/// record must not replace a later record of that slot.
+/// A segment stays in the journal because one of its slots is damaged. Recovery has dropped a record of a second slot
+/// in this segment. After a restart, the dropped record must not replace a newer record of the second slot.
 #[test]
 fn dropped_records_beside_refused_slots_stay_dropped() {
     let disk = SimulatedDisk::new(1, FILE_UNITS as usize * 4096);

@@ -30,7 +30,7 @@ use crate::log::tablespace::TablespaceVersion;
 
 pub struct OfflineLog {
     pub version: TablespaceVersion,
-    /// If the journal cannot be read, the last changes of every slot may be missing.
+    /// The recovered journal. If it cannot be read, the last changes of every slot may be missing.
     pub journal: Result<RecoveredJournal, JournalRecoveryError>,
     /// Code of each function library, or the reason why it cannot be read.
     pub functions: Result<Vec<Vec<u8>>, String>,
@@ -102,8 +102,8 @@ pub fn contains_log(path: &Path) -> io::Result<bool> {
     Ok(found)
 }
 
-/// Returns an error if a new log must not replace this directory: if it has a log, or files that do not belong to a
-/// log. An incomplete import can be replaced.
+/// Checks that a new log may replace this directory. Fails if the directory contains a log or unrelated files. An
+/// incomplete import may be replaced.
 pub fn check_replaceable(path: &Path) -> Result<(), String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     if contains_log(path).map_err(failed)? {
@@ -200,8 +200,8 @@ impl OfflineLog {
         let Some(manifest) = manifest::read(&self.disk)? else { return Ok(()) };
         let mut logs: BTreeMap<SlotId, Arc<SlotLog>> = manifest.slots.into_iter().collect();
         for slot in slots {
-            // The journal still has records of the slot. Recovery ignores them if the slot log ends after them. The
-            // index does not contain damaged records, which can be the last ones, so their number is added.
+            // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them
+            // all. Damaged records are missing in the index and may be the newest, so add their count.
             let in_journal = self.index().records(slot).map(|record| record.header.sequence).max().unwrap_or(0);
             let damaged_records = self.journal_damages().filter(|damage| damage.slot == slot).count() as u64;
             let last_sequence = in_journal.max(self.version.slot_log(slot).last_sequence) + damaged_records;

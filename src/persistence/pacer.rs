@@ -10,7 +10,7 @@ use crate::log::checkpoint::Pacer;
 
 /// Time after which the work pauses. A client on the same core may wait this long.
 const WORK_NANOS_MAX: u64 = 60_000;
-/// If the work seems to take longer than this, the thread did not have the core all the time. So only this much counts.
+/// Maximum work time that counts for the next pause. A longer measured time means that the thread was preempted.
 const BUSY_NANOS_MAX: u64 = WORK_NANOS_MAX + 200_000;
 /// Maximum length of a pause, so that the work continues even with a low share.
 const SLEEP_NANOS_MAX: u64 = 20_000_000;

@@ -1,9 +1,10 @@
 //! Restores the data set of a point in time: writes the records of each slot up to this time to a new log.
 //!
-//! The records of a slot are used up to the first record with a later time. All records of a transaction have the same
-//! time, so it is restored completely or not at all. This can only fail if the clock was set back. Then a transaction
-//! that would be incomplete is left out, with all later records of its slots. This check misses a transaction if one of
-//! its records is in a slot log, because records there have no information about transactions.
+//! Each slot is restored up to its first record with a later time. All records of a transaction have the same time, so
+//! a transaction is normally restored completely or not at all.
+//!
+//! If the clock was set back, the cut can split a transaction. Such a transaction is left out, with all later records
+//! of its slots. This check only covers records in the journal, because slot logs do not store transaction boundaries.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -108,7 +109,7 @@ fn drop_partial_transactions(
             else {
                 continue;
             };
-            // Records in slot logs are not checked: see the comment at the top of this file.
+            // Skip records that are already in a slot log, because slot logs do not store transaction boundaries.
             if sequence > offline_log.version.slot_log(slot).last_sequence {
                 parts.push((slot, sequence));
             }

@@ -89,8 +89,7 @@ struct ServiceState {
     usage_updated_ms: u64,
     save_failed_ms: u64,
     checkpoint_failed_ms: u64,
-    /// True if all slot logs are compacted, and have all changes that were in the journal when the last checkpoint
-    /// began.
+    /// True if the last checkpoint left all slot logs compacted, including the changes that it took from the journal.
     is_compacted: bool,
     /// End and duration of the last checkpoint that compacted all slot logs.
     compacted_ms: u64,
@@ -240,8 +239,8 @@ impl PersistenceService {
     /// Stops background work, writes a snapshot unless `kind` is `NoSave`, and closes the log. As in Redis, writes are
     /// delayed from the beginning, because the snapshot would not contain them.
     ///
-    /// If the snapshot fails, returns the error, and the server continues. But if `kind` is `Save` and the log has all
-    /// changes, logs a warning and continues the shutdown. Otherwise a service manager could soon kill the server.
+    /// If the snapshot fails, returns the error, and the server continues. Exception: if `kind` is `Save` and the log
+    /// has all changes, the shutdown continues with a warning. A service manager might soon kill the server anyway.
     pub fn shut_down(self: &Arc<PersistenceService>, kind: ShutdownKind) -> Result<(), String> {
         let save = kind != ShutdownKind::NoSave;
         self.engine.pause.set_shutdown(true);
@@ -273,8 +272,8 @@ impl PersistenceService {
         self.engine.replication.replicas.full_syncs.cancel_all();
         // `threads` is not locked during the joins, because these threads may lock it to start others.
         let threads = std::mem::take(&mut *self.threads.lock());
-        // A busy script may hold slots that these threads wait for. Then they are not joined: the process ends while
-        // they run, which is as safe as a crash.
+        // Skip the joins while a script is busy, because the threads may wait for its slots. The process then ends
+        // while the threads run, which is as safe as a crash.
         for thread in threads.into_iter().filter(|_| !self.engine.scripting.busy.is_busy()) {
             // If the thread has panicked, the panic hook has logged it.
             let _ = thread.join();
@@ -284,7 +283,8 @@ impl PersistenceService {
             self.engine.record_last_stream_position();
         }
         let log = self.log.lock().take();
-        // After the log has failed, no change was acknowledged. So the end of the process loses no further changes.
+        // Only report the error. A failed log has acknowledged no changes since its failure, so exiting loses nothing
+        // more.
         if let Some(Err(error)) = log.map(|log| log.close()) {
             tracing::error!("The log has failed: {error}. The next start loads the changes that are on the disk.");
         }
@@ -393,7 +393,7 @@ impl PersistenceService {
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
         }
-        // After a compaction, waits for as long as it took. So a large data set is not compacted all the time.
+        // Pause for as long as the last compaction took, so that a large data set is not compacted all the time.
         let has_paused = now_ms >= state.compacted_ms + state.compaction_took_ms;
         let can_free_space = has_new_changes || !state.is_compacted;
         if log.journal.state() == JournalState::Full && can_free_space && has_paused {
@@ -520,8 +520,7 @@ impl PersistenceService {
         let error = match outcome {
             Ok(outcome) => {
                 state.is_compacted = if compact_all {
-                    // If a slot log did not fit on the disk, and space was freed since, the next compaction may
-                    // succeed.
+                    // Compact again if a slot log did not fit on the disk but this checkpoint has freed space.
                     let has_freed = outcome.records > 0 || outcome.replaced_bytes > outcome.compacted_bytes;
                     !(has_freed && outcome.has_space_problem())
                 } else {
@@ -579,8 +578,8 @@ impl PersistenceService {
         }
         let service = self.clone();
         let log = self.log.lock().clone();
-        // The batch with the SAVE command may have changes that are not counted yet. The snapshot contains them, so
-        // they must be counted first.
+        // Wait for the running batches before reading the change counter. The batch with the SAVE command may have
+        // uncounted changes, and the snapshot will contain them.
         self.engine.global_lock.wait_for_batches();
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
         let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {

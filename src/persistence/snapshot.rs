@@ -26,7 +26,7 @@ use crate::store::{DbIndex, EntryRef};
 /// Bytes between two syncs, if `rdb-save-incremental-fsync` is on.
 const SYNC_STEP_BYTES: u64 = 4 << 20;
 
-/// Name of the AUX field in snapshot files of a server with a log. The log has the data of these files, too.
+/// Name of the AUX field that marks a snapshot as written while the log was on. The log then also has its data.
 pub const DATA_IN_LOG: &[u8] = b"cairn-log";
 
 /// Writes keys in the RDB format to a file or a connection.

@@ -10,7 +10,7 @@ use crate::base::crc64::crc64;
 
 /// Size of the buffer for files.
 const BUFFER_BYTES: usize = 128 * 1024;
-/// Maximum memory that is reserved for a string before its bytes are read. So an invalid length needs little memory.
+/// Maximum number of bytes to reserve before a string is read. So a damaged length cannot cause a huge allocation.
 const RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 
 pub struct ChecksumReader<R> {
@@ -180,7 +180,7 @@ impl<'a> ChecksumReader<&'a [u8]> {
 mod tests {
     use super::*;
 
-    /// Returns one byte per call, and an interruption before each byte.
+    /// Test reader. Its calls alternate between failing with `Interrupted` and returning one byte.
     struct SlowReader<'a>(&'a [u8], bool);
 
     impl Read for SlowReader<'_> {

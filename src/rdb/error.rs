@@ -42,8 +42,8 @@ pub enum RdbFault {
         bytes_max: u64,
     },
     Damaged(&'static str),
-    /// A list, set, sorted set or hash without items, as old versions of Redis wrote them. The reader has read all
-    /// bytes of the value, so it can continue with the next key.
+    /// An empty list, set, sorted set or hash. Old versions of Redis wrote such values. The reader has consumed the
+    /// whole value, so it can continue with the next key.
     Empty,
     Checksum {
         stored: u64,

@@ -29,8 +29,8 @@ pub const FILE_NAMES: [&[u8]; 2] = [b"REDIS", b"VALKEY"];
 /// Length of the name and the version at the start of a file.
 pub const MAGIC_BYTES: usize = 9;
 
-/// Files and payloads of Redis and Valkey differ in their version, and in the format of hashes whose fields have expiry
-/// times.
+/// Variant of the RDB format: Redis or Valkey. They differ in the version number, and in how they store hashes with
+/// expiring fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RdbDialect {
     #[default]
@@ -70,7 +70,7 @@ impl RdbDialect {
 pub const VERSION_WITH_CHECKSUM: u32 = 5;
 pub const CHECKSUM_BYTES: usize = 8;
 
-/// Name of the AUX field with the selected database of the replication stream, for the replica that receives the file.
+/// Name of an AUX field. It tells a replica which database is selected in the replication stream.
 pub const REPL_STREAM_DB: &[u8] = b"repl-stream-db";
 
 /// Opcodes. Smaller bytes are type bytes of values.

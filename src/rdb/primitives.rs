@@ -34,7 +34,7 @@ const INTEGER_TEXT_MAX: usize = 11;
 const UNCOMPRESSED_BYTES_MAX: usize = 20;
 /// Minimum number of bytes that compression must save.
 const SAVED_BYTES_MIN: usize = 4;
-/// Maximum capacity of a buffer that is kept for the next string.
+/// Maximum capacity that a buffer keeps between two strings, in bytes.
 const BUFFER_CAPACITY_MAX: usize = 1024 * 1024;
 
 /// The header of a string: its length, or a special encoding.

@@ -19,8 +19,8 @@ pub struct RdbReadOptions {
     pub limits: EncodingLimits,
     /// Whether to verify the checksum (`rdbchecksum`). Files without a checksum are always accepted.
     pub checksum: bool,
-    /// Maximum length of a string. It prevents an invalid length from using all memory. It must be at least as large as
-    /// `proto-max-bulk-len` was when the file was written.
+    /// Maximum length of a string in bytes, so that a damaged length cannot use up all memory. Must be at least the
+    /// `proto-max-bulk-len` of the server that wrote the file.
     pub string_bytes_max: u64,
 }
 
@@ -157,8 +157,8 @@ impl<R: Read> RdbReader<R> {
                 opcode::RESIZE_DB => {
                     return Ok(RdbEvent::ResizeDb { keys: source.read_length()?, expiring: source.read_length()? });
                 }
-                // The keys that have arrived so far follow like all others. If the migration fails, the primary deletes
-                // them.
+                // Skips Valkey's record of an unfinished slot migration. The keys migrated so far are in the file as
+                // normal keys. If the migration fails, the primary deletes them.
                 opcode::SLOT_IMPORT => {
                     source.read_string(&mut self.aux)?;
                     for _ in 0..source.read_length()? {

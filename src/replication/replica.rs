@@ -19,8 +19,8 @@ use crate::resp::write_command;
 /// Length of the mark that ends an RDB file.
 const EOF_MARK_BYTES: usize = 40;
 const LINE_END_BYTES: usize = 2;
-/// The version of Valkey that the replica announces. Before version 9, a primary with Valkey does not send hashes whose
-/// fields have expiry times.
+/// Valkey version that this replica announces. A Valkey primary sends hashes with field expiries only to replicas of
+/// version 9 or later.
 const VALKEY_VERSION: &str = "9.0.0";
 /// Errors in reply to PING that do not end the handshake. The replica may have to log in first.
 const IGNORED_PING_ERRORS: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
@@ -35,16 +35,15 @@ pub struct ReplicaInfo {
     pub listening_port: u16,
     /// The address that INFO of the primary shows, if it is not the address of the connection.
     pub address: Option<String>,
-    /// Id of this node, if it is in a cluster. A primary with Valkey needs it to hand over before it stops.
+    /// Cluster id of this node. A Valkey primary needs it to fail over to this replica at shutdown.
     pub node_id: Option<String>,
-    /// Id of the primary, if this node is in a cluster. A new, empty node may have got the address of the primary. A
-    /// full sync with that node would remove the only copy of the data.
+    /// Expected cluster id of the primary. The handshake checks it, because a new, empty node may now have the
+    /// primary's address. A full sync from that node would erase the only copy of the data.
     pub primary_node_id: Option<String>,
     /// The replication id that the replica knows, and the offset up to which it has the stream.
     pub replication_id: String,
     pub offset: u64,
-    /// Replication id of the stream that this server wrote as a primary, if the new primary may not have the whole
-    /// stream.
+    /// Replication id that this server used as a primary. Only set if the new primary may lack some of its writes.
     pub own_stream_id: Option<String>,
     /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
     pub must_promote_target: bool,
@@ -69,8 +68,8 @@ enum HandshakeStep {
 pub enum HandshakeAction {
     /// Send these bytes, if there are any. Then read the next line.
     Send(Vec<u8>),
-    /// Receive an RDB file. The stream continues at `offset`. `shared_offset` is the offset up to which the primary has
-    /// the stream `own_stream_id`, if it knows this stream.
+    /// Receive an RDB file. The stream continues at `offset`. If this server was a primary before, `shared_offset`
+    /// tells how much of its stream the new primary has. `None` means unknown.
     FullSync { replication_id: String, offset: u64, shared_offset: Option<u64> },
     /// Continue the stream. The primary may have a new replication id.
     PartialSync { replication_id: Option<String> },
@@ -146,9 +145,9 @@ impl Handshake {
         command
     }
 
-    /// Returns the offset up to which the primary has the stream `own_stream_id`. A promoted replica has a new
-    /// replication id. Its INFO also shows the previous id, and the first offset at which the previous id is no longer
-    /// valid.
+    /// Returns how much of this server's old stream (`own_stream_id`) the primary has, as an offset. Uses the primary's
+    /// INFO reply. After a promotion, INFO shows the old id as `master_replid2`, and the offset plus one as
+    /// `second_repl_offset`.
     fn shared_offset(&self) -> Option<u64> {
         let own_id = self.info.own_stream_id.as_deref()?;
         let field = |name: &str| self.primary_info.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
@@ -256,8 +255,8 @@ impl IncomingRdb {
         count
     }
 
-    /// Returns true if the whole file was received. If a mark ends the file, the mark is always at the end of the
-    /// received bytes, because the primary sends nothing more before the acknowledgement.
+    /// Returns true if the whole file was received. For an EOF mark, checking the last bytes is enough: after the mark,
+    /// the primary waits for an acknowledgement.
     pub fn is_complete(&self) -> bool {
         match self.total_bytes {
             Some(total_bytes) => self.read_bytes == total_bytes,

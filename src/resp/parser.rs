@@ -1,9 +1,8 @@
 //! The request parser. It parses RESP arrays of bulk strings without copying them, and inline commands.
 //!
-//! [`parse`] has no state and always starts at the beginning of a request. [`resume_parse`] remembers its position, so
-//! that a large request that arrives in many parts is parsed only once. Both return the same result, wherever the
-//! request is split. If a request is incomplete, they return the minimum number of bytes that they need
-//! ([`Parsed::Incomplete`]).
+//! [`parse`] always starts at the beginning of a request. [`resume_parse`] remembers its position, so it does not parse
+//! earlier parts of a large request again. Both return the same result, wherever the request is split. For an
+//! incomplete request, they return [`Parsed::Incomplete`] with the minimum number of bytes needed.
 //!
 //! Source: the Redis serialization protocol specification. Limits and error texts are those of Redis 7.2.
 
@@ -23,7 +22,7 @@ pub const UNAUTHENTICATED_BULK_BYTES_MAX: i64 = 16 * 1024;
 pub struct RequestLimits {
     /// Maximum length of an argument in bytes (`proto-max-bulk-len`).
     pub bulk_bytes_max: i64,
-    /// If false, the lower limits apply, for clients that are not authenticated.
+    /// If false, the stricter `UNAUTHENTICATED_*` limits also apply.
     pub authenticated: bool,
 }
 
@@ -126,7 +125,7 @@ fn read_long_header(
     let Some(end) = memchr::memchr(b'\r', searched) else {
         return if input.len() > INLINE_BYTES_MAX { Err(too_big) } else { Ok(None) };
     };
-    // Like Redis, do not check the byte after `\r`. But this byte must have arrived.
+    // Wait for the byte after `\r`. Like Redis, do not check that it is `\n`.
     if end + 2 > input.len() {
         return Ok(None);
     }

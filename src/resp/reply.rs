@@ -27,7 +27,8 @@ impl Protocol {
 const SHORT_HEADER_COUNT: usize = 1024;
 const SHORT_HEADER_BYTES: usize = 8;
 
-/// The line `?N\r\n` for each number. The last byte is the length of the line.
+/// Precomputed header lines `?N\r\n`, indexed by N. `?` is a placeholder for the type byte. The last byte of each entry
+/// is the length of its line.
 static SHORT_HEADER_LINES: [[u8; SHORT_HEADER_BYTES]; SHORT_HEADER_COUNT] = build_short_headers();
 
 const fn build_short_headers() -> [[u8; SHORT_HEADER_BYTES]; SHORT_HEADER_COUNT] {
@@ -184,12 +185,12 @@ impl<'a> ReplyWriter<'a> {
         self.header(b'*', length as i64);
     }
 
-    /// Makes an array of the `length` elements that were written after `start`.
+    /// Inserts an array header at byte offset `start`. The `length` elements are already written after `start`.
     pub fn wrap_in_array(&mut self, start: usize, length: usize) {
         self.insert_at(start, |reply| reply.array(length));
     }
 
-    /// Makes a map of the `pairs` keys and values that were written after `start`.
+    /// Inserts a map header at byte offset `start`. The key-value pairs are already written after `start`.
     pub fn wrap_in_map(&mut self, start: usize, pairs: usize) {
         self.insert_at(start, |reply| reply.map(pairs));
     }

@@ -1,13 +1,14 @@
-//! The two paths between server and scripts that every run uses: starting a script or function with its keys and
-//! arguments, and running commands for `redis.call` and `redis.pcall`. Both paths use Lua's C API directly, because
-//! mlua's handles would take longer than the commands. All other code uses mlua.
+//! Starts scripts and functions, and runs commands for `redis.call` and `redis.pcall`.
+//!
+//! These two hot paths use Lua's C API directly, because mlua's handles would take more time than the commands
+//! themselves. All other code uses mlua.
 //!
 //! Rules in this file:
-//! - **A Lua error must not cross a frame that owns anything.** It is a jump in C that skips destructors. These raise
-//!   errors: `lua_error`, which is always called last, `luaL_checkstack`, and everything that creates a Lua value: the
-//!   state can reach its memory limit, and the garbage collector can run a script's finalizer. [`execute_command`] owns
-//!   everything that a command needs, but creates no Lua values. The functions that create values (`push_...`) only
-//!   borrow bytes.
+//! - **A Lua error must not cross a Rust frame that owns anything.** The error is a `longjmp`, which skips destructors.
+//!   - `lua_error` and `luaL_checkstack` raise errors. `lua_error` is always called last.
+//!   - Creating a Lua value can also raise an error: Lua can reach its memory limit, or run a finalizer of a script.
+//!   - So [`execute_command`] owns all data of a command, but creates no Lua values. The `push_...` functions create
+//!     Lua values, but only borrow their bytes.
 //! - **A panic must not cross Lua's frames.** It is caught and stored, the run is stopped, and [`SandboxRefs::run`]
 //!   resumes the panic.
 //! - Tables are accessed with raw functions only, so metatables of scripts have no effect.
@@ -31,25 +32,26 @@ use super::scoped_host::ScopedHost;
 use crate::base::number::parse_i64;
 use crate::engine::script::{CallResult, Interrupt};
 
-/// Length from which a reply is large.
+/// A reply of at least this size makes Lua collect garbage earlier.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
-/// How far the memory of a state with large values grows before garbage is collected, in percent of the memory in use.
+/// Pause of Lua's garbage collector while a script uses large values. 150 means: collect after memory has grown by 50
+/// %.
 pub const LARGE_STATE_PAUSE_PERCENT: c_int = 150;
 
-/// Data that all natives of a thread's Lua state share.
+/// Data of one thread, shared by all Rust functions that its scripts call.
 #[derive(Default)]
 pub struct SharedState {
     pub host: ScopedHost,
     /// The reason why the current run must stop, if there is one.
     pub stop: Cell<Option<Interrupt>>,
-    /// The panic of a command, until [`SandboxRefs::run`] resumes it.
+    /// Panic that was caught in a command. [`SandboxRefs::run`] resumes it.
     panic: Cell<Option<Box<dyn Any + Send>>>,
     /// Buffer for the reply of the next command.
     reply_buffer: Cell<Vec<u8>>,
-    /// Replies that are being converted to Lua values: more than one if a finalizer calls a command meanwhile. If a
-    /// conversion fails, its reply is dropped at the end of the run.
+    /// Replies that are being converted to Lua values. This is a stack, because a Lua finalizer can call another
+    /// command during a conversion. If a conversion fails, its reply stays here until the script ends.
     replies: RefCell<Vec<Vec<u8>>>,
-    /// True if the run has large values. Garbage is then collected earlier until the end of the run.
+    /// True if the running script got a large reply or uses much memory. Lua then collects garbage more often.
     pub has_large_values: Cell<bool>,
     /// Memory of the state after the last complete collection.
     pub collected_bytes: Cell<usize>,
@@ -82,8 +84,8 @@ enum CallOutcome {
 
 /// Creates `redis.call` and `redis.pcall`.
 pub fn create_call_functions(lua: &Lua) -> mlua::Result<(Function, Function)> {
-    // SAFETY: both follow the rules for C functions of Lua: they read their arguments from the stack and return the
-    // number of results that they left there. Errors jump over their frames, which own nothing.
+    // SAFETY: both functions follow Lua's calling convention: they read arguments from the stack, push results, and
+    // return the number of results. Their frames own nothing, so a Lua error may jump over them.
     unsafe { Ok((lua.create_c_function(redis_call)?, lua.create_c_function(redis_pcall)?)) }
 }
 
@@ -151,7 +153,8 @@ unsafe fn run_command(state: *mut ffi::lua_State) -> bool {
     matches!(outcome, CallOutcome::Replied) && !is_error
 }
 
-/// Stores a reply in the shared data and returns its bytes. So it is not lost if there is no memory for its Lua value.
+/// Moves a reply to `SharedState::replies` and returns its bytes. This prevents a leak: an out-of-memory error of Lua
+/// would skip the destructor of a local variable.
 ///
 /// # Safety
 /// The bytes are valid until the reply is removed from `replies`.
@@ -163,8 +166,8 @@ unsafe fn store_reply<'r>(reply: Vec<u8>) -> &'r [u8] {
     bytes
 }
 
-/// Lets Lua collect garbage earlier until the end of the run. Collects some now, because a value of `bytes` follows:
-/// Lua itself does not collect garbage when it reaches its memory limit.
+/// Collects some garbage to make room for a new value of size `bytes`. Lua does not do this by itself at its memory
+/// limit. Also makes collections more frequent until the script ends.
 ///
 /// # Safety
 /// The state must be Lua's. The frames that an error jumps over must own nothing.
@@ -178,8 +181,8 @@ unsafe fn collect_early(state: *mut ffi::lua_State, bytes: usize) {
     }
 }
 
-/// Runs the command whose arguments are on the stack. Never raises an error. Drops everything that it needed before it
-/// returns.
+/// Runs the command whose arguments are on the Lua stack. Never raises a Lua error, so all its local variables are
+/// dropped normally.
 ///
 /// # Safety
 /// Same as for [`run_command`].
@@ -225,8 +228,8 @@ fn write_failure(buffer: &mut Vec<u8>, text: &str, counted: bool) -> CallOutcome
     CallOutcome::Failed { counted }
 }
 
-/// Returns the arguments of a command. Texts are borrowed from Lua. Numbers are formatted into `numbers`, one after the
-/// other.
+/// Reads the arguments of a command from the Lua stack. String arguments borrow from Lua. Number arguments are appended
+/// to `numbers` as text, and borrow from there.
 ///
 /// # Safety
 /// The state must be Lua's. The values must stay on its stack while the arguments are used.
@@ -321,8 +324,8 @@ unsafe fn wrap_in_table(state: *mut ffi::lua_State, field: &str) {
     }
 }
 
-/// Replaces the text on top of the stack by an error table, as redis.call raises it and redis.pcall returns it.
-/// `counted` is true if the error is in the error statistics already.
+/// Replaces the string on top of the stack by the table `{err = string}`, the error format of redis.call and
+/// redis.pcall. `counted` is true if the error statistics already include this error.
 ///
 /// # Safety
 /// The state must be Lua's, with a text on top of the stack and space for some values.
@@ -379,7 +382,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, rest: &mut &[u8]) {
                 wrap_in_table(state, "ok");
             }
             b'-' => {
-                // An error without a space has no error code.
+                // A message of one word has no error code, so add `ERR`.
                 push_text(state, if line.contains(&b' ') { b"" } else { b"ERR " });
                 push_text(state, line);
                 ffi::lua_concat(state, 2);
@@ -446,8 +449,8 @@ unsafe fn push_reply_array(state: *mut ffi::lua_State, rest: &mut &[u8], count: 
     }
 }
 
-/// Pushes a table whose keys are the next `count` replies. With `with_values`, a value follows each key. Otherwise all
-/// values are `true`. Keys that are nil or NaN are left out, because Lua does not allow them.
+/// Pushes a table with `count` entries, read from `rest`. With `with_values`, `rest` has key-value pairs (a map).
+/// Otherwise it has only keys (a set), and each value is `true`. Skips nil and NaN keys, because Lua forbids them.
 ///
 /// # Safety
 /// The state must be Lua's. The frames that an error jumps over must own nothing.
@@ -503,8 +506,8 @@ pub struct SandboxRefs {
 }
 
 impl SandboxRefs {
-    /// Creates the references. `tables` must contain the scripts by id, the libraries by id, the globals of scripts,
-    /// and the function that converts an error to a table.
+    /// Creates the references. `tables` must be an array of four values: the table of scripts, the table of libraries,
+    /// the globals of scripts, and the error handler.
     pub fn new(lua: &Lua, tables: &Table) -> mlua::Result<SandboxRefs> {
         let create_ref = |index: usize| {
             // SAFETY: the value is on top of the stack. `luaL_ref` pops it.
@@ -523,7 +526,7 @@ impl SandboxRefs {
         })
     }
 
-    /// Runs a script or function. Returns true and its result, or false and the table that describes its error. If a
+    /// Runs a script or function. Returns `(true, result)` on success and `(false, error table)` on failure. If a
     /// command panicked, the panic is resumed here.
     pub fn run(&self, lua: &Lua, target: RunTarget<'_>, keys: &[&[u8]], args: &[&[u8]]) -> mlua::Result<(bool, Value)> {
         // SAFETY: the closure gets stack space for some values and owns nothing. mlua catches the errors that it
@@ -544,8 +547,8 @@ impl SandboxRefs {
     /// # Safety
     /// The state must be the one that was passed to `new`, with an empty stack.
     unsafe fn run_protected(&self, state: *mut ffi::lua_State, target: RunTarget<'_>, keys: &[&[u8]], args: &[&[u8]]) {
-        // SAFETY: `new` created the references to tables and to a function. If the state does not contain the script or
-        // library, the value is nil, and its call fails like any other error.
+        // SAFETY: the registry references are valid, because `new` created them. For an unknown script or library, the
+        // lookup pushes nil. Calling nil causes a normal Lua error, which `lua_pcall` catches.
         unsafe {
             ensure_stack_space(state);
             ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, self.error_handler as _);
@@ -581,7 +584,7 @@ impl SandboxRefs {
     }
 }
 
-/// Pushes the value that the table on top of the stack contains for an id.
+/// Pushes `table[id]`, where `table` is the value on top of the stack.
 ///
 /// # Safety
 /// The state must be Lua's, with a table on top of its stack.

@@ -11,7 +11,7 @@ use super::native::{
     NativeArgs, NativeError, as_bytes, bad_argument, create_native, format_number, single_value, strict_number,
 };
 
-/// What happens to numbers that JSON does not have: NaN and the infinities.
+/// How to encode NaN and infinity, which are not valid in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum InvalidNumbers {
     Reject,
@@ -29,8 +29,8 @@ pub struct JsonOptions {
     encode_invalid: Cell<InvalidNumbers>,
     pub decode_invalid: Cell<bool>,
     keep_buffer: Cell<bool>,
-    /// True if a sparse array is written as an object. Otherwise it is an error. An array is sparse if its length is
-    /// more than `sparse_ratio` times its number of elements, and more than `sparse_length_min`.
+    /// If true, a sparse array is encoded as an object. If false, encoding fails. An array is sparse if its highest
+    /// index exceeds both `sparse_length_min` and `sparse_ratio * element count`.
     convert_sparse: Cell<bool>,
     sparse_ratio: Cell<usize>,
     sparse_length_min: Cell<usize>,
@@ -140,7 +140,8 @@ fn set_number(
     Ok(Value::Number(option.get() as f64))
 }
 
-/// Parses an argument that is a boolean or one of `words`. Returns its index, or `None` if the argument is missing.
+/// Parses the first argument. Returns its index in `words`, or 0 for `false` and 1 for `true`. Returns `None` if the
+/// argument is missing.
 fn parse_switch(args: &NativeArgs<'_>, function: &str, words: &[&str]) -> Result<Option<usize>, NativeError> {
     match args.get(0) {
         None | Some(Value::Nil) => Ok(None),

@@ -25,8 +25,8 @@ const SCRIPT_NAME: &str = "@user_script";
 const FUNCTION_NAME: &str = "@user_function";
 /// First byte of compiled Lua code.
 const BYTECODE_MARK: u8 = 0x1b;
-/// How far the memory of a state grows before garbage is collected, in percent of the memory in use. States are small,
-/// so the saved time matters more than the memory.
+/// Normal pause of Lua's garbage collector. 1000 means: collect when memory has grown to ten times its size. Lua states
+/// are small, so fewer collections are worth the extra memory.
 const COLLECTION_PAUSE_PERCENT: c_int = 1000;
 /// If a state grows by this much, garbage is collected earlier.
 const LARGE_GROWTH_BYTES: usize = 64 << 20;
@@ -35,7 +35,7 @@ const LARGE_GROWTH_BYTES: usize = 64 << 20;
 const STATE_BYTES_MAX: u64 = 2 << 30;
 /// Number of instructions after which the hook checks the time.
 const HOOK_INSTRUCTIONS: u32 = 10_000;
-/// A state checks for removed scripts and libraries only if it stores at least this many scripts and libraries.
+/// Minimum size of `cached_code` that triggers a search for deleted scripts and libraries.
 const SWEEP_LEN_MIN: usize = 16;
 
 /// A script or library that the sandbox stores. The weak reference shows whether the server still has it.
@@ -53,8 +53,8 @@ impl CachedCode {
     }
 }
 
-/// A Lua state. mlua can only hold some thousands of references to Lua values. So scripts and libraries are stored in
-/// tables of the sandbox, by id.
+/// A Lua state with its sandbox. Compiled scripts and libraries are stored by id in Lua tables, because mlua can hold
+/// only a few thousand references from Rust.
 pub struct LuaState {
     pub lua: Lua,
     pub shared: Rc<SharedState>,
@@ -71,7 +71,7 @@ pub struct LuaState {
     loadstring: Function,
     /// The scripts and libraries that the sandbox stores, by id.
     cached_code: RefCell<HashMap<u64, CachedCode, foldhash::fast::FixedState>>,
-    /// Number of stored scripts and libraries from which the state checks again if the server has removed some.
+    /// When `cached_code` reaches this size, it is searched again for deleted scripts and libraries.
     next_sweep_len: Cell<usize>,
 }
 
@@ -125,15 +125,15 @@ impl LuaState {
         Ok(())
     }
 
-    /// Returns Lua's error message for code that does not compile. Runs the code through `loadstring` again, because
-    /// `error` does not keep bytes that are not valid UTF-8.
+    /// Returns Lua's exact error message for code that does not compile. The message in `error` has lost all invalid
+    /// UTF-8 bytes, so this function compiles the code again with `loadstring`.
     fn compile_error(&self, code: &[u8], name: &str, error: &mlua::Error) -> Vec<u8> {
         let as_bytes = || -> mlua::Result<Option<mlua::LuaString>> {
             let (_, message) =
                 self.loadstring.call::<(Value, Option<mlua::LuaString>)>((self.lua.create_string(code)?, name))?;
             Ok(message)
         };
-        // Compiled code must never reach Lua.
+        // Never pass bytecode to `loadstring`, because Lua does not verify it.
         let is_text = code.first().is_some_and(|first| *first != BYTECODE_MARK);
         let message = if is_text { as_bytes().ok().flatten() } else { None };
         message.map_or_else(|| error_message(error).into_bytes(), |message| message.as_bytes().to_vec())
@@ -144,8 +144,8 @@ impl LuaState {
         if self.cached_code.borrow().contains_key(&library.id) { Ok(()) } else { self.load(library, 0).map(drop) }
     }
 
-    /// Must be called at the end of a run, after its result is dropped. Returns true if the run had large values. Their
-    /// memory can be freed now.
+    /// Restores the normal pause of the garbage collector. Returns true if the script used large values, so that a
+    /// collection is useful now. Call this after each script, once its result is dropped.
     pub fn end_large_values(&self) -> bool {
         let had_large_values = self.shared.has_large_values.take() || has_grown(&self.lua, &self.shared);
         if had_large_values {
@@ -154,8 +154,7 @@ impl LuaState {
         had_large_values
     }
 
-    /// Removes scripts and libraries that the server has removed, and collects garbage. Returns the memory in use, in
-    /// bytes.
+    /// Frees deleted scripts and libraries, and collects garbage. Returns the memory in use, in bytes.
     pub fn collect_garbage(&self) -> usize {
         self.next_sweep_len.set(0);
         // After an error, the next call tries again.
@@ -166,7 +165,8 @@ impl LuaState {
         bytes
     }
 
-    /// Removes scripts and libraries that the server has removed. Does nothing while few are stored.
+    /// Frees the compiled code of deleted scripts and libraries. Does nothing until `cached_code` has `next_sweep_len`
+    /// entries.
     fn drop_flushed(&self) -> mlua::Result<()> {
         let mut cached = self.cached_code.borrow_mut();
         if cached.len() < self.next_sweep_len.get() {
@@ -215,7 +215,7 @@ impl LuaState {
     }
 }
 
-/// Returns the message of an error, without its origin in Rust.
+/// Returns only the message of an error, without mlua's prefix and traceback.
 pub fn error_message(error: &mlua::Error) -> String {
     match error {
         mlua::Error::SyntaxError { message, .. } => message.clone(),
@@ -272,7 +272,7 @@ fn install_hook(lua: &Lua, shared: &Rc<SharedState>, load_timer: &Rc<Cell<Option
     })
 }
 
-/// Creates the table of natives for the sandbox.
+/// Creates the table of Rust functions that `sandbox.lua` receives.
 fn create_natives(lua: &Lua, shared: &Rc<SharedState>, loading: &CurrentLibraryLoad) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.set("bit", bit_library::create_library(lua)?)?;

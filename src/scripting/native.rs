@@ -1,7 +1,7 @@
 //! Arguments and errors of natives, the functions in Rust that scripts call.
 //!
-//! A native returns its error, or nil, before its results. The sandbox raises the error. Error messages are the same as
-//! in Lua's own libraries.
+//! The first result of a native is its error, or nil on success. A Lua wrapper in `sandbox.lua` raises the error. Error
+//! messages are the same as in Lua's own libraries.
 
 use mlua::{Function, IntoLua, Lua, MultiValue, Table, Value};
 
@@ -9,7 +9,7 @@ use mlua::{Function, IntoLua, Lua, MultiValue, Table, Value};
 pub enum NativeError {
     /// A message. The sandbox adds the position in the script.
     Lua(String),
-    /// A message for a table with the field `err`, like the errors of redis.call.
+    /// A message that is raised as the table `{err = message}`, like the errors of redis.call.
     Redis(String),
 }
 
@@ -34,7 +34,7 @@ impl From<mlua::Error> for NativeError {
 
 pub type NativeResult = Result<MultiValue, NativeError>;
 
-/// Creates a native for the sandbox.
+/// Wraps `run` as a Lua function. The Lua function returns the error, or nil followed by the results.
 pub fn create_native(
     lua: &Lua,
     run: impl Fn(&Lua, &NativeArgs<'_>) -> NativeResult + 'static,
@@ -54,8 +54,8 @@ pub fn create_native(
     })
 }
 
-/// Returns an error table, as redis.call raises it and redis.pcall returns it. The error is not in the error statistics
-/// yet.
+/// Creates the table `{err = text}`, the error format of redis.call and redis.pcall. The table does not mark the error
+/// as counted in the error statistics.
 pub fn error_table(lua: &Lua, text: &[u8]) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("err", lua.create_string(text)?)?;

@@ -38,7 +38,7 @@ pub fn create_constants(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// Creates the functions of `redis` that raise their errors.
+/// Creates the helper functions of the table `redis`, such as `sha1hex` and `log`. They raise a Lua error on failure.
 pub fn create_natives(lua: &Lua, shared: &Rc<SharedState>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.set("sha1hex", create_native(lua, |lua, args| single_value(lua, sha1hex(args)?))?)?;
@@ -61,7 +61,7 @@ pub fn create_reply_functions(lua: &Lua) -> mlua::Result<(Function, Function)> {
     let error = create_native(lua, move |lua, args| {
         let text = text(args)?;
         let text = text.strip_prefix(b"-").unwrap_or(&text);
-        // A text without a space has no error code.
+        // A message of one word has no error code, so add `ERR`.
         let text = if text.contains(&b' ') { text.to_vec() } else { [b"ERR ", text].concat() };
         single_value(lua, error_table(lua, &text)?)
     })?;
@@ -115,8 +115,8 @@ fn set_protocol(shared: &SharedState, args: &NativeArgs<'_>) -> NativeResult {
     no_values()
 }
 
-/// Sets if replicas receive the later writes of the script. The log always receives them, because it stores the data
-/// set.
+/// `redis.set_repl`: selects whether replicas receive the later writes of the script. The AOF flag is ignored: the log
+/// on disk needs all writes to restore the data set.
 fn set_replication(shared: &SharedState, args: &NativeArgs<'_>) -> NativeResult {
     shared.host.with(|_| ()).ok_or_else(|| outside_script_error("redis.set_repl"))?;
     let [value] = args.0 else {

@@ -1,4 +1,4 @@
-//! `redis.register_function`: while a library is loaded, it calls this function for each function that it provides.
+//! `redis.register_function`. The code of a library calls it during loading, once for each exported function.
 
 use std::cell::RefCell;
 use std::rc::Rc;

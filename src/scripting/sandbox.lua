@@ -4,8 +4,8 @@
 -- proxy: an empty table whose metatable forwards reads to the real table and rejects writes. Lua functions that ignore
 -- metatables, such as next and rawset, are replaced by functions that know the proxies.
 --
--- Natives are functions in Rust. Their first result is an error or nil. The error is raised here, in Lua: then it has
--- the position of the script's own line, and a script catches it as a plain value.
+-- Natives are functions in Rust. They return an error or nil as first result. A Lua wrapper raises this error. So the
+-- message names the line in the script, and pcall returns a plain Lua value.
 
 local natives, constants, deprecated = ...
 
@@ -105,7 +105,7 @@ function base_functions.unpack(list, first, last)
     elseif from > to then
         return
     elseif first == nil and last == nil then
-        -- The arguments use space on the stack, too, so they are left out.
+        -- Call unpack without the two nil arguments, because they would use stack space.
         return unpack(list)
     end
     return unpack(list, first, last)
@@ -140,7 +140,7 @@ function base_functions.setmetatable(table, metatable)
     return setmetatable(table, metatable)
 end
 
--- The metatables that scripts get for proxies. They are proxies themselves.
+-- For each proxy, the read-only table that getmetatable returns to scripts.
 local metatables = setmetatable({}, { __mode = "k" })
 
 function base_functions.getmetatable(value)
@@ -152,7 +152,7 @@ end
 
 -- ---- catching errors ----------------------------------------------------------------------------------------------
 
--- Errors that a script cannot catch: the server stops the run, or there is no memory to go on.
+-- Returns true if scripts must not catch this error: the server is stopping the script, or memory has run out.
 local function ends_run(failure)
     return is_stopped() or failure == "not enough memory"
 end

@@ -1,7 +1,7 @@
-//! Gives the natives of a Lua state access to the host of the current run.
+//! Gives the Rust functions in a Lua state access to the `ScriptHost`, the server interface of the running script.
 //!
-//! The natives are created once per state, but each run has its own host on the stack of its caller.
-//! [`ScopedHost::scope`] makes the host available during a run. [`ScopedHost::with`] gives exclusive access to it.
+//! These functions live as long as the Lua state, but a host is borrowed for only one run. [`ScopedHost::scope`] makes
+//! the host available during this run. [`ScopedHost::with`] gives exclusive access to it.
 
 #![allow(unsafe_code)]
 
@@ -28,8 +28,8 @@ impl ScopedHost {
     /// Calls `work`. While `work` runs, `host` is available through [`ScopedHost::with`].
     pub fn scope<R>(&self, host: &mut dyn ScriptHost, work: impl FnOnce() -> R) -> R {
         let pointer: NonNull<dyn ScriptHost + '_> = NonNull::from(host);
-        // SAFETY: only the lifetime changes. The pointer is used only by `with`, and `_restore` removes it before this
-        // function returns. So it is not used after the borrow ends. Every test script that calls a command tests this.
+        // SAFETY: only the lifetime changes. Only `with` uses the pointer, and `_restore` removes the pointer before
+        // the borrow of `host` ends. All script tests that call a command cover this code.
         let pointer = unsafe { std::mem::transmute::<NonNull<dyn ScriptHost + '_>, HostPointer>(pointer) };
         let _restore = RestoreHost(self, self.0.replace(Some(pointer)));
         work()
@@ -39,8 +39,8 @@ impl ScopedHost {
     pub fn with<R>(&self, work: impl FnOnce(&mut dyn ScriptHost) -> R) -> Option<R> {
         let mut pointer = self.0.take()?;
         let _restore = RestoreHost(self, Some(pointer));
-        // SAFETY: `scope` holds the exclusive borrow behind the pointer while the pointer is stored. The pointer is
-        // removed during `work`, so no second reference can be created.
+        // SAFETY: the pointer is stored only while `scope` borrows the host exclusively. The cell is empty during
+        // `work`, so a nested call cannot create a second reference.
         Some(work(unsafe { pointer.as_mut() }))
     }
 }

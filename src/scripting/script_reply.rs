@@ -9,7 +9,8 @@ use crate::resp::{Protocol, ReplyWriter};
 /// Maximum nesting depth of a reply. Each level uses stack space of the thread.
 const DEPTH_MAX: usize = 1000;
 
-/// Returns the text of an error table, and true if the error is in the error statistics already.
+/// If `value` is an error table, returns its text and a flag. The flag is true if the error statistics already include
+/// this error.
 pub fn as_error(value: &Value) -> Option<(Vec<u8>, bool)> {
     let Value::Table(table) = value else { return None };
     let text = text_field(table, "err")?;

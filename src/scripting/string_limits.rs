@@ -4,8 +4,8 @@
 //!   limit.
 //! - `string.rep` can request more memory than there is, and cannot be interrupted.
 //!
-//! The functions here check the arguments and then call Lua's own function in the same frame. So all other errors stay
-//! the same. As in `c_interface`, an error of Lua is a jump that skips destructors. So no frame here may own anything.
+//! Each wrapper checks the arguments and then calls the original C function directly, so other error messages stay the
+//! same. The wrappers must not own anything, because a Lua error skips destructors.
 
 #![allow(unsafe_code)]
 
@@ -52,8 +52,8 @@ pub fn install_limits(lua: &Lua) -> mlua::Result<()> {
         if let Some(found) = found {
             original.get_or_init(|| found);
         }
-        // SAFETY: `limited` follows the rules for C functions of Lua: it reads its arguments from the stack and returns
-        // the number of results that it left there.
+        // SAFETY: `limited` follows Lua's calling convention: it reads arguments from the stack, pushes results, and
+        // returns the number of results.
         strings.set(name, unsafe { lua.create_c_function(limited)? })?;
     }
     Ok(())

@@ -138,7 +138,7 @@ fn arguments_and_replies_of_all_types_are_converted() {
         ),
         ("redis.setresp(3); return tostring(redis.call('get', KEYS[1]))", "nil"),
         ("return tostring(redis.call('lpop', KEYS[1], 2))", "false"),
-        // More arguments than a C function has guaranteed stack space for.
+        // The arguments exceed the stack space that Lua guarantees to a C function.
         ("local t = {}; for i = 1, 5000 do t[i] = i end; return redis.call('rpush', KEYS[1], unpack(t))", ":5000"),
         ("return coroutine.wrap(function() return redis.call('exists', KEYS[1]) end)()", ":0"),
         // Garbage is collected during the run.
@@ -228,14 +228,14 @@ fn scripts_with_undeclared_keys_are_recognized() {
     let beyond = "return redis.call('incr', 'elsewhere')";
     assert_eq!(eval(&mut server, beyond, &["a"], &[]), ":1\r\n");
     assert_eq!(learned_scope(&server, beyond), KeyScope::AllSlots);
-    // If a script was assumed to use only its declared keys and has changed nothing yet, it runs again with all slots
-    // locked. The script does not notice.
+    // This script first uses only declared keys. Later it uses an undeclared key before its first write. The server
+    // then restarts it with all slots locked, and the script sees no error.
     let varying = "local key = ARGV[1]; local ok, value = pcall(redis.call, 'incr', key); return value";
     assert_eq!(eval(&mut server, varying, &["a"], &["a"]), ":2\r\n");
     assert_eq!(learned_scope(&server, varying), KeyScope::DeclaredKeys);
     assert_eq!(eval(&mut server, varying, &["a"], &["elsewhere"]), ":2\r\n");
     assert_eq!(learned_scope(&server, varying), KeyScope::AllSlots);
-    // If the script has already changed something, it continues as soon as the other slot is free.
+    // After a write, a script cannot restart. It waits for the slot of the undeclared key and continues.
     let late = "redis.call('incr', KEYS[1]); if ARGV[1] then redis.call('incr', ARGV[1]) end; return 1";
     assert_eq!(eval(&mut server, late, &["a"], &[]), ":1\r\n");
     assert_eq!(learned_scope(&server, late), KeyScope::DeclaredKeys);

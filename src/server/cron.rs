@@ -58,7 +58,7 @@ pub fn run(engine: &Arc<Engine>) {
 }
 
 /// Closes idle clients. Wakes the tasks of replicas and of clients with unsent output, so that they check their output
-/// buffer limits. If a client reads nothing, nothing else wakes its task.
+/// buffer limits. Without this, the task would sleep forever if its client stopped reading.
 fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
     for client in engine.clients.all() {
         let idle_ms = now_ms.saturating_sub(client.last_active_ms.load(Ordering::Relaxed));

@@ -158,7 +158,8 @@ impl Signals {
         }
     }
 
-    /// Waits for a signal that SHUTDOWN ABORT does not cancel. The result is true if the process must end at once.
+    /// Waits for SIGTERM or SIGINT, and returns `(kind, is_urgent)`. If SHUTDOWN ABORT cancels the shutdown, waits for
+    /// the next signal.
     async fn wait_for_signal(&mut self, engine: &Engine) -> (ShutdownKind, bool) {
         loop {
             let flags = tokio::select! {
@@ -183,8 +184,8 @@ impl Signals {
         }
     }
 
-    /// During a shutdown, waits for a SIGINT that is not the first signal. As in Redis, only SIGINT forces the exit.
-    /// Service managers can repeat SIGTERM, and this must not lose data.
+    /// Waits during a shutdown until a SIGINT follows an earlier SIGINT or SIGTERM. As in Redis, only SIGINT forces the
+    /// exit. A repeated SIGTERM is ignored, because service managers may send it, and a forced exit can lose data.
     async fn wait_for_second_sigint(&mut self) {
         loop {
             tokio::select! {

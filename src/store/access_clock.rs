@@ -32,7 +32,7 @@ impl LfuConfig {
     }
 }
 
-/// The current time and the LFU settings. They determine the access clock of a key that is used now.
+/// Computes the 24-bit LRU or LFU value of a key from the current time and the LFU settings.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessClock {
     seconds: u32,

@@ -130,8 +130,8 @@ impl BitfieldType {
         bytes[first..first + touched].copy_from_slice(&window.to_be_bytes()[..touched]);
     }
 
-    /// Returns an integer whose highest bytes are the bytes that contain the field. The second value is the number of
-    /// bits after the field in this integer.
+    /// Loads the bytes that contain the field into the high end of a `u128`. Returns this integer, and the right shift
+    /// that moves the field to bit 0.
     fn window(self, bytes: &[u8], offset: u64) -> (u128, u32) {
         let first = (offset / 8) as usize;
         let mut window = [0; 16];
@@ -167,21 +167,19 @@ impl BitfieldType {
         let exact = if self.signed { i128::from(value) } else { i128::from(value as u64) };
         let (_, max) = self.value_range();
         if self.signed && self.bits < 64 && max - exact > i128::from(i64::MAX) {
-            // If a value is this far below the minimum, the range check of Redis overflows and treats the value as too
-            // large.
+            // Imitates Redis: for very negative values, its range check overflows and reports the value as too large.
             return self.apply_overflow(max + 1, value, overflow);
         }
         self.apply_overflow(exact, value, overflow)
     }
 
-    /// Returns the value to store when a client adds `increment` to the field with the value `old`, or `None` if the
-    /// field must not change.
+    /// Returns `old + increment` after applying the overflow mode, or `None` if the field must stay unchanged.
     pub fn value_to_add(self, old: i64, increment: i64, overflow: Overflow) -> Option<i64> {
         self.apply_overflow(i128::from(old) + i128::from(increment), old.wrapping_add(increment), overflow)
     }
 
-    /// Returns the value to store if the result of a command is `exact`. If `exact` is out of range and the overflow
-    /// mode is `Wrap`, the low bits of `wrapped` are stored.
+    /// Returns `exact` if it fits into the field. Otherwise `Wrap` returns the low bits of `wrapped`, `Saturate`
+    /// returns the nearest limit, and `Fail` returns `None`.
     fn apply_overflow(self, exact: i128, wrapped: i64, overflow: Overflow) -> Option<i64> {
         let (min, max) = self.value_range();
         if (min..=max).contains(&exact) {

@@ -16,7 +16,7 @@ pub type BlockedClientHandle = Arc<dyn Any + Send + Sync>;
 /// A client in the queue of one key.
 #[derive(Clone)]
 pub struct QueuedClient {
-    /// Larger than the tickets of all clients that started to wait earlier. No ticket is used twice.
+    /// Unique number that orders the queue. A client that blocks later gets a larger ticket.
     pub ticket: u64,
     /// True if the client must also be unblocked when the key is removed or its type changes, as for XREADGROUP.
     pub unblock_on_nokey: bool,
@@ -55,8 +55,7 @@ impl BlockedClients {
         self.queue(db, key).is_some()
     }
 
-    /// Returns true if the queue of the key has a client that must be unblocked when the key is removed or its type
-    /// changes.
+    /// Returns true if removing the key, or changing its type, must unblock at least one client.
     pub fn has_nokey_clients(&self, db: DbIndex, key: &[u8]) -> bool {
         self.queue(db, key).is_some_and(|queue| queue.nokey_clients > 0)
     }
@@ -85,14 +84,14 @@ impl BlockedClients {
         }
     }
 
-    /// Returns the first client in the queue of a key whose ticket is larger than `after`.
+    /// Returns the first client with a ticket larger than `after` in the key's queue.
     pub fn next_client(&self, db: DbIndex, key: &[u8], after: u64) -> Option<&QueuedClient> {
         let queue = self.queue(db, key)?;
         queue.clients.get(queue.clients.partition_point(|client| client.ticket <= after))
     }
 
-    /// Iterates over all keys that have blocked clients. The last value is true if a client must be unblocked when the
-    /// key is removed or its type changes.
+    /// Iterates over all keys that have blocked clients. The `bool` is true if removing the key, or changing its type,
+    /// must unblock a client.
     pub fn keys(&self) -> impl Iterator<Item = (DbIndex, &[u8], bool)> {
         self.queues.iter().map(|((db, key), queue)| (*db, &key[..], queue.nokey_clients > 0))
     }

@@ -41,13 +41,13 @@ const _: () = assert!(size_of::<Bucket>() == 64);
 #[derive(Clone, Copy)]
 pub(super) struct Bucket([u64; BUCKET_WORDS]);
 
-/// Returns the position of a key in the hash order of its slot.
+/// Returns the position of a key: the upper half of its hash. Buckets are ordered by position.
 #[inline]
 pub(super) fn hash_position(hash: u64) -> u32 {
     (hash >> 32) as u32
 }
 
-/// Returns the home bucket of a position in an array of `count` buckets.
+/// Returns the home bucket, where the search for `position` starts. `count` is the number of buckets.
 #[inline]
 fn home_bucket(position: u32, count: u32) -> usize {
     ((u64::from(position) * u64::from(count)) >> 32) as usize
@@ -67,14 +67,16 @@ fn is_live(word: u64) -> bool {
 /// An array of buckets. It owns the entries that its words point to.
 #[derive(Default)]
 pub(super) struct Buckets {
-    /// The array, or null. [`Buckets::prefetch_home_bucket`] reads this field and `bucket_count` without the lock, so
-    /// both fields are atomic. If other threads may read them, change them only with [`Buckets::replace`].
+    /// Pointer to the array, or null. This field and `bucket_count` are atomic, because
+    /// [`Buckets::prefetch_home_bucket`] reads them without the lock. Once other threads can read them, only
+    /// [`Buckets::replace`] may change them.
     first: AtomicPtr<Bucket>,
     bucket_count: AtomicU32,
     /// Number of words that are not empty: live words and tombstones.
     used_words: u32,
     live_words: u32,
-    /// Tells the compiler that the two atomics can be accessed while a mutable reference exists.
+    /// Stops the compiler from assuming that `&mut Buckets` is exclusive. Other threads may read the two atomics at any
+    /// time.
     _shared: PhantomPinned,
 }
 
@@ -255,8 +257,8 @@ impl Buckets {
         entry.set_lru(lru);
     }
 
-    /// Adds an entry and returns the index of its word. `hash` is the hash of the entry's key. The array must not
-    /// contain this key and must have a word that is not live.
+    /// Adds an entry and returns the index of its word. `hash` is the hash of the entry's key. The key must be new, and
+    /// the array must have a free word (empty or a tombstone).
     pub fn insert(&mut self, hash: u64, entry: Entry) -> usize {
         debug_assert!((self.used_words as usize) < self.bucket_count() as usize * BUCKET_WORDS);
         let mut at = self.home_bucket(hash_position(hash));
@@ -308,7 +310,7 @@ impl Buckets {
         }
     }
 
-    /// Returns the first position above `from` that has another home bucket, or 2^32 if there is none.
+    /// Returns the hash position at which the home bucket of `from` ends (exclusive). The last bucket ends at 2^32.
     pub fn home_bucket_end(&self, from: u32) -> u64 {
         let next = self.home_bucket(from) as u64 + 1;
         (next << 32).div_ceil(u64::from(self.bucket_count().max(1)))
@@ -393,7 +395,7 @@ fn heap_layout(bytes: usize) -> Layout {
     Layout::from_size_align(bytes, 64).expect("a bucket array must be smaller than the address space")
 }
 
-/// Returns the entry that a live word points to, borrowed for as long as the word.
+/// Returns the entry that `word` points to. The word must be live: neither empty nor a tombstone.
 #[inline]
 fn entry_of_word(word: &u64) -> EntryRef<'_> {
     debug_assert!(is_live(*word));

@@ -6,8 +6,8 @@ thread_local! {
     static INTERRUPTED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// A guard that exists while data is changed. [`ChangeGuard::complete`] ends the change and does not run the
-/// destructor. So the destructor runs only if a panic interrupts the change.
+/// Detects a panic during a change of the data. Create the guard before the change, and call [`ChangeGuard::complete`]
+/// after it. `complete` skips the destructor, so the destructor runs only after a panic.
 pub struct ChangeGuard;
 
 impl ChangeGuard {

@@ -42,18 +42,18 @@ impl ValueType {
 pub enum Encoding {
     /// A listpack inside the entry.
     Packed = 0,
-    /// Other bytes inside the entry: the integers of a set, or a hash's listpack of fields, values and expiries.
+    /// A second packed format inside the entry. For a set, an intset. For a hash, a listpack that includes field
+    /// expiries.
     PackedAlternative = 1,
-    /// An object outside the entry, with its own type for each type of collection.
+    /// A separate heap object. Each collection type has its own struct for it.
     Large = 2,
 }
 
 /// A collection that is too large to be packed.
 ///
 /// # Safety
-/// `value_type` must return the same as `static_value_type`, and no two implementing types may return the same value
-/// type. An entry stores only the value type, and casts its pointer to the implementing type that returns this value
-/// type.
+/// `value_type` and `static_value_type` must return the same [`ValueType`], and no other implementing type may return
+/// it. An entry relies on this: it checks only the `ValueType` before it casts its pointer to the concrete type.
 pub unsafe trait LargeCollection: Send {
     /// Returns the value type that objects of this type store.
     fn static_value_type() -> ValueType

@@ -39,8 +39,7 @@ pub const INLINE_VALUE_BYTES_MAX: usize = 4096;
 /// Length of the longest key that is stored inside the entry, in bytes.
 const INLINE_KEY_BYTES_MAX: usize = u16::MAX as usize;
 const HEADER_BYTES: usize = 8;
-/// Maximum number of bytes of a packed collection that are prefetched. The processor loads the bytes after them without
-/// a hint.
+/// Maximum number of bytes to prefetch for a packed collection. The processor prefetches the rest by itself.
 const PREFETCHED_BYTES_MAX: usize = 512;
 const EXPIRY_BYTES: usize = 8;
 const LONG_KEY_BYTES: usize = 16;
@@ -99,8 +98,8 @@ impl<'a> EntryRef<'a> {
         unsafe { std::slice::from_raw_parts(self.address.as_ptr().add(at), len) }
     }
 
-    /// Returns the entry's address in memory, for DEBUG OBJECT. The address stays the same if a new value leaves the
-    /// entry in the same size class.
+    /// Returns the entry's address in memory, for DEBUG OBJECT. Writing a new value keeps the address if the entry
+    /// still needs the same allocator size class.
     pub fn address(self) -> usize {
         self.address.as_ptr() as usize
     }
@@ -209,8 +208,8 @@ impl<'a> EntryRef<'a> {
         unsafe { ptr::read_unaligned(self.address.as_ptr().add(self.value_offset()).cast()) }
     }
 
-    /// Prefetches the object of a large collection. For a packed collection, prefetches the bytes behind the first two
-    /// cache lines. The caller must have prefetched these two lines already.
+    /// Prefetches the data of a collection: the heap object if it is large, else the packed bytes. Skips the entry's
+    /// first two cache lines, which the caller must have prefetched.
     #[inline]
     pub fn prefetch_collection(self) {
         if self.is_large() {
@@ -547,8 +546,8 @@ impl Entry {
         unsafe { std::slice::from_raw_parts_mut(value.as_ptr().cast_mut(), value.len()) }
     }
 
-    /// Replaces a part of a packed collection's bytes by `new_part_len` bytes, which the caller must write. Returns all
-    /// bytes of the collection. Needs no new allocation if the size class stays the same.
+    /// Resizes the range `part` of a packed collection to `new_part_len` bytes. Returns all bytes of the collection.
+    /// The caller must then fill the resized range. Allocates nothing if the allocator size class stays the same.
     ///
     /// # Panics
     /// If `part` is not within the bytes.
@@ -562,9 +561,8 @@ impl Entry {
         let new_len = tail_start + tail_len;
         if self.fits_inline(new_len) {
             let at = self.0.as_ptr().wrapping_add(view.value_offset());
-            // SAFETY: the old and the new value fit into the allocation, as `fits_inline` checked. `copy` allows
-            // overlapping ranges. The bytes by which the value grows are written first, so that all bytes are
-            // initialised.
+            // SAFETY: `fits_inline` checked that the old and the new value fit into the allocation. `copy` allows
+            // overlapping ranges. If the value grows, the extra bytes are zeroed first, so all bytes are initialised.
             unsafe {
                 ptr::write_bytes(at.wrapping_add(old_len), 0, new_len.saturating_sub(old_len));
                 ptr::copy(at.wrapping_add(part.end), at.wrapping_add(tail_start), tail_len);
@@ -727,8 +725,9 @@ fn string_type_bits(encoding: StringEncoding) -> u8 {
     ValueType::String as u8 | (encoding as u8) << ENCODING_SHIFT
 }
 
-/// Compares two texts of equal length. Most keys are short, and for them a call of `memcmp` takes longer than the
-/// comparison. So texts of 8 to 32 bytes are compared by their first and last 8 or 16 bytes, which may overlap.
+/// Returns true if two texts of the same length are equal. For short keys, calling `memcmp` costs more than the
+/// comparison itself. So a text of 8 to 32 bytes is compared as two fixed-size chunks: its start and its end. The
+/// chunks may overlap.
 #[inline]
 fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
     fn ends<const N: usize>(text: &[u8]) -> Option<[[u8; N]; 2]> {

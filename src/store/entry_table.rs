@@ -20,15 +20,15 @@ const USED_WORDS_MAX: u32 = 7;
 /// Tables with at most this many buckets are rehashed in one step. Such a table has up to about 1,800 entries, and the
 /// step takes less than 0.2 ms.
 const FULL_REHASH_BUCKETS_MAX: u32 = 256;
-/// Number of old buckets that every change of the table moves during a rehash. The rehash ends long before the new
-/// array is full, because the new array has room for a third more entries.
+/// Number of buckets that each insert or removal moves during a rehash. A grown array has room for at least a third
+/// more entries. So the rehash ends long before this array is full.
 const REHASH_BUCKETS_PER_CHANGE: u32 = 2;
 /// A table shrinks if less than 1/6 of its words are live.
 const SHRINK_DIVISOR: u32 = 6;
-/// The value that [`EntryTable::scan`] returns at the end. All other cursors are positions in hash order, which are
-/// smaller.
+/// Cursor that [`EntryTable::scan`] returns when the scan is complete. All other cursors are 32-bit hash positions.
 pub const CURSOR_END: u64 = 1 << 32;
-/// Number of high bits that a cursor uses in a table of at most 2^17 buckets. The lower bits are 0.
+/// Number of significant bits in the scan cursor of a table with at most 2^17 buckets. These are the highest of the
+/// cursor's 32 bits. The other bits are 0.
 pub const SHORT_CURSOR_BITS: u32 = 17;
 
 /// Position of an entry. Valid until the table changes.
@@ -195,8 +195,7 @@ impl EntryTable {
 
     #[cold]
     fn grow(&mut self, hasher: &KeyHasher) {
-        // A rehash can still be running if the new array is full before the old array is empty. That rehash must end
-        // first.
+        // Finishes a running rehash first. Its new array may have filled up before all entries were moved.
         while self.rehash.is_some() && self.rehash_buckets(u32::MAX / 2, hasher) {}
         let (live, count) = (self.current.live_words(), self.current.bucket_count());
         let many_tombstones = live < count * USED_WORDS_MAX / 4 * 3;
@@ -221,9 +220,9 @@ impl EntryTable {
         }
     }
 
-    /// Visits the entries of the next home bucket at or after `cursor`. Returns the next cursor, or [`CURSOR_END`] at
-    /// the end. The returned cursor uses only its [`SHORT_CURSOR_BITS`] highest bits, unless the table has more than
-    /// 2^[`SHORT_CURSOR_BITS`] buckets.
+    /// Runs one step of a scan: visits about one bucket of entries, starting at `cursor`. Returns the next cursor, or
+    /// [`CURSOR_END`] at the end. If the table has at most 2^17 buckets, the next cursor uses only its highest 17 bits
+    /// ([`SHORT_CURSOR_BITS`]).
     ///
     /// The cursor is a position in hash order. So an entry that stays in the table during the whole scan is visited
     /// exactly once, even if the table grows or shrinks meanwhile.

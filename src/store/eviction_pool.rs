@@ -1,5 +1,5 @@
-//! The best eviction candidates of recent samples, as in Redis. Each sample has only a few keys. Keeping the best
-//! candidates of all samples comes close to finding the best key of the whole data set.
+//! A pool of the best keys to evict, as in Redis. Each random sample has only a few keys, so the pool keeps the best
+//! keys across samples. The result is nearly as good as a search of the whole data set.
 
 use super::slot::DbIndex;
 use crate::base::key_slot::SlotId;

@@ -242,8 +242,8 @@ impl SearchArea {
         };
         let Coordinates { longitude, latitude } = self.center;
         let tall = (half_height_m / EARTH_RADIUS_M).to_degrees_as_redis();
-        // A degree of longitude is shortest at the edge that is nearer to a pole, so the box spans the most degrees
-        // there.
+        // Computes the width in degrees at the edge nearer to the pole. There, the same distance spans the most degrees
+        // of longitude.
         let nearer_to_pole = if latitude < 0.0 { latitude - tall } else { latitude + tall };
         let wide = (half_width_m / EARTH_RADIUS_M / nearer_to_pole.to_radians_as_redis().cos()).to_degrees_as_redis();
         BoundingBox { west: longitude - wide, east: longitude + wide, south: latitude - tall, north: latitude + tall }
@@ -279,7 +279,8 @@ impl SearchArea {
     }
 }
 
-/// Returns the number of steps at which nine neighbouring cells cover a circle at this latitude.
+/// Returns the geohash precision, in steps, for a search with this radius. A block of 3 x 3 cells of this precision
+/// usually covers the circle.
 fn steps_for_radius(radius_m: f64, latitude: f64) -> u32 {
     if radius_m == 0.0 {
         return STEPS_MAX;
@@ -289,8 +290,8 @@ fn steps_for_radius(radius_m: f64, latitude: f64) -> u32 {
         doubled_m *= 2.0;
         steps += 1;
     }
-    // Two steps fewer make the cells large enough in most cases. Near the poles the cells are narrower, so one or two
-    // more steps are subtracted.
+    // Fewer steps give larger cells. Subtracting two is usually enough. Cells near the poles are narrower, so up to
+    // four steps are subtracted there.
     steps -= 2 + i32::from(latitude.abs() > 66.0) + i32::from(latitude.abs() > 80.0);
     steps.clamp(1, STEPS_MAX as i32) as u32
 }

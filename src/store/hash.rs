@@ -171,7 +171,8 @@ impl<'a> HashRef<'a> {
         }
     }
 
-    /// Returns false if no field can have an expiry.
+    /// Returns true if fields may have an expiry. This is a quick check: it can be true even if all expiries were
+    /// removed.
     #[inline]
     pub fn may_have_expiries(self) -> bool {
         match self {

@@ -96,7 +96,8 @@ fn murmur_hash(bytes: &[u8]) -> u64 {
     hash ^ (hash >> SHIFT)
 }
 
-/// Returns the index of the element's register, and the minimum value of this register after the element was added.
+/// Returns the register index and the value for an element. Adding the element raises the register to at least this
+/// value.
 fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur_hash(element);
     let rest = hash >> INDEX_BITS | 1 << (u64::BITS - INDEX_BITS);
@@ -248,8 +249,7 @@ fn raise_sparse_register(
 
 /// Merges neighbouring runs with the same value after a change. `at` is the offset of the run before the changed one.
 fn merge_value_runs(bytes: &mut Vec<u8>, mut at: usize) {
-    /// Number of runs to check: the run before the changed one, up to three runs that replace the changed one, and the
-    /// run after them.
+    /// Number of runs to check. A change splits one run into up to three, and there is one neighbour on each side.
     const RUNS: usize = 5;
     for _ in 0..RUNS {
         let Some(run) = read_run(bytes, at) else { return };
@@ -314,7 +314,7 @@ pub fn pack_registers(registers: &Registers, dense: bool, sparse_bytes_max: usiz
     bytes
 }
 
-/// Raises each register to its value in the HyperLogLog `bytes`, if that value is larger.
+/// Merges the HyperLogLog `bytes` into `registers`. Each register keeps the larger of the two values.
 pub fn merge(registers: &mut Registers, bytes: &[u8]) -> Result<(), CorruptHyperloglog> {
     if is_dense(bytes) {
         for (register, value) in registers.iter_mut().zip(dense_registers(bytes)) {

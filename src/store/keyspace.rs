@@ -22,17 +22,18 @@ pub struct Keyspace {
     observers: RwLock<Observers>,
     /// The packed [`LfuConfig`] if access clocks count accesses, or 0 if they store the time of the last access.
     lfu_config: AtomicU64,
-    /// Additional work after each change of a key, as flags of [`change_flag`]. 0 if there is a log and no client
+    /// Bits of [`change_flag`]. Each bit requests extra work after a key changes. 0 if the log is on and no client
     /// tracks keys.
     change_flags: AtomicU8,
 }
 
 /// Flags of additional work after a change of a key. One load checks all of them.
 mod change_flag {
-    /// At least one client tracks the keys that it reads. Write commands check this flag while they hold the lock of
-    /// the key's slot. Reads are registered under the same lock, so a write command cannot miss a registered read.
+    /// At least one client uses CLIENT TRACKING. A write checks this flag under the lock of the key's slot. A tracked
+    /// read is registered under the same lock, so the write cannot miss it.
     pub const TRACKED: u8 = 1;
-    /// There is no log that numbers the changes of a slot.
+    /// The log is off. Normally, appending a log record increments the slot's sequence number. Without a log, each
+    /// change must do this itself.
     pub const UNLOGGED: u8 = 2;
 }
 
@@ -45,8 +46,8 @@ struct Observers {
     installed: Vec<(u64, Arc<dyn SlotObserver>)>,
 }
 
-/// The registration of an observer. Dropping the registration removes the observer, and waits until no thread calls the
-/// observer.
+/// Guard that keeps an observer installed. Dropping the guard waits for running calls of the observer, and then removes
+/// the observer.
 #[must_use]
 pub struct ObserverRegistration<'a> {
     keyspace: &'a Keyspace,
@@ -59,8 +60,8 @@ impl Drop for ObserverRegistration<'_> {
     }
 }
 
-/// An observer is called before a slot changes. So it can copy the data set as it was when the observer was added.
-/// Commands that only read do not call the observer.
+/// Callbacks that run before a slot changes. They let the observer copy the old data, and so take a snapshot as of the
+/// time when it was added. Read-only commands do not call the observer.
 pub trait SlotObserver: Send + Sync {
     /// Called before the first change of a slot, and possibly again before later changes.
     fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>);
@@ -79,7 +80,7 @@ pub struct DbStats {
     pub expiring_keys: u64,
     /// Bytes of the hash tables, without the entries.
     pub table_bytes: u64,
-    /// Sum of the remaining lifetimes of a sample of the expiring keys. `ttl_sample_count` is the size of the sample.
+    /// Sum of the TTLs of `ttl_sample_count` sampled keys, in milliseconds.
     pub ttl_sample_sum_ms: u64,
     pub ttl_sample_count: u64,
 }
@@ -156,8 +157,8 @@ impl Keyspace {
         self.set_change_flag(change_flag::UNLOGGED, !logged);
     }
 
-    /// Increments the sequence number of a changed slot if there is no log. With a log, the number is incremented only
-    /// when a record is appended, because records are numbered without gaps.
+    /// Increments the sequence number of a changed slot if the log is off. If the log is on, only appending a record
+    /// increments the number, because record numbers must have no gaps.
     #[inline]
     pub fn number_unlogged_change(&self, slot: &mut SlotGuard<'_>) {
         if self.change_flags.load(Ordering::Relaxed) & change_flag::UNLOGGED != 0 {
@@ -190,9 +191,11 @@ impl Keyspace {
         self.database_count
     }
 
-    /// Lowers the bound of all expiry times to `expiry_ms`, if `expiry_ms` is earlier. Must be called for every new
-    /// expiry, but not before the slot of the key is locked. An expiry scan first resets the bound and then visits the
-    /// slots. So either the scan finds the new expiry, or this call lowers the bound after the reset.
+    /// Lowers `earliest_expiry_ms` to `expiry_ms`, if that is earlier. Call this for every new expiry, after locking
+    /// the key's slot.
+    ///
+    /// This order makes a concurrent expiry scan safe. The scan first resets `earliest_expiry_ms` and then visits the
+    /// slots. So either the scan sees the new expiry, or this call comes after the reset.
     #[inline]
     pub fn update_earliest_expiry(&self, expiry_ms: u64) {
         if expiry_ms < self.earliest_expiry_ms.load(Ordering::Relaxed) {
@@ -200,8 +203,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns true if a key may have expired by `now_ms`. In this case the bound is reset. The caller must scan all
-    /// slots and call [`Keyspace::update_earliest_expiry`] for the expiries that remain.
+    /// Returns true if a key may have expired by `now_ms`, and in this case resets `earliest_expiry_ms`. The caller
+    /// must then scan all slots and report the remaining expiries to [`Keyspace::update_earliest_expiry`].
     pub fn begin_expiry_scan(&self, now_ms: u64) -> bool {
         self.earliest_expiry_ms.load(Ordering::Relaxed) < now_ms && {
             self.earliest_expiry_ms.store(NO_EXPIRY_MS, Ordering::Relaxed);

@@ -55,8 +55,8 @@ struct FreeQueueState {
 /// The only queue of the process.
 pub static LAZYFREE_QUEUE: std::sync::LazyLock<LazyFreeQueue> = std::sync::LazyLock::new(LazyFreeQueue::default);
 
-/// Frees an entry that was removed from its table: a large one in the background, any other at once. Returns the number
-/// of bytes that are left to the background thread.
+/// Frees an entry that was removed from its table. A large entry is queued for the background thread, and its size in
+/// bytes is returned. A small entry is freed at once, and 0 is returned.
 #[inline]
 pub fn free_entry(entry: impl Into<Option<Entry>>) -> usize {
     entry.into().map_or(0, |entry| if is_large_entry(&entry) { queue_entry(entry) } else { 0 })
@@ -70,8 +70,8 @@ pub fn free_entry_lazily(entry: Entry) {
     }
 }
 
-/// Yields the processor if the lazyfree thread has used up its time slice. Does nothing in other threads. Called
-/// between the parts of a large object while it is dropped. The lazyfree thread must not hold a lock here.
+/// Yields the processor if the lazyfree thread has used up its time slice. Does nothing in other threads. Destructors
+/// of large objects call this regularly. The lazyfree thread must not hold a lock during the call.
 #[inline]
 pub fn yield_if_due() {
     if let Some(mut time_slice) = FREEING.get() {

@@ -16,7 +16,8 @@ impl LcsMatch {
     }
 }
 
-/// The length of the longest common subsequence for each pair of a prefix of `first` and a prefix of `second`.
+/// Dynamic programming table. Cell (i, j) is the length of the longest common subsequence of `first[..i]` and
+/// `second[..j]`.
 pub struct LcsTable<'a> {
     first: &'a [u8],
     second: &'a [u8],

@@ -34,12 +34,11 @@ const COUNTED_NODE_BYTES_MAX: usize = 8192;
 /// Size limits of a node for the values -1 to -5 of `list-max-listpack-size`, in bytes.
 const NODE_BYTES: [usize; 5] = [4096, 8192, 16_384, 32_768, 65_536];
 
-/// Minimum length of an element that is stored in a plain node, in bytes. Set by DEBUG QUICKLIST-PACKED-THRESHOLD. 0
-/// means that only elements above the size limit of a node are stored in plain nodes.
+/// Elements of at least this many bytes get a plain node: a node of their own, without a listpack. If 0, only elements
+/// above the node size limit get one. Set by DEBUG QUICKLIST-PACKED-THRESHOLD.
 static PLAIN_BYTES_MIN: AtomicUsize = AtomicUsize::new(0);
 
-/// Sets the minimum length of an element that is stored in a plain node, in bytes. 0 restores the default. For tests
-/// only.
+/// Sets the length in bytes from which an element gets a node of its own. 0 restores the default. For tests only.
 pub fn set_plain_threshold(bytes: usize) {
     PLAIN_BYTES_MIN.store(bytes, Ordering::Relaxed);
 }
@@ -68,7 +67,7 @@ impl ListLimits {
         bytes <= self.bytes && count <= self.count
     }
 
-    /// Returns true if an element must have a plain node, which contains no other element.
+    /// Returns true if the element is so long that it needs a node of its own (a plain node).
     #[inline]
     pub fn is_large_element(&self, text: &[u8]) -> bool {
         match PLAIN_BYTES_MIN.load(Ordering::Relaxed) {
@@ -105,8 +104,8 @@ impl<'a> ListRef<'a> {
         }
     }
 
-    /// Calls `visit` with each index and element, starting at `first`, until `visit` returns false. If `backwards` is
-    /// true, the next element is the one nearer to the head.
+    /// Calls `visit` with each index and element, starting at `first`, until `visit` returns false. Moves towards the
+    /// head if `backwards` is true, else towards the tail.
     pub fn visit(self, first: usize, backwards: bool, mut visit: impl FnMut(usize, Element<'_>) -> bool) {
         match self {
             ListRef::Large(list) => list.visit(first, backwards, visit),
@@ -213,7 +212,7 @@ impl<'e> ListMut<'e> {
         }
     }
 
-    /// Converts a large list to a packed one if a single node is left that is at most half full.
+    /// Converts a large list to a packed list if it has only one node, and this node is at most half full.
     fn convert_if_small(&mut self) {
         if self.is_large()
             && let Some(list) = self.entry.view().downcast_large::<LargeList>().single_listpack()
@@ -370,8 +369,7 @@ impl ListBuilder {
         self.list.push(Side::Tail, text, &self.limits);
     }
 
-    /// Appends the elements of a listpack in the format of files as one node. Returns false if the listpack is invalid
-    /// or empty.
+    /// Appends a listpack in RDB format as one node. Returns false if the listpack is invalid or empty.
     pub fn push_listpack(&mut self, framed: &[u8]) -> bool {
         let list = unframe(framed).map(Listpack::new).filter(|list| framed.len() <= BYTES_MAX && !list.is_empty());
         if let Some(list) = list {

@@ -31,7 +31,8 @@ pub mod edit;
 pub const HEADER_BYTES: usize = 2;
 /// A listpack without elements.
 pub const EMPTY: [u8; HEADER_BYTES] = [0; HEADER_BYTES];
-/// Maximum size of a listpack in bytes. Lengths have 32 bits, and an edit moves all bytes behind the changed element.
+/// Maximum size of a listpack in bytes. The limit keeps lengths within 32 bits, and bounds the bytes that one edit
+/// moves.
 pub const BYTES_MAX: usize = 1 << 30;
 
 /// Size of the field with the total size, at the start of a listpack in a file.
@@ -186,7 +187,8 @@ fn back_length_bytes(len: usize) -> usize {
     }
 }
 
-/// A text to search for, and its value if listpacks store it as an integer.
+/// A text to search for in a listpack. If the text is an integer, the parsed number is kept too, because listpacks
+/// store it as a number.
 #[derive(Clone, Copy)]
 pub struct Needle<'a> {
     text: &'a [u8],
@@ -333,7 +335,7 @@ impl<'a> Listpack<'a> {
         self.0.len() + FRAME_BYTES
     }
 
-    /// Returns the listpack in the format of files.
+    /// Returns the listpack in RDB format, with the total size and the end byte.
     pub fn framed(self) -> Vec<u8> {
         let total = (self.framed_bytes() as u32).to_le_bytes();
         [&total[..], self.0, &[END_BYTE]].concat()
@@ -516,8 +518,8 @@ impl DoubleEndedIterator for ListpackIter<'_> {
     }
 }
 
-/// Returns the bytes of a listpack in memory, given its bytes in a file. Returns `None` unless all elements are valid.
-/// So later readers find the same elements forwards and backwards.
+/// Validates a listpack in RDB format, and returns it without the total size and the end byte. Returns `None` if any
+/// part is invalid. A valid listpack yields the same elements forwards and backwards.
 pub fn unframe(framed: &[u8]) -> Option<&[u8]> {
     let (total, rest) = framed.split_first_chunk::<TOTAL_LENGTH_BYTES>()?;
     let (end, bytes) = rest.split_last()?;

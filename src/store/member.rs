@@ -8,7 +8,7 @@
 //! allocation  the string; if the length does not fit into 16 bits, its length as 8 bytes before it
 //! ```
 //! All allocations have even addresses of at most 48 bits. No word is zero, so an `Option<Member>` is one word, too.
-//! If the allocation always contained the length, a string of 16 bytes would need the next size class of the allocator.
+//! Keeping the length in the word saves memory: a string of 16 bytes fits into an allocation of 16 bytes.
 
 #![allow(unsafe_code)]
 

@@ -12,11 +12,12 @@
 //! a quarter, so the load of a growing segment stays between 0.67 and 0.89. Segments with few items shrink, or are
 //! merged with their buddy, the segment whose prefix differs only in the last bit.
 //!
-//! The home group of an item is selected by the rest of its position, scaled to the number of groups. So the groups are
-//! in hash order in segments of any size. That is why a scan can use a position as its cursor: the cursor stays valid
-//! when segments grow, shrink, split or merge. If the home group is full, an item is stored in the next group that has
-//! an empty place. The first group follows the last one. Each full group that an item skips in this way counts the
-//! item. A search ends at the first group whose count is zero.
+//! The position bits after the prefix, scaled to the number of groups, select the home group of an item. So the groups
+//! are in hash order in segments of any size. A scan can therefore use a position as its cursor. The cursor stays valid
+//! when segments grow, shrink, split or merge.
+//!
+//! If its home group is full, an item goes to the next group with an empty place, wrapping around at the end. Each
+//! skipped group increments its overflow count. A search ends at the first group with an overflow count of zero.
 //!
 //! The table does not store hashes. Methods that move items need a function that returns the hash of an item. A table
 //! belongs to one collection and is guarded by the lock of its slot.
@@ -25,23 +26,24 @@ use super::buckets::prefetch_two_lines;
 use super::lazyfree;
 use crate::base::random::Rng;
 
-/// Places per group. For items of 8 bytes, the items, a tag of one byte each and the overflow count fill two cache
-/// lines.
+/// Maximum number of items in a group. 14 items of 8 bytes, their one-byte tags and the overflow count fill exactly two
+/// cache lines.
 const GROUP_PLACES: usize = 14;
 /// Number of groups at which a full segment is split instead of enlarged.
 const SEGMENT_GROUPS_MAX: usize = 64;
 /// A segment shrinks if its groups have fewer items than this on average.
 const GROUP_ITEMS_MIN: usize = 4;
-/// Two buddies are merged if they have at most this many items together: half as many as a full segment.
+/// Maximum number of items in a merged segment: half of a full segment. Two segments are merged only if they fit this
+/// limit together.
 const MERGED_ITEMS_MAX: usize = items_max(SEGMENT_GROUPS_MAX) / 2;
-/// A split that doubles the directory needs at least this many items per segment on average. With fewer items, too many
-/// of them have the same prefix, and the segment grows beyond 64 groups instead.
+/// Minimum average number of items per directory entry for doubling the directory. If a segment is full at a lower
+/// average, the hashes are distributed unevenly. The segment then grows beyond 64 groups instead of splitting.
 const SPLIT_AVERAGE_MIN: usize = 64;
 /// Number of bits of an item's position.
 const POSITION_BITS: u32 = 48;
 /// Length of the longest prefix of a segment, in bits.
 const DEPTH_MAX: u32 = 26;
-/// Number of random places that `sample` tries. If all of them are empty, `sample` returns the next item that it finds.
+/// Number of random places that `sample` tries. If all are empty, it falls back to a linear search.
 const SAMPLE_TRIES: u32 = 1000;
 /// Maximum number of groups that a scan reads for each requested item.
 const SCAN_GROUPS_PER_ITEM: usize = 10;
@@ -75,7 +77,8 @@ struct TableSegment<T> {
 
 #[derive(Clone)]
 struct ItemGroup<T> {
-    /// The lowest byte of each item's hash, but at least 1. 0 for an empty place.
+    /// One tag per place: the lowest byte of the item's hash. The tag 0 marks an empty place, so a hash byte of 0 is
+    /// stored as 1.
     tags: [u8; GROUP_PLACES],
     /// Number of items that skipped this group because the group was full, and are stored in a later group.
     overflow_count: u16,
@@ -111,7 +114,7 @@ const fn items_max(groups: usize) -> usize {
     groups * 25 / 2
 }
 
-/// Returns the smallest segment size, in groups, that is not full with this number of items.
+/// Returns the smallest segment size, in groups, with room for more than `items` items.
 fn group_count_for(items: usize) -> usize {
     let mut count = 1;
     while items_max(count) <= items {
@@ -158,8 +161,8 @@ impl<T: TableItem> TableSegment<T> {
         ((u128::from(within) * self.groups.len() as u128) >> self.position_bits()) as usize
     }
 
-    /// Returns the first position above all positions whose home is `group`. For the last group, this is the start of
-    /// the next segment.
+    /// Returns the exclusive end of the range of hash positions that map to `group`. For the last group, this is the
+    /// start of the next segment.
     fn home_group_end(&self, group: usize) -> u64 {
         let within = ((group as u128 + 1) << self.position_bits()).div_ceil(self.groups.len() as u128);
         (u64::from(self.prefix) << self.position_bits()) + within as u64
@@ -170,7 +173,7 @@ impl<T: TableItem> TableSegment<T> {
         if group + 1 == self.groups.len() { 0 } else { group + 1 }
     }
 
-    /// Iterates over the groups that can contain items whose home is `group`.
+    /// Iterates over `group`, and then over the following groups into which its items may have overflowed.
     fn overflow_chain(&self, group: usize) -> impl Iterator<Item = usize> + '_ {
         let mut at = Some(group);
         std::iter::from_fn(move || {
@@ -449,7 +452,7 @@ impl<T: TableItem> MemberTable<T> {
     fn shrink_if_sparse(&mut self, index: usize, hash_of: impl Fn(&T) -> u64) {
         let segment = &self.segments[index];
         let (len, groups) = (segment.len as usize, segment.groups.len());
-        // Only every 16th removal checks the buddy, because the buddy's memory is probably not in the cache.
+        // Checks for a merge only at every 16th length, because reading the other segment probably causes a cache miss.
         if segment.depth > 0 && len <= MERGED_ITEMS_MAX && len.is_multiple_of(16) {
             let buddy = self.segment_of(u64::from(segment.prefix ^ 1) << segment.position_bits());
             let other = &self.segments[buddy];
@@ -523,9 +526,11 @@ impl<T: TableItem> MemberTable<T> {
         (first..self.segments.len()).chain(0..first).find_map(|segment| self.segments[segment].iter().next())
     }
 
-    /// Returns a segment and a random group in it. All groups of the table have the same probability. A segment with
-    /// several directory entries is selected more often. To compensate, the group number is drawn from a larger range.
-    /// If the segment has no group with this number, the group is `None`.
+    /// Tries to pick a random group, with equal probability for all groups. Returns the indexes of the segment and the
+    /// group. If the group is `None`, the caller must try again.
+    ///
+    /// This is rejection sampling. A segment with several directory entries is picked more often. To compensate, its
+    /// group index is drawn from a larger range, and indexes beyond its last group give `None`.
     #[inline]
     fn random_group(&self, rng: &mut Rng) -> (usize, Option<usize>) {
         if self.directory.is_empty() {
@@ -550,7 +555,7 @@ impl<T: TableItem> MemberTable<T> {
         while from < END && visited < count.max(1) && groups_left > 0 && self.len > 0 {
             let segment = &self.segments[self.segment_of(from)];
             let end = segment.home_group_end(segment.home_group(from));
-            // `end` is rounded up, so the home of some items below `end` can be the next group.
+            // `end` is rounded up, so the range `from..end` may reach into the next group.
             for home in segment.home_group(from)..=segment.home_group(end - 1) {
                 for group in segment.overflow_chain(home) {
                     for item in segment.groups[group].items.iter().flatten() {

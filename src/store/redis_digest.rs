@@ -1,7 +1,7 @@
 //! The digest of a value as Redis and Valkey compute it, for DEBUG DIGEST-VALUE. `redis-cli --cluster fix` compares the
 //! digests of different nodes.
 //!
-//! Contains whether the key has an expiry, but not the time of the expiry, and no expiry of hash fields.
+//! The digest depends on whether the key has an expiry. It ignores the expiry time and the expiries of hash fields.
 
 use super::collection::ValueType;
 use super::entry::EntryRef;

@@ -33,7 +33,7 @@ use crate::base::lock_order::{self, LockRank};
 /// The number of a database, below the value of the `databases` directive.
 pub type DbIndex = u16;
 
-/// A flag of a transaction. It becomes true when a key that the transaction watches changes.
+/// Flag of a transaction that uses WATCH. It becomes true when a watched key changes.
 pub type WatchFlag = Arc<AtomicBool>;
 
 /// Value of [`Db::earliest_expiry_ms`] if no key expires.
@@ -82,7 +82,8 @@ pub struct Db {
     expiring_keys: u32,
     /// The number of the database. This field uses padding bytes, so it does not enlarge the struct.
     index: DbIndex,
-    /// The state of the slot. Only used in database 0. This field uses padding bytes, too.
+    /// State of the whole slot. Only valid in database 0. It is stored here because it fits into the padding of this
+    /// struct.
     slot_state: SlotState,
 }
 
@@ -139,7 +140,8 @@ impl Db {
         self.earliest_expiry_ms
     }
 
-    /// Sets the lower bound of the expiry times. The expiry cycle calls this when it has checked all entries.
+    /// Sets the lower bound of the expiry times. The expiry cycle resets the bound before a scan, and sets the new
+    /// bound afterwards.
     pub fn set_earliest_expiry_ms(&mut self, bound_ms: u64) {
         self.earliest_expiry_ms = bound_ms;
     }
@@ -229,8 +231,8 @@ struct ExtraSlotData {
     interested_clients: Option<Box<InterestedClients>>,
 }
 
-// A small database usually has at most one key per slot. Each of these keys needs its own `ExtraSlotData`, so the
-// struct must be small.
+// Keep this struct small. In a small database other than 0, most keys are alone in their slot. So each key costs one
+// `ExtraSlotData`.
 const _: () = assert!(size_of::<ExtraSlotData>() == 64);
 
 /// The clients that must be notified when a key changes: transactions that watch the key, and clients that are blocked
@@ -303,8 +305,8 @@ impl SlotData {
         self.db0.table.prefetch_entry(hash);
     }
 
-    /// Returns the probable entry of a key in database 0 if it is a collection. Only a part of the hash is compared,
-    /// not the key.
+    /// Looks up `hash` in database 0 and returns the entry if it is a collection. The entry may belong to another key,
+    /// because only a part of the hash is compared.
     #[inline]
     pub fn probable_collection(&self, hash: u64) -> Option<EntryRef<'_>> {
         self.db0.table.probable_entry(hash).filter(|entry| !entry.is_string())
@@ -463,8 +465,9 @@ impl Slot {
     /// Prefetches the home bucket of a key in database 0, without the lock.
     #[inline]
     pub fn prefetch_home_bucket(&self, hash: u64) {
-        // SAFETY: the slot lives as long as `self`. No reference to data that the lock guards is created on the way to
-        // the buckets. The lock's holder replaces the buckets only with `Db::replace` and `Buckets::replace`.
+        // SAFETY: the slot lives as long as `self`. The buckets are reached through raw pointers only, so no reference
+        // to lock-guarded data is created. The lock's holder replaces the buckets only with `Db::replace` and
+        // `Buckets::replace`.
         unsafe {
             let table = addr_of!((*self.data.get()).db0.table);
             Buckets::prefetch_home_bucket(EntryTable::current_buckets(table), hash);

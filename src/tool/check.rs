@@ -150,7 +150,7 @@ pub fn check(path: &Path, mode: CheckMode, progress: &mut ProgressBar) -> Result
         }
     }
     report.damaged_slots = damaged.len() as u64;
-    // If the journal cannot be read, only the journal may be damaged, and the data of the slots may be complete.
+    // Drop slots only if the journal is readable. With an unreadable journal, even intact slots can appear damaged.
     let is_dropping = mode == CheckMode::DropDamaged && offline_log.journal.is_ok() && !damaged.is_empty();
     if is_dropping {
         let dropped = offline_log.drop_slots(damaged.iter().map(|(slot, _)| *slot));
@@ -165,7 +165,7 @@ pub fn check(path: &Path, mode: CheckMode, progress: &mut ProgressBar) -> Result
 }
 
 fn check_journal(journal: &RecoveredJournal, repair: bool, report: &mut CheckReport) {
-    // If a truncation drops no bytes, the file already ends at this position.
+    // A truncation of 0 bytes changes nothing, so it is not reported.
     for truncation in journal.truncations.iter().filter(|truncation| truncation.dropped_bytes > 0) {
         report.torn_tails += 1;
         if repair {

@@ -15,7 +15,7 @@ pub mod restore;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ToolStatus {
     Intact,
-    /// Some data is missing: a torn tail, or damaged slots that the user wanted to leave out.
+    /// Some data is missing: a crash cut off the end of a file, or the user chose to skip damaged slots.
     Incomplete,
     Damaged,
 }

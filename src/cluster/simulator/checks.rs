@@ -37,7 +37,7 @@ impl World {
         (0..self.machines.len()).find(|id| self.accepts_writes_to(*id, slot))
     }
 
-    /// Finds the machines that claim slots of this one. Called after each change of its slots.
+    /// Updates `rivals` with the machines that claim a slot of machine `id`. Called after each change of its slots.
     pub fn find_rivals(&mut self, id: MachineId) {
         self.rivals.retain(|(one, other)| ![*one, *other].contains(&id));
         let slots_of = |id: MachineId| self.machines[id].state.as_ref().map(|state| &state.myself().slots);

@@ -11,7 +11,7 @@ const FULL_SYNC_MS: std::ops::Range<u64> = 2000..6000;
 pub struct Data {
     /// Replication id. Machines with the same id have the same data up to the lower offset. 0 if there is no data.
     id: u64,
-    /// The id until this machine or its primary was promoted, and the offset at that time.
+    /// The replication id before the last promotion of this machine or its primary, and the offset at that promotion.
     previous: (u64, u64),
     pub offset: u64,
     /// `None` on a primary.

@@ -43,7 +43,7 @@ fn start_cluster(node_count: usize, looks_like_redis: bool) -> World {
             .map(|(other, (name, role))| format!("{name} {}{role}\n", if other == id { "myself," } else { "" }));
         world.install_config(id, lines.collect());
     }
-    // The timers of the first processes must be older than the new processes.
+    // Advance the time, so that the new processes ignore the pending timers of the killed processes.
     world.run(1);
     (0..node_count).for_each(|id| world.start(id));
     world.run(NODE_TIMEOUT_MS + 1000);

@@ -13,7 +13,7 @@
 //! | `network` | connections, delays and interruptions |
 //! | `data` | replication, with full and partial syncs |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `scenarios`, `single_node`, `traffic` | the tests |
+//! | `random_failures`, `scenarios`, `single_node`, `large_clusters` | the tests |
 
 mod checks;
 mod data;

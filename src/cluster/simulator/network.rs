@@ -12,11 +12,11 @@ use crate::cluster::wire;
 
 /// An attempt to connect to a machine that does not answer fails after this time.
 const CONNECT_TIMEOUT_MS: u64 = 1000;
-/// If the network is interrupted, a machine notices after this time that the other one has closed a connection.
+/// Time until a machine notices that its peer has closed a connection, if the network between them is interrupted.
 const CLOSE_TIMEOUT_MS: u64 = 60_000;
 const LATENCY_MS: u64 = 2;
-/// Only messages from and to this number of machines are encoded and decoded. The last heartbeats of all connections of
-/// a large cluster would not fit into memory.
+/// Number of machines that use the real wire format. Messages between the other machines are only cloned. Encoding
+/// stores the last heartbeats of each connection, which needs too much memory in a large cluster.
 pub const ENCODING_MACHINES: usize = 10;
 
 /// One end of a connection: a machine, and the id of the connection in its process.
@@ -31,14 +31,14 @@ pub struct Network {
     pub cut: BTreeSet<(MachineId, MachineId)>,
     /// Latency from one machine to another, if it is not [`LATENCY_MS`].
     pub latencies_ms: BTreeMap<(MachineId, MachineId), u64>,
-    /// Messages that wait until the network works again, by the end that has sent them.
+    /// Messages that wait until the network works again. The key is the sending end of the connection.
     stalled: BTreeMap<End, Vec<Message>>,
     /// Time when the last message of a connection arrives. Later messages must not arrive earlier.
     arrivals_ms: BTreeMap<End, u64>,
     heartbeats: BTreeMap<End, ShortHeartbeats>,
     /// Number of bytes that the first [`ENCODING_MACHINES`] have sent.
     pub sent_bytes: u64,
-    /// Number of messages that these machines have sent.
+    /// Number of messages that the first [`ENCODING_MACHINES`] have sent.
     pub sent_messages: u64,
     /// If true, all messages except heartbeats arrive twice.
     pub duplicates: bool,

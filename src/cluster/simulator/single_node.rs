@@ -15,8 +15,7 @@ const NOW_MS: u64 = 1_000_000;
 /// This node is a replica of node 1.
 const REPLICA: usize = 7;
 
-/// Returns the state of the node `myself`, which knows the nodes `known`. Each primary has the epoch and the slot that
-/// are equal to its number.
+/// Returns the state of the node `myself`, which knows the nodes `known`. Primary N has epoch N and owns slot N.
 fn node(myself: usize, known: &[usize]) -> ClusterState {
     let line = |number: &usize| {
         let (id, myself) = (id_of(*number), if *number == myself { "myself," } else { "" });
@@ -83,7 +82,7 @@ fn epochs_stay_with_their_nodes_if_two_nodes_swap_addresses() {
     assert_eq!(epochs, [1, 2, 3]);
 }
 
-/// A node that accepts connections and closes them must not cause a new connection for each closed one.
+/// A peer may accept connections and close them at once. This must not cause a fast loop of reconnects.
 #[test]
 fn a_broken_connection_is_not_opened_again_before_the_next_tick() {
     let mut state = node(1, &[1, 2]);

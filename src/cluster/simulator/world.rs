@@ -15,7 +15,7 @@ use crate::cluster::{ClusterState, NodeId, Settings};
 const TICK_MS: u64 = 100;
 pub const PORT: u16 = 7000;
 const START_MS: u64 = 1_700_000_000_000;
-/// The clock of a machine is faster or slower than the right time by at most this many millionths.
+/// Maximum clock drift of a machine in either direction, in parts per million.
 const CLOCK_DRIFT_MAX: i64 = 10_000;
 
 pub type MachineId = usize;
@@ -47,12 +47,12 @@ pub struct Machine {
     missed_inputs: Vec<Input>,
     /// Time when the process started. Events of earlier processes are dropped.
     started_ms: u64,
-    /// By how many millionths the clock is too fast.
+    /// Clock drift in parts per million. Positive if the clock is too fast.
     pub clock_drift: i64,
     pub data: Data,
     /// Slots of which all keys have moved to another node.
     pub moved_slots: BTreeSet<SlotId>,
-    /// On the clock of the machine.
+    /// End of the write pause, on the clock of this machine.
     pub writes_paused_until_ms: u64,
     /// True if an operator has forced this replica to become the primary.
     pub may_lose_data: bool,
@@ -66,7 +66,7 @@ pub struct World {
     events: BinaryHeap<Reverse<(u64, u64, usize)>>,
     pending: BTreeMap<usize, Event>,
     next_event: usize,
-    /// Machines that claim a common slot. Only such machines can accept writes for one slot.
+    /// Pairs of machines that claim the same slot. Only these pairs are checked for conflicting writes.
     pub rivals: Vec<(MachineId, MachineId)>,
     /// The votes of each node.
     pub votes: BTreeSet<(NodeId, u64)>,

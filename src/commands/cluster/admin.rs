@@ -138,9 +138,8 @@ pub fn set_config_epoch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 // ---- slots --------------------------------------------------------------------------------------------------------
 
-/// Adds the slot `number` to `slots`. If `removes` is true, the command will remove the owners of `slots`, so a slot
-/// without an owner is an error. If `removes` is false, the command will assign `slots` to this node, so a slot with an
-/// owner is an error.
+/// Checks the slot `number` and adds it to `slots`. For DELSLOTS (`removes` is true), the slot must have an owner. For
+/// ADDSLOTS, it must be unassigned.
 fn add_checked(state: &ClusterState, slots: &mut SlotSet, number: i64, removes: bool) -> AdminResult {
     let slot = slot_from(Some(number)).ok_or("Invalid or out of range slot")?;
     match (removes, state.owner(slot)) {
@@ -241,8 +240,8 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     let has_keys = cx.keyspace.slot_len_in_all_databases(slot) > 0;
     if cx.keyspace.slots.skipped_busy_slot {
-        // The scan skipped the slot, because a long command has locked the slot. So it is unknown if the slot has keys,
-        // and this command must run again.
+        // A long command holds the slot lock, so the keys were not counted. Change nothing now: this command must run
+        // again.
         return Ok(());
     }
     administer(cx, |state| state.set_slot(slot, change, has_keys))

@@ -37,7 +37,7 @@ fn error(text: impl AsRef<str>) -> ReplyError {
     ReplyError::Text(format!("ERR {}", text.as_ref()).into())
 }
 
-/// Parses the id of a node. If `text` is not a valid id, the error text begins with `unknown`.
+/// Parses a node id. The parameter `unknown` is the start of the error message for an invalid id.
 fn parse_id(text: &[u8], unknown: &str) -> Result<NodeId, ReplyError> {
     NodeId::parse(text).ok_or_else(|| error(format!("{unknown} {}", String::from_utf8_lossy(text))))
 }

@@ -9,8 +9,8 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::redirect::endpoint;
 use crate::resp::ReplyWriter;
 
-/// Returns the replication offset of a node. The cluster state has the offsets of other nodes only. The offset of this
-/// node is the end of its replication stream.
+/// Returns the replication offset of a node: from the replication stream for this node, and from the cluster state for
+/// other nodes.
 fn offset_of(cx: &Cx<'_>, state: &ClusterState, key: NodeKey) -> u64 {
     if key == state.my_key() { cx.engine().feeds.replication_stream.end() } else { state.node(key).offset }
 }

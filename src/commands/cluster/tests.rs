@@ -28,7 +28,7 @@ fn node(databases: u32) -> TestServer {
     }
     assert!(state.is_ok());
     server.engine.cluster.start(state, Box::new(NoConnections));
-    // `cluster.start` does not publish the permission to write. The first change of the cluster state publishes it.
+    // Trigger a state change. After `cluster.start`, the node accepts writes only from the first state change on.
     server.engine.administer_cluster(ClusterState::save);
     server
 }

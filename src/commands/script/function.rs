@@ -19,8 +19,8 @@ fn to_reply_error(error: String) -> ReplyError {
     ReplyError::Bytes(error.into_bytes())
 }
 
-/// Changes the libraries with `work`. This counts as a change of the data set. Only the replicas receive the command
-/// `args`. The log receives no effect, because libraries belong to no slot.
+/// Calls `work` to change the libraries, and counts one change of the data set. Sends the command `args` to the
+/// replicas. The command is not logged, because each log record belongs to a slot and libraries have none.
 fn change_libraries<R>(
     cx: &mut Cx<'_>,
     args: &[&[u8]],

@@ -120,7 +120,7 @@ fn append_error(error: StreamAppendError) -> ReplyError {
 struct XaddResult {
     id: StreamId,
     removed: u64,
-    /// Exact trimming that leaves the same entries as the trimming of the call.
+    /// Exact MAXLEN or MINID that reproduces the trimming on replicas and in a replay.
     trimmed_to: Option<TrimStrategy>,
 }
 

@@ -12,7 +12,7 @@ use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;
 use crate::store::stream::{ClaimOptions, ClaimResult, ConsumerGroup, ConsumerId, Stream, StreamEntries, StreamId};
 
-/// XAUTOCLAIM checks at most this number of pending entries for each entry that it may claim.
+/// XAUTOCLAIM checks at most `COUNT * ENTRIES_PER_CLAIM` pending entries.
 const ENTRIES_PER_CLAIM: usize = 10;
 /// Maximum COUNT of XAUTOCLAIM, as in Redis.
 const CLAIMS_MAX: i64 = i64::MAX / 16;

@@ -1,8 +1,9 @@
-//! Effects of XREADGROUP, XCLAIM and XAUTOCLAIM.
+//! Effects of XREADGROUP, XCLAIM and XAUTOCLAIM: the commands that are logged and replicated in their place.
 //!
-//! The results of these commands depend on the time and on the existing entries. So the effect is XCLAIM with FORCE,
-//! which sets the consumer, the delivery time and the number of deliveries. XCLAIM works only for entries that exist.
-//! If a pending entry was deleted from the stream, the effect is XACK.
+//! The original commands depend on the time and on the existing entries, so a replay could have another result.
+//!
+//! - A delivered entry becomes XCLAIM with FORCE, which sets the consumer, the delivery time and the delivery count.
+//! - A pending entry that was deleted from the stream becomes XACK, because XCLAIM works only for existing entries.
 
 use crate::base::number::DecimalText;
 use crate::execution::Cx;
@@ -37,8 +38,8 @@ impl GroupPosition {
 }
 
 impl ConsumerRef<'_> {
-    /// Returns the maximum log space for the effects of `entries` entries. If `one_each` is true, each entry can need
-    /// its own effect.
+    /// Returns the maximum log space in bytes for claiming this number of entries. If `one_each` is true, assumes a
+    /// separate logged command for each entry.
     pub fn effect_bytes(&self, entries: usize, one_each: bool) -> usize {
         let effects = if one_each { entries } else { entries / IDS_PER_EFFECT_MAX } + 3;
         let names = self.key.len() + self.group.len() + self.consumer.len();

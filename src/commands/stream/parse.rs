@@ -67,15 +67,15 @@ pub fn no_group_error(key: &[u8], group: &[u8], after: &str) -> ReplyError {
     quote_two(["NOGROUP No such key '", "' or consumer group '", after], key, group)
 }
 
-/// Returns an error that contains two arguments between `texts`.
+/// Returns an error with the text `texts[0] + first + texts[1] + second + texts[2]`.
 pub fn quote_two(texts: [&str; 3], first: &[u8], second: &[u8]) -> ReplyError {
     let (first, second) =
         (ReplyError::with_quoted_bytes(texts[0], first, texts[1]), ReplyError::with_quoted_bytes("", second, texts[2]));
     ReplyError::Bytes([first.bytes(), second.bytes()].concat())
 }
 
-/// Returns true during the replay of effects, when `now_ms` is 0. All times and IDs in effects are valid, even if they
-/// are in the future.
+/// Returns true if the command is replayed from the log. A replay sets `now_ms` to 0. It must accept all times and IDs,
+/// even those in the future.
 pub fn is_replay(now_ms: u64) -> bool {
     now_ms == 0
 }

@@ -169,8 +169,8 @@ impl<'a> XreadRequest<'a> {
             BlockTimeout::Until(deadline_ms) => Some(deadline_ms),
             BlockTimeout::Forever => None,
         };
-        // The call runs again when the client is unblocked. `$` and `+` would then mean other IDs. So the call gets the
-        // ID after which it reads now, in place of `$` or `+`.
+        // Replace `$` and `+` by the current start IDs. The command runs again when the client is unblocked, and by
+        // then these symbols would mean later IDs.
         let mut call = args.to_vec();
         let texts: Vec<_> = starts
             .iter()

@@ -33,7 +33,8 @@ impl Aggregate {
         match self {
             // The sum of infinities with different signs is 0.
             Aggregate::Sum => number_or_zero(one + other),
-            // Keeps `one` if `other` is equal (0 and -0) or not a number (infinity with weight 0).
+            // The comparisons keep `one` in two special cases: 0 versus -0, and if `other` is NaN (infinity times
+            // weight 0).
             Aggregate::Min if other < one => other,
             Aggregate::Max if other > one => other,
             Aggregate::Min | Aggregate::Max => one,

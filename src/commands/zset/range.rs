@@ -42,7 +42,8 @@ impl<'a> RangeSpec<'a> {
         }
     }
 
-    /// Returns the ranks inside the bounds. If `reversed` is true, ranks in the bounds count from the end.
+    /// Converts the range to ascending ranks in `zset`. If `reversed` is true, `RangeSpec::Ranks` counts from the last
+    /// member.
     fn ranks(&self, zset: ZsetRef<'_>, reversed: bool) -> Range<u64> {
         match self {
             RangeSpec::Ranks(start, end) => {

@@ -3,9 +3,9 @@
 //! A scan locks one slot at a time, and only for a limited number of entries. If the command already holds slots, the
 //! scan uses these slots and locks no others. Flushing and swapping need all slots.
 //!
-//! A scan removes the expired keys that it finds. If it locks the slots itself, it propagates each DEL at once,
-//! because the slot is unlocked before the command ends. Otherwise it adds the DEL to the effects of the command,
-//! after earlier effects of the same slot.
+//! A scan removes the expired keys that it finds. It must propagate each DEL before the slot is unlocked. So if the
+//! scan locked the slot, it propagates the DEL at once. If the command holds the slot, the DEL is appended to the
+//! command's pending effects.
 
 use super::CommandKeyspace;
 use crate::base::hash::KeyHasher;
@@ -292,9 +292,9 @@ impl CommandKeyspace<'_> {
                         self.notifications.signal_key_as_ready(index, &key);
                     }
                 } else if held(other).is_some() {
-                    // The key is missing before the swap and expired after it. So a transaction that watches the key
-                    // must not see a change. The expired key is removed before the swap, because a later removal would
-                    // count as a change. Blocked clients check the key when they are served.
+                    // The swap would replace a missing key with an expired key. For WATCH, this is no change, but a
+                    // later removal of the expired key would be one. So a watched key is removed before the swap.
+                    // Blocked clients check the key when they are served.
                     if slot.watched_keys().any(|watched| watched == (index, &key[..])) {
                         self.db = other;
                         self.delete_expired_keys(id, &[key]);

@@ -46,8 +46,8 @@ impl KnownKeys {
         }
     }
 
-    /// Returns the location of a key. Only checks the next key, the key that was found last, and the first key. So the
-    /// result can be `None` for a known key.
+    /// Returns the cached location of a key. For speed, checks only three entries: the last match, the entry after it,
+    /// and the first entry. Returns `None` for all other keys.
     #[inline]
     pub fn find(&self, key: &[u8]) -> Option<KeyLocation> {
         if let Some((address, location)) = self.only

@@ -3,7 +3,8 @@
 //! The state of a slot is stored beside its lock, so the state cannot change while a command holds the slot.
 //! [`LockedSlots::unserved_slot`] reads the state after the command has locked its slots and before the handler runs.
 //!
-//! Observers see each slot before the command changes it. No observer is added while a command runs.
+//! Observers, such as a running snapshot, see each slot before the command changes it. No observer is added while a
+//! command runs.
 
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use crate::engine::script::lock_extension::ExtensionGuard;
 use crate::store::entry_table::EntryPosition;
 use crate::store::{DbIndex, Keyspace, SlotData, SlotGuard, SlotState};
 
-/// The busy flag for timeouts in this file. It is always false: while a script is busy, other commands are rejected
-/// before they lock slots.
+/// The `script_busy` argument for lock timeouts in this file. It can stay false, because other commands are rejected
+/// before they lock slots while a script is busy.
 static NOT_BUSY: AtomicBool = AtomicBool::new(false);
 
 // A command reads the variant many times. A separate tag needs fewer instructions than a tag inside the `Vec`.
@@ -39,8 +40,7 @@ pub struct LockedSlots<'a> {
     has_observers: bool,
     /// Permission to wait for further slots while the command holds other slots.
     extension_guard: Option<ExtensionGuard<'a>>,
-    /// A long command may hold a slot while this command scans all slots. If this is true, the scan waits for the slot.
-    /// If it is false, the scan skips the slot.
+    /// True if a scan of all slots waits for each locked slot. If false, the scan gives up after a short timeout.
     pub waits_for_locks: bool,
     /// True if a scan has skipped a slot. Then its result is incomplete, and the command must run again.
     pub skipped_busy_slot: bool,
@@ -70,8 +70,8 @@ impl<'a> LockedSlots<'a> {
         true
     }
 
-    /// Locks these slots in ascending order. If another thread holds one of them and `keep_waiting` returns false,
-    /// returns this slot as the error. Then no slot is locked.
+    /// Locks these slots in ascending order. Waits for a busy slot while `keep_waiting` returns true. If it gives up,
+    /// releases all slots and returns the busy slot as the error.
     pub fn lock_several(
         &mut self,
         slots: &mut SmallVec<[SlotId; 16]>,
@@ -97,9 +97,9 @@ impl<'a> LockedSlots<'a> {
         self.extension_guard.is_some()
     }
 
-    /// Locks one more slot. Returns false if another thread holds it and `keep_waiting` returns false. The caller may
-    /// try again without a time limit only if it has the permission from [`LockedSlots::acquire_extension`]. Otherwise
-    /// two commands could wait for each other forever.
+    /// Locks one more slot. Returns false if the slot is busy and `keep_waiting` returns false. To wait without a time
+    /// limit, the caller must first succeed with [`LockedSlots::acquire_extension`]. Otherwise two commands could
+    /// deadlock.
     pub fn lock_extra_slot(&mut self, id: SlotId, keep_waiting: impl FnMut() -> bool) -> bool {
         if self.is_locked(id) {
             return true;
@@ -157,8 +157,8 @@ impl<'a> LockedSlots<'a> {
         }
     }
 
-    /// Returns a locked slot that is migrating or refused. Returns `None` if there is no such slot, or if the command
-    /// has locked all slots.
+    /// Returns the first locked slot that is migrating or refused (damaged). Always returns `None` if the command has
+    /// locked all slots.
     #[inline(always)]
     pub fn unserved_slot(&self) -> Option<(SlotId, SlotState)> {
         let is_blocked = |slot: &SlotGuard<'_>| slot.state().has(SlotState::MIGRATING | SlotState::REFUSED);
@@ -180,8 +180,8 @@ impl<'a> LockedSlots<'a> {
         }
     }
 
-    /// Returns true if the command holds slots until it ends. Then a change must not be propagated before the earlier
-    /// effects of the command.
+    /// Returns true if the command holds any slots. In that case, new effects must be queued behind the command's
+    /// pending effects, to keep their order.
     pub fn has_any_locked(&self) -> bool {
         !matches!(self.guards, SlotGuards::Nothing)
     }
@@ -249,9 +249,11 @@ impl<'a> LockedSlots<'a> {
         }
     }
 
-    /// Calls `work` with a slot, for reading. If the command already holds slots, `id` must be one of them, because of
-    /// the lock order. Otherwise locks the slot for this call. If a long command holds the slot and `waits_for_locks`
-    /// is false, returns the default value, for this slot and in all later calls.
+    /// Calls `work` with a slot, for reading. If the command holds slots, `id` must be one of them, because of the lock
+    /// order. Otherwise the slot is locked for this call.
+    ///
+    /// If `waits_for_locks` is false, locking can time out. Then this call and all later calls skip `work` and return
+    /// `R::default()`.
     pub fn with_slot<R: Default>(&mut self, id: SlotId, work: impl FnOnce(&mut SlotGuard<'a>) -> R) -> R {
         if self.has_any_locked() {
             return work(self.slot(id));

@@ -1,8 +1,7 @@
 //! Effects that a command has not propagated yet, and the log space that is reserved for them.
 //!
-//! Most commands have one effect, which is propagated at once. Effects are collected if they belong to a transaction,
-//! or if they are DELs of keys that expired while the command used them. These DELs come before the command's own
-//! effect.
+//! Most commands have one effect, which is propagated at once. Two kinds of effects are collected first: the effects of
+//! a transaction, and the DELs for expired keys that a command finds. These DELs come before the command's own effect.
 
 use super::CommandKeyspace;
 use crate::base::clock;
@@ -71,10 +70,11 @@ impl<'a> PendingEffects<'a> {
 
     // ---- log space ----------------------------------------------------------------------------------------------
 
-    /// Reserves `bytes` of log space, in addition to the space that is already reserved here. Must be called before the
-    /// command changes anything. If the reservation fails, the command must not change anything. If a transaction or
-    /// script has already changed keys, a failure would leave only a part of its changes. So in this case the
-    /// reservation may use the last free space.
+    /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change
+    /// nothing if the call fails.
+    ///
+    /// After its first change, a transaction or script may also use the last free space. This helps it to finish all of
+    /// its changes.
     pub fn reserve_log_space(&mut self, bytes: usize) -> Result<(), JournalError> {
         let Some(propagator) = self.propagator else { return Ok(()) };
         let needed = self.reserved_bytes + bytes;
@@ -87,8 +87,8 @@ impl<'a> PendingEffects<'a> {
         Ok(())
     }
 
-    /// Reduces the reserved log space to the size of the pending effects. Commands reserve more than they need, and in
-    /// a script this would add up.
+    /// Reduces the reserved log space to the size of the pending effects. Each command reserves more than it needs, so
+    /// a long script would otherwise accumulate unused space.
     pub fn release_unused_reserve(&mut self) {
         self.reserved_bytes = self.collected.as_ref().map_or(0, |collected| collected.for_log.bytes());
     }
@@ -98,8 +98,8 @@ impl<'a> PendingEffects<'a> {
         self.reserved_bytes = bytes;
     }
 
-    /// Returns true if expired keys may be removed now. Their effects need `bytes` of log space. A command that may
-    /// write has reserved this space already.
+    /// Returns true if the log has `bytes` of space to record the removal of expired keys. Write commands have already
+    /// reserved this space. For other commands, this function reserves it.
     pub(super) fn can_delete_expired(&mut self, bytes: usize) -> bool {
         self.propagator.is_none_or(|propagator| propagator.may_write) || self.reserve_log_space(bytes).is_ok()
     }
@@ -163,8 +163,8 @@ impl CommandKeyspace<'_> {
         let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
         let mut result = Ok(());
         if let Some(sink) = propagator.sink.filter(|_| !effects.is_empty()) {
-            // The time is read while all slots are locked. So no earlier change of these slots has a later time, and a
-            // restore to any point in time includes the whole transaction or nothing of it.
+            // Take the timestamp while all slots of the transaction are locked. Then it is at least as late as all
+            // earlier changes of these slots. So a point-in-time restore includes the whole transaction or none of it.
             effects.set_time(clock::unix_ms().max(self.wall_ms));
             result = sink.append_transaction(propagator.lane, effects);
             effects.clear();

@@ -33,8 +33,8 @@ impl ReplicationIds {
         self.previous = Some((before, offset));
     }
 
-    /// Returns the offset at which a replica can continue, or `None` if it needs a full sync. `available` is the range
-    /// of offsets at which a replica can continue, because the backlog still has all later bytes.
+    /// Returns the start offset for a partial sync, or `None` if the replica needs a full sync. `available` is the
+    /// range of offsets in the backlog.
     pub fn resume_offset(&self, requested: ResumePoint<'_>, available: Option<RangeInclusive<u64>>) -> Option<u64> {
         let offset = requested.offset.filter(|offset| available.is_some_and(|range| range.contains(offset)))?;
         let is_same = requested.replication_id == self.current.as_bytes();

@@ -182,8 +182,8 @@ impl ReplicationStream {
         state.source = source;
         state.selected_db = None;
         if source != ReplicationSource::Off && state.blocks.is_empty() {
-            // The first block is allocated here, so that the first change does not allocate it after the check of
-            // `maxmemory`.
+            // Allocate the first block now. Otherwise the first write would allocate it after its `maxmemory` check,
+            // and could exceed the limit.
             state.blocks.push_back(Vec::with_capacity(BLOCK_BYTES));
         }
         self.accepts_effects.store(source == ReplicationSource::Effects, Ordering::Relaxed);
@@ -236,8 +236,8 @@ impl ReplicationStream {
         self.add_cursor(&mut state, end, None)
     }
 
-    /// Turns a stream of effects off and drops its bytes, unless there is a cursor. Returns true if it is off now. The
-    /// caller holds the global lock exclusively.
+    /// Turns the stream off, drops its bytes and returns true. Returns false instead if a cursor exists or if this
+    /// server is a replica. The caller holds the global lock exclusively.
     pub fn turn_off(&self) -> bool {
         let mut state = self.state.lock();
         if !state.cursors.is_empty() || state.source == ReplicationSource::Primary {
@@ -266,8 +266,8 @@ impl ReplicationStream {
         self.set_source(&mut self.state.lock(), ReplicationSource::Effects);
     }
 
-    /// Returns a cursor at an offset for a client, which is woken when there are new bytes. Returns `None` if the
-    /// bytes after the offset are no longer kept.
+    /// Returns a cursor at `offset`. The cursor wakes `client` when new bytes arrive. Returns `None` if the stream is
+    /// off or does not contain this offset.
     pub fn cursor(self: &Arc<ReplicationStream>, offset: u64, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
         let mut state = self.state.lock();
         let kept = state.source != ReplicationSource::Off && (state.start..=state.end).contains(&offset);
@@ -308,8 +308,8 @@ impl ReplicationStream {
         });
     }
 
-    /// Appends several commands as one transaction, or a single command without MULTI. Does nothing if the stream does
-    /// not accept effects, because the transaction itself may have changed the source.
+    /// Appends the commands, and wraps them in MULTI/EXEC if there are several. Does nothing if the stream no longer
+    /// accepts effects, for example because the transaction contained REPLICAOF.
     pub fn append(&self, commands: &ReplicationCommands) {
         let Some((first_db, _)) = commands.command_ends.first().filter(|_| self.accepts_effects()) else { return };
         self.append_with(|state| {

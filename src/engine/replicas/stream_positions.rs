@@ -1,18 +1,18 @@
-//! Stream positions: the offset that the replication stream of this primary had at some moments.
+//! Stream positions: pairs of a time and a replication offset. They help to find the writes that a failover loses.
 //!
-//! A primary replies to a write before its replicas have received the write. If a replica replaces this primary, and
-//! this server later becomes a replica itself, the full sync removes the writes that the new primary has never
-//! received. The new primary reports up to which offset both servers have the same stream. The positions convert this
-//! offset to a time, and the log has all changes since that time. `persistence::discarded_writes` saves these changes.
+//! A primary replies to a write before its replicas have received it. So after a failover, the new primary may lack
+//! some writes of this server. The next full sync removes these writes here too. Before that, the new primary reports
+//! the last offset that both servers share, and the positions convert this offset to a time.
+//! `persistence::discarded_writes` then saves all changes in the log since that time.
 //!
 //! A background thread adds a position several times a second while a replica receives the stream. The thread also
 //! stores the positions in the directory of the log, so that they survive if the process is killed. Commands need no
 //! extra time for this. One mutex guards the positions.
 //!
-//! If a change is older than the time of a position, the change must be in the stream before the offset of the
-//! position. But a worker reads the time of a command shortly before it locks the global lock, and appends the change
-//! later. So a new position needs three calls of [`Engine::record_stream_position`]: the first call reads the time, the
-//! second one finds out which commands are running, and the third one reads the offset if these commands have ended.
+//! A position (time, offset) guarantees that all changes before the time are also before the offset. But a command gets
+//! its timestamp shortly before it takes the global lock, and appends its change later. So a new position needs three
+//! calls of [`Engine::record_stream_position`]. The first call reads the time. The second call notes the running
+//! commands. The third call reads the offset, if these commands have ended.
 //!
 //! The file has lines of 32 bytes, so that a line never crosses a page. If the process is killed during a write, each
 //! page has either its old or its new content.
@@ -42,14 +42,14 @@ const PERIOD_MS: u64 = 50;
 /// Time between two positions with `hz 1`.
 const PERIOD_MS_MAX: u64 = 1000;
 const FILE_BYTES: usize = (POSITIONS_MAX + 2) * LINE_BYTES;
-/// A replica receives the stream if its last acknowledgement is not older than this.
+/// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
 const ACK_AGE_MAX_S: u64 = 2;
-/// Maximum time from the loss of the last replica to the last position.
+/// Maximum time to notice that the last replica is lost. Positions may still be added during this time.
 const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
 /// After the loss of all replicas, checkpoints keep all changes for this time.
 const KEEP_CHANGES_MS: u64 = 60_000;
-/// If the stream does not change, only the time of the last position is updated. After this number of updates, the
-/// position is stored once more. Then its time is later than the last change, and an idle server writes nothing more.
+/// Number of idle updates after which the file is saved one last time. An idle update changes only the time of the last
+/// position. So the saved time is later than the last change, and an idle server stops writing the file.
 const UPDATES_BEFORE_SAVE: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub struct UnsharedHistory {
 struct PositionState {
     /// The positions belong to the stream with this id.
     replication_id: String,
-    /// In ascending order. Empty if there are no changes that a new primary could lack.
+    /// Positions in ascending order. Empty if there are no unreplicated changes to look for.
     positions: VecDeque<StreamPosition>,
     /// Number of times that the last position got a new time, because the stream had not changed.
     updates: u32,
@@ -110,7 +110,8 @@ impl PositionState {
         }
     }
 
-    /// Adds the end of the stream. The time of the last position must remain a time at which there was a replica.
+    /// Adds the final position, at the end of the stream. Its time must show when a replica was last connected. So if
+    /// no replica is connected now, it gets the time of the previous position.
     fn add_last(&mut self, now_ms: u64, offset: u64) {
         let Some(last) = self.positions.back() else { return };
         let has_replica = now_ms <= self.last_call_ms + PERIOD_MS_MAX;
@@ -154,8 +155,8 @@ impl StreamPositions {
         // Without the file, there are no positions: no replica has received the stream.
         if storage.open(FILE_NAME).is_ok_and(|file| file.read_at(&mut bytes, 0).is_ok()) {
             let state = PositionState::decode(&String::from_utf8_lossy(&bytes));
-            // No replica receives the stream yet. With this time, checkpoints keep the changes from the start of the
-            // server on.
+            // No replica is connected yet. Set `last_call_ms` as if their loss had just been noticed, so that
+            // checkpoints start to keep changes at once.
             *self.0.lock() = PositionState { last_call_ms: now_ms.saturating_sub(LOSS_DELAY_MS), ..state };
         }
     }
@@ -173,9 +174,9 @@ impl StreamPositions {
         (!state.positions.is_empty()).then(|| state.replication_id.clone())
     }
 
-    /// Returns the history that the new primary may not have. `shared_offset` is the offset up to which both servers
-    /// have the same stream, if the new primary knows this offset. Returns `None` if there are no positions, because
-    /// this server was not a primary with replicas.
+    /// Returns the time range of writes that the new primary may lack. `shared_offset` is the last stream offset that
+    /// both servers share, if known. Returns `None` if there are no positions: then this server was not a primary with
+    /// replicas.
     pub fn unshared_history(&self, shared_offset: Option<u64>, now_ms: u64) -> Option<UnsharedHistory> {
         let state = self.0.lock();
         let (first, last) = (state.positions.front()?, state.positions.back()?);
@@ -197,8 +198,8 @@ impl StreamPositions {
         })
     }
 
-    /// Returns the Unix time in milliseconds from which checkpoints must keep all changes, because no replica receives
-    /// them. Returns `u64::MAX` if checkpoints need not keep changes.
+    /// Returns the Unix time in milliseconds of the oldest change that checkpoints must keep, or `u64::MAX` for none.
+    /// Changes are kept for a while after all replicas are lost, because a failover may discard them.
     pub fn keep_changes_from_ms(&self, now_ms: u64) -> u64 {
         let state = self.0.lock();
         let lost_ms = now_ms.saturating_sub(state.last_call_ms);
@@ -219,8 +220,8 @@ impl Engine {
             && self.feeds.replication_stream.accepts_effects()
             && self.replication.replicas.count_good(now_ms, ACK_AGE_MAX_S) > 0;
         if !has_replica || self.global_lock.is_exclusive() {
-            // Commands that wait for the end of an exclusive lock have already read their time, but do not count as
-            // running. So the next position must start again with a new time.
+            // Discard the unfinished position. It could miss commands that wait behind an exclusive lock: they already
+            // have a timestamp, but do not count as running.
             state.next = None;
         } else {
             let replication_id = self.replication.ids.lock().current.clone();
@@ -249,8 +250,8 @@ impl Engine {
         }
     }
 
-    /// Adds the position at the end of the stream, and stores it. The caller guarantees that no command is running that
-    /// changes keys, and that this server accepts no more changes.
+    /// Adds and saves the position at the end of the stream. The caller must ensure that all writes have ended and that
+    /// no new write can start.
     pub fn record_last_stream_position(&self) {
         let mut state = self.replication.stream_positions.0.lock();
         let is_same_stream = state.replication_id == self.replication.ids.lock().current;

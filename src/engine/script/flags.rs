@@ -9,7 +9,7 @@ pub const ALLOW_OOM: ScriptFlags = 1 << 1;
 pub const ALLOW_STALE: ScriptFlags = 1 << 2;
 pub const NO_CLUSTER: ScriptFlags = 1 << 3;
 pub const ALLOW_CROSS_SLOT: ScriptFlags = 1 << 4;
-/// Set for scripts without a first line that begins with `#!`. Each of their commands is checked when it runs.
+/// Set for scripts without a `#!` line. Such a script declares no flags, so each command is checked when it is called.
 pub const EVAL_COMPAT_MODE: ScriptFlags = 1 << 5;
 
 /// The flags with their names, in the order in which FUNCTION LIST shows them.

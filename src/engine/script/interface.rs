@@ -78,6 +78,6 @@ pub trait ScriptEngine: Send + Sync {
     /// 0 means no limit.
     fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>>;
     fn run(&self, runnable: &Runnable, keys: &[&[u8]], args: &[&[u8]], host: &mut dyn ScriptHost) -> ScriptResult;
-    /// Returns the size of the largest state and of all states together, in bytes.
+    /// Returns the memory of the per-thread interpreters in bytes, as `(largest, total)`.
     fn memory_bytes(&self) -> (u64, u64);
 }

@@ -66,7 +66,7 @@ impl LibrarySet {
         self.functions.len()
     }
 
-    /// Checks that no other library has a function with the same name as a function of this library.
+    /// Fails if another library already uses one of the function names of `library`.
     pub fn check(&self, library: &Library) -> Result<(), String> {
         let is_taken = |function: &Function| {
             let known = self.functions.get(&*lowercase(&function.name));

@@ -67,11 +67,11 @@ impl LibraryFile {
         Ok(())
     }
 
-    /// Adds a library. `set` must be the set of libraries that the file has.
+    /// Adds a library. `set` must match the current content of the file.
     pub fn add(&mut self, code: &[u8], set: &LibrarySet) -> Result<(), String> {
         if set.libraries().len() == 0 || self.end >= self.rewrite_at {
-            // Writes all libraries as one payload. If this library followed the payload of an empty set, a truncated
-            // file could look like an empty set.
+            // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
+            // like a valid file without libraries.
             let codes = set.codes().chain([code]);
             *self = LibraryFile::open(&self.storage, write(codes, &self.storage)?)?;
             return Ok(());

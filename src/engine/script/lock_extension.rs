@@ -1,13 +1,13 @@
 //! The permission to lock further slots while a script runs.
 //!
-//! To avoid deadlocks, commands lock their slots in ascending order, or wait only for a short time. A script that has
-//! written cannot do this: it cannot release its slots, and it learns only while it runs which slots it needs. So one
-//! script at a time has the permission to wait for further slots without a time limit. All other commands that hold
-//! these slots end or give up soon.
+//! To avoid deadlocks, commands lock their slots in ascending order, or give up after a short wait. After its first
+//! write, a script can do neither: it discovers its slots while it runs, and it cannot release them. So one script at a
+//! time has the permission to wait for further slots without a time limit. This is safe, because the other commands
+//! that hold these slots soon end or give up.
 //!
-//! A script that never ran gets the permission before it starts. If a script has used only its declared keys so far, it
-//! starts without the permission, and requests it when it needs another slot. This request fails if the script that has
-//! the permission waits for a slot of the requesting script.
+//! A script gets the permission before its first run. If it has used only declared keys so far, later runs request the
+//! permission only when they need another slot. Such a request fails if it would deadlock: the current holder waits for
+//! a slot of the requesting script.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -21,7 +21,7 @@ const NO_SLOT: u32 = u32::MAX;
 
 pub struct LockExtension {
     permission: Mutex<()>,
-    /// The slot for which the script with the permission waits.
+    /// The slot that the permission holder is waiting for.
     awaited_slot: AtomicU32,
 }
 
@@ -40,13 +40,12 @@ impl LockExtension {
         self.permission.try_lock_for(timeout)
     }
 
-    /// Called by the script with the permission when it starts to wait for a slot, and with `None` when it stops
-    /// waiting.
+    /// Records the slot that the permission holder is waiting for. `None` means that the wait has ended.
     pub fn set_awaited_slot(&self, slot: Option<SlotId>) {
         self.awaited_slot.store(slot.map_or(NO_SLOT, |slot| u32::from(slot.number())), Ordering::Release);
     }
 
-    /// Returns the slot for which the script with the permission waits.
+    /// Returns the slot that the permission holder is waiting for.
     pub fn awaited_slot(&self) -> Option<SlotId> {
         u16::try_from(self.awaited_slot.load(Ordering::Acquire)).ok().and_then(SlotId::new)
     }

@@ -63,7 +63,7 @@ impl LearnedScope {
         }
     }
 
-    /// Called when a run uses another key.
+    /// Called when a run uses an undeclared key.
     pub fn learn_all_slots(&self) {
         self.0.store(KeyScope::AllSlots as u8, Ordering::Relaxed);
     }

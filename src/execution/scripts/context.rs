@@ -31,8 +31,7 @@ use crate::store::SlotState;
 /// Interval at which a busy script lets its worker serve other clients.
 const SERVE_OTHERS_PERIOD_NS: u64 = 1_000_000;
 
-/// If two scripts have waited for this time, each for slots of the other, it is a deadlock. Then one of the scripts
-/// gets an error.
+/// Time after which two scripts that wait for each other's slots count as deadlocked. One of them then gets an error.
 const DEADLOCK_TIMEOUT_NS: u64 = 1_000_000_000;
 
 /// Log space that the first write of a script reserves for later small writes.
@@ -41,8 +40,7 @@ const ADVANCE_BYTES: usize = 64 << 10;
 const UNDECLARED_KEY_ERROR: &str = "ERR Script attempted to access a key that it was not called with, after it had written, and \
                             another script that did so needs one of its keys. Name all keys in the call.";
 
-/// The busy flag for timeouts in this file. It is always false, because a script that waits for a slot checks for
-/// interrupts itself.
+/// Busy flag for the lock timeouts in this file. Always false, because a waiting script checks for interrupts itself.
 static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
 
 fn request_effect_bytes(args: &[&[u8]]) -> usize {
@@ -179,8 +177,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         self.check_refused_slot(command, slot)
     }
 
-    /// Locks one more slot. Waits without a limit, because the script cannot run again and so cannot unlock its slots.
-    /// Fails if the script is killed or if there is a deadlock.
+    /// Locks one more slot, and waits for it without a time limit. The script cannot be restarted at this point, so it
+    /// must keep its other slots locked. Fails if the script is killed or if there is a deadlock.
     fn wait_for_slot(&mut self, command: &'static Command, slot: SlotId) -> Result<(), CallResult> {
         if self.cx.keyspace.slots.lock_extra_slot(slot, || false) {
             return Ok(());
@@ -212,7 +210,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         }
     }
 
-    /// Rejects a command on a refused slot. The slot is locked.
+    /// Rejects the command if the slot is refused (out of service because of damage). The slot must be locked.
     #[inline]
     fn check_refused_slot(&mut self, command: &'static Command, slot: SlotId) -> Result<(), CallResult> {
         if !self.cx.keyspace.slots.slot(slot).state().has(SlotState::REFUSED) {
@@ -302,7 +300,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             bytes -= reserved;
         }
         if self.can_restart {
-            // In a transaction, the unused space stays reserved, because later commands of the transaction need it.
+            // Release unused log space only outside of a transaction. In a transaction, later commands need it.
             self.cx.keyspace.pending_effects.release_unused_reserve();
         }
         if self.cx.keyspace.pending_effects.reserve_log_space(bytes).is_err() {

@@ -179,7 +179,7 @@ impl Connection {
     }
 }
 
-/// Writes and counts the error for a wait that CLIENT UNBLOCK or a change of the role has ended.
+/// Writes an UNBLOCKED error and counts it in the statistics. Used after CLIENT UNBLOCK or a role change.
 fn reply_unblock_error(worker: &Worker, command: u16, text: &'static str, reply: &mut ReplyWriter<'_>) {
     let error = ReplyError::new(text);
     worker.engine.statistics.count_error(error.code());

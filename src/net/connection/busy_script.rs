@@ -43,7 +43,7 @@ impl Connection {
     }
 
     fn read_and_reply(&mut self, executor: &mut Executor) {
-        // Requests that wait for slots do not wait for the script. They get the error BUSY.
+        // End a wait for slots, so that the request gets the error BUSY now.
         let waits_for_slots = matches!(self.delay, Some(RequestDelay::Slots(_)));
         if waits_for_slots {
             self.delay = None;

@@ -17,7 +17,8 @@ pub(super) enum RequestDelay {
     Slots(Option<Pin<Box<Sleep>>>),
     /// CLIENT PAUSE, until this time or until CLIENT UNPAUSE.
     Pause(Pin<Box<Sleep>>),
-    /// MIGRATE is sending keys that the request needs. The number is the generation of migrations that must end first.
+    /// MIGRATE is sending keys that the request needs. Holds the migration generation at the start of the wait. The
+    /// request is retried when the generation changes.
     Migration(u64),
 }
 

@@ -47,8 +47,8 @@ impl ReplicaSender {
         self.cursor.as_ref().map_or(0, ReplicationCursor::lag)
     }
 
-    /// Returns the output limits of a replica: at least the size of the backlog. Within the backlog, a new connection
-    /// would not help, because the replica would continue at the same offset.
+    /// Returns the output limits of a replica, raised to at least the backlog size. A lower limit would be useless: the
+    /// replica would reconnect and continue with the same lag.
     pub fn output_limit(limit: OutputBufferLimit, config: &Config) -> OutputBufferLimit {
         let at_least = |bytes: u64| if bytes == 0 { 0 } else { bytes.max(config.repl_backlog_size) };
         OutputBufferLimit { hard_bytes: at_least(limit.hard_bytes), soft_bytes: at_least(limit.soft_bytes), ..limit }
@@ -59,7 +59,7 @@ impl ReplicaSender {
         if let Some(full_sync) = &self.full_sync {
             full_sync.remove_client(&self.replica.client);
         }
-        // Do this first: a replica that is not in the list must not have a cursor.
+        // Drop the cursor first, because only replicas in the list may have a cursor.
         drop(self.cursor);
         engine.replication.replicas.remove(&self.replica.client, clock::unix_ms());
     }

@@ -63,7 +63,8 @@ impl Connection {
                 Poll::Pending => return Ok(()),
             }
         }
-        // A replica can still exceed the limit, because the unsent part of the replication stream counts, too.
+        // Reset the timer of the soft limit, except for a replica: its lag in the replication stream also counts as
+        // output.
         self.unsent.over_soft_limit_since_ms =
             self.unsent.over_soft_limit_since_ms.filter(|_| self.replica_sender.is_some());
         Ok(())

@@ -64,7 +64,7 @@ struct PrimaryLink {
 struct ConnectAttempt<'l> {
     link: &'l PrimaryLink,
     primary: PrimaryAddress,
-    /// The attempt is outdated when this is no longer the generation of the replica role.
+    /// Role generation at the start of this attempt. A newer one cancels the attempt.
     generation: u64,
     config: Arc<Config>,
 }
@@ -263,7 +263,7 @@ impl ConnectAttempt<'_> {
             return Ok(());
         }
         let _exclusive_guard = engine.global_lock.lock_exclusive();
-        // FAILOVER ABORT may have been faster.
+        // FAILOVER ABORT may have run while this thread waited for the lock.
         if !self.is_current() {
             return Err(OUTDATED.into());
         }
@@ -310,8 +310,7 @@ impl ConnectAttempt<'_> {
     }
 
     /// Receives a full sync into a temporary file, and then replaces the data set with its content. `shared_offset` is
-    /// the offset up to which the primary has the same changes as the replication stream of this server. It is `None`
-    /// if the primary does not know this stream.
+    /// the last stream offset that this server and the primary share, or `None` if it is unknown.
     async fn receive_full_sync(
         &self,
         socket: &mut PrimarySocket,

@@ -25,8 +25,8 @@ impl PersistenceService {
     /// Replaces the data set by the snapshot of a primary. Returns the database that is selected in the replication
     /// stream of the primary. `snapshot` opens the snapshot. It is called twice: to check the snapshot, and to load it.
     ///
-    /// `shared_offset` is the offset up to which the primary has the same changes as the replication stream of this
-    /// server. It is `None` if the primary does not know this stream. Writes after this offset are saved to a file.
+    /// `shared_offset` is the last replication offset that this server and the primary have in common. It is `None` if
+    /// the primary does not know the replication stream of this server. Later local writes are saved to a file.
     ///
     /// If the snapshot is damaged, or if there was a newer REPLICAOF, returns an error and changes nothing. After a
     /// later error, loads the old data set again from the log. Without a log, the data set is then empty.
@@ -51,7 +51,7 @@ impl PersistenceService {
         let loaded = match log {
             Some(old) => self.load_into_new_log(&old, load, |segments| {
                 let Some(history) = unshared else { return Ok(()) };
-                // Each read of the snapshot also keeps the link to the primary open.
+                // Read one byte of the snapshot per slot, because each read keeps the link to the primary alive.
                 let mut snapshot = open()?;
                 let mut step = || snapshot.read(&mut [0]).map(drop).map_err(|error| error.to_string());
                 discarded_writes::save(engine, &old, segments, &history, &self.directory, &mut step)
@@ -78,10 +78,11 @@ impl PersistenceService {
         Ok(selected)
     }
 
-    /// Replaces the data set in memory and the log. `load` loads the new data set, whose changes go to a new log. When
-    /// it is complete, calls `before_switch` with the journal of `old`, and then the new log replaces `old`. After an
-    /// error, opens the old log again and loads its data. The server must be in the loading state, so that clients
-    /// change nothing.
+    /// Replaces the data set in memory and the log. First, `load` loads the new data set into memory and into a new
+    /// log. Next, `before_switch` gets the journal segments of `old`. Finally, the new log replaces `old`.
+    ///
+    /// After an error, opens the old log again and loads its data. The server must be in the loading state, so that
+    /// clients change nothing.
     fn load_into_new_log<R>(
         &self,
         old: &LogStore,
@@ -119,7 +120,8 @@ impl PersistenceService {
                 match back {
                     Ok(log) => *self.log.lock() = Some(log),
                     Err(reason) => {
-                        // No log can store changes now. The failed journal rejects them, so that none is acknowledged.
+                        // Neither log works. Attach the old journal in the failed state, so that all writes are
+                        // rejected.
                         old.journal.fail(&format!("loading the log again: {reason}"));
                         engine.change_feeds(|feeds| feeds.set_log(Some(old.journal.clone())));
                     }
@@ -150,8 +152,8 @@ impl PersistenceService {
         let log = self.log.lock().clone();
         let outcome = match &log {
             Some(log) => log.reload(&self.engine, 1).inspect_err(|error| {
-                // The data set in memory is incomplete now. Later changes would not fit the log, so it must reject
-                // them.
+                // The data set in memory is now incomplete and differs from the log. Mark the log as failed, so that it
+                // rejects further writes.
                 log.journal.fail(&format!("loading the log again: {error}"));
             }),
             None => slot_loader::reencode_values(&self.engine),
@@ -227,8 +229,8 @@ impl PersistenceService {
         drop(observer);
         log.set_first_sequences(&first_sequences)?;
         log.activate(new)?;
-        // In the new log, all existing keys look like new changes. So the log cannot show what has changed since an
-        // earlier position.
+        // Forget the recorded replication positions. In the new log, all existing keys look like new changes, so it
+        // cannot show what has changed since such a position.
         engine.replication.stream_positions.clear();
         *self.log.lock() = Some(log);
         Ok(())

@@ -92,8 +92,7 @@ impl ChangeHistory {
         self.slots.get(&slot).map_or(0, |changes| changes.len() as u64)
     }
 
-    /// Returns the time of a random change, and the sequence number of the last change that a restore to this time
-    /// includes.
+    /// Picks the time of a random change. Returns this time, and the last sequence number in a restore to this time.
     pub fn random_moment(&self, slot: SlotId, rng: &mut Rng) -> (u64, u64) {
         let changes = &self.slots[&slot];
         let moment_ms = changes[rng.below(changes.len() as u64) as usize].time_ms;
@@ -182,7 +181,7 @@ impl ReplayOracle {
 pub struct RecordingSink {
     journal: Arc<Journal>,
     history: Arc<Mutex<ChangeHistory>>,
-    /// Last change of each slot, by lane, since the last call of `take_changed`.
+    /// For each lane: the last sequence number of each slot changed since the last call of `take_changed`.
     changed: Vec<Mutex<SlotPositions>>,
 }
 

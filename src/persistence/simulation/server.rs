@@ -100,7 +100,7 @@ impl SimulatedServer {
     }
 
     /// Runs checkpoints, like the persistence thread, until the log accepts changes. The disk must have no more faults.
-    /// If `had_faults` is true, also returns if the log has failed because of a disk error during the start.
+    /// `had_faults` means that disk errors were planned for the start. Then a failed log also ends the wait.
     pub fn wait_until_writable(&self, had_faults: bool) {
         let began = clock::ticks();
         while !self.log.journal.is_running() || self.log.journal.awaits_start() {
@@ -151,7 +151,7 @@ impl SimulatedServer {
         self.log.tablespace.free_unused_space(0, &mut || {});
         let space = self.log.usage();
         assert_eq!(space.retired_bytes, 0, "{space:?}");
-        // Besides the extents, the files have headers and gaps that are too short for a hole.
+        // Besides the extents, the files use space for headers, and for gaps that are too short for hole punching.
         let gaps_max = space.extent_bytes / UNIT_BYTES + space.files;
         let gap_bytes_max = u64::from(PUNCH_UNITS_MIN - 1) * UNIT_BYTES;
         let bytes_max = space.extent_bytes + space.files * UNIT_BYTES + gaps_max * gap_bytes_max;

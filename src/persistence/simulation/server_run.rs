@@ -272,7 +272,7 @@ impl<'l, 'a> BackgroundWork<'l, 'a> {
         drop(exclusive);
     }
 
-    /// Checks that a held version has not changed, and that its slots can be restored at a random time.
+    /// Checks that a pinned tablespace version is unchanged, and that its slots can be restored to a random time.
     fn check_pinned(&mut self, oracle: &mut ReplayOracle) {
         let version = self.pinned.swap_remove(self.rng.below(self.pinned.len() as u64) as usize);
         let history = self.server_run.history.lock();

@@ -55,7 +55,8 @@ impl AofFiles {
         Ok(None)
     }
 
-    /// Returns the data set, unless it was already imported into Cairn.
+    /// Finds the append-only files in `directory`. Returns `None` if there are none, or if Cairn has already imported
+    /// them.
     pub fn find(
         directory: &Path,
         appenddirname: &str,
@@ -105,8 +106,8 @@ impl AofFiles {
         self.files.get(self.index).map(PathBuf::as_path)
     }
 
-    /// Returns the next event. Only the last file may be truncated. In any other file this is an error, because the
-    /// next file depends on the missing data.
+    /// Returns the next event. Only the last file may be truncated. A truncated earlier file is an error, because the
+    /// files after it depend on the missing data.
     #[allow(clippy::should_implement_trait, reason = "an iterator's items cannot borrow from it")]
     pub fn next(&mut self) -> Result<AofEvent<'_>, AofError> {
         if self.reader.as_ref().is_some_and(AofReader::is_done) && self.index + 1 < self.files.len() {

@@ -22,8 +22,8 @@ use super::manifest::AofManifest;
 pub const BACKUP_SUFFIX: &str = ".before-cairn";
 const TEMPORARY_SUFFIX: &str = ".new";
 
-/// First line of the notice, by which imported files are recognized. This line is a comment in manifests and in files
-/// with commands. Versions before Redis 7 do not support comments and refuse the file.
+/// First line of the notice that replaces an imported file. Cairn recognizes the notice by this line. Redis 7 reads the
+/// line as a comment, both in a manifest and in a command file. Older versions have no comments and refuse the file.
 const IMPORTED_LINE: &str = "#The data set of these files has moved into Cairn.";
 
 /// Whether a data set was imported from its append-only files.
@@ -65,8 +65,9 @@ fn is_notice(file: &Path) -> io::Result<bool> {
     Ok(begin == IMPORTED_LINE.as_bytes())
 }
 
-/// Returns true if the base file of the manifest is a notice. When Redis 7 finds a single append-only file, it moves
-/// the file into the directory of a new manifest before it reads the file.
+/// Returns true if the manifest's base file is Cairn's import notice. This happens if the notice replaced a single
+/// append-only file, and Redis 7 started afterwards. Redis 7 makes such a file the base file of a new manifest before
+/// reading it.
 fn is_notice_in_manifest(manifest: &Path) -> io::Result<bool> {
     let base = AofManifest::parse(&fs::read(manifest)?).ok().and_then(|files| files.base);
     // An invalid manifest or base file is no error here. The import reports it later.
@@ -94,11 +95,12 @@ pub fn mark_imported(first_file: &Path) -> io::Result<()> {
     sync_directory_of(first_file)
 }
 
-/// Returns the text that replaces the first file. After the comments, the text has an entry that makes redis-server
-/// fail: a file that does not exist, or an unknown command. redis-server logs the name of this file or command.
+/// Returns the notice that replaces `first_file` after the import. The notice has comments for the user, and then an
+/// entry that makes redis-server fail. This entry is a missing file (in a manifest) or an unknown command. redis-server
+/// logs its name.
 ///
-/// If redis-server starts without append-only files and creates them later, it continues the sequence numbers of the
-/// manifest. So the notice has the highest old number. Otherwise redis-server would overwrite the old files.
+/// In a manifest, the notice keeps the highest old sequence number. If the user enables `appendonly` later,
+/// redis-server continues counting from this number. So its new files cannot overwrite the old ones.
 fn notice_text(first_file: &Path) -> io::Result<String> {
     let name = first_file.file_name().unwrap_or_default().display();
     let failing_name = format!("moved into Cairn, see {name}");

@@ -22,7 +22,7 @@ use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader};
 const NUMBER_BYTES_MAX: usize = 20;
 /// Maximum number of bytes of a comment that are kept. Later bytes of the comment are ignored.
 const ANNOTATION_BYTES_MAX: usize = 64;
-/// Maximum capacity of a buffer that is kept for the next command.
+/// Maximum capacity that a buffer keeps between two commands, in bytes.
 const BUFFER_CAPACITY_MAX: usize = 1024 * 1024;
 
 /// A command. The first argument is its name.
@@ -264,7 +264,7 @@ fn read_item<R: Read>(
     }
 }
 
-/// Reads a number and the end of its line. Uses the end of `bytes` as a buffer, and removes the digits again.
+/// Reads a number and its line end. Stores the digits temporarily at the end of `bytes`.
 fn read_number<R: Read>(source: &mut ChecksumReader<R>, bytes: &mut Vec<u8>) -> Result<i64, AofReadError> {
     let (offset, start) = (source.offset(), bytes.len());
     loop {

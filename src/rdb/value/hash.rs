@@ -87,8 +87,11 @@ pub fn read<'a, R: Read>(
     fields.map(RdbValue::Decoded).ok_or_else(|| source.damaged_before(0, DAMAGED))
 }
 
-/// Reads fields one by one. `read_before` and `read_after` read what precedes the name and what follows the value. One
-/// of them returns the expiry of the field, and the other 0, which means no expiry. `None` is an invalid expiry.
+/// Reads the fields of a hash one by one. Returns `None` if a name occurs twice or an expiry is invalid.
+///
+/// Depending on the format, a field's expiry is stored before the name (`read_before`) or after the value
+/// (`read_after`). Each callback returns Unix milliseconds, 0 if no expiry is stored there, or `None` if the expiry is
+/// invalid.
 fn read_fields<R: Read>(
     source: &mut ChecksumReader<R>,
     value: &mut Vec<u8>,
@@ -214,8 +217,8 @@ fn fields(hash: HashRef<'_>) -> Vec<HashField<'_>> {
     fields
 }
 
-/// Returns the fields as a listpack, sorted by expiry, with fields without expiry at the end. The listpack has expiries
-/// only if `expiring`.
+/// Returns the fields as a listpack, sorted by expiry. Fields that never expire come last. If `expiring` is true, the
+/// listpack also contains the expiry of each field.
 fn pack_by_expiry(hash: HashRef<'_>, expiring: bool) -> Vec<u8> {
     let mut fields = fields(hash);
     fields.sort_by_key(|field| field.expiry_ms.unwrap_or(u64::MAX));

@@ -152,7 +152,8 @@ fn is_empty_packed(bytes: &[u8]) -> bool {
     EMPTY_PACKED.contains(&bytes)
 }
 
-/// Returns the error for a collection that could not be decoded: `Empty` if it is packed and has no items.
+/// Returns the error for `bytes` that could not be decoded. The error is `Empty` for an empty ziplist, listpack or
+/// zipmap, and `Damaged` otherwise.
 fn packed_error<R: Read>(source: &ChecksumReader<R>, bytes: &[u8], damaged: &'static str) -> RdbError {
     if is_empty_packed(bytes) { source.error(RdbFault::Empty) } else { source.damaged_before(0, damaged) }
 }

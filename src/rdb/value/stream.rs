@@ -34,9 +34,9 @@ use crate::store::stream::{
 };
 
 pub const LISTPACKS: u8 = 15;
-/// The type with the numbers of added and read entries. Cairn writes this type.
+/// Type byte of the second stream format, which Cairn writes. It adds the counters `entries_added` and `entries_read`.
 pub const LISTPACKS_2: u8 = 19;
-/// The type with the last active time of consumers.
+/// Type byte of the third stream format. It adds the last active time of each consumer.
 pub const LISTPACKS_3: u8 = 21;
 
 const ID_BYTES: usize = 16;
@@ -57,7 +57,7 @@ pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, type_byte: u8) -> Resul
     entries.last_id = last_id;
     entries.entries_added = entries.len();
     if type_byte >= LISTPACKS_2 {
-        // Skips the first id, which the entries contain, too.
+        // Skips the stream's first id. It is already known from the entries.
         read_id(source)?;
         entries.max_deleted_id = read_id(source)?;
         entries.entries_added = read_count(source)?;
@@ -73,7 +73,7 @@ pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, type_byte: u8) -> Resul
     Ok(RdbValue::Decoded(CollectionValue::Large(Box::new(stream))))
 }
 
-/// Reads a count. Redis allows larger counts than Cairn, which limits them to [`COUNT_MAX`].
+/// Reads a count and caps it at [`COUNT_MAX`]. Files of Redis can contain larger counts.
 fn read_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
     Ok(source.read_length()?.min(COUNT_MAX))
 }

@@ -169,7 +169,7 @@ impl<'a> HashMut<'a> {
     /// Converts a packed hash to the encoding with expiries.
     fn add_expiries(&mut self) {
         let list = self.listpack();
-        // The expiry 0 adds two bytes to each field.
+        // Each field (two elements) gets the expiry 0 (two bytes). So the listpack grows by `list.count()` bytes.
         if list.bytes().len() + list.count() >= listpack::BYTES_MAX {
             return self.convert_to_large();
         }

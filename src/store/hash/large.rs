@@ -1,8 +1,8 @@
 //! A hash that is too large to be packed: a table of fields, and their expiries in order.
 //!
-//! A field, its value and its expiry are in one allocation, an [`Entry`] whose key is the field's name. So a new value
-//! is written in place if the entry stays in the same size class. `expiries` contains the expiry and the hash of every
-//! field that has an expiry. So expired fields are found without visiting the other fields.
+//! Each field is one allocation: an [`Entry`] with the field's name, value and expiry. A new value is written in place
+//! if the entry keeps its allocator size class. `expiries` is an index of the expiring fields, sorted by time. It finds
+//! expired fields without visiting the others.
 
 #![allow(unsafe_code)]
 
@@ -48,7 +48,7 @@ impl Clone for FieldPair {
 #[derive(Clone, Default)]
 pub struct LargeHash {
     fields: MemberTable<FieldPair>,
-    /// The expiry in Unix milliseconds and the hash of each field that has an expiry.
+    /// Index of the expiring fields: (expiry in Unix milliseconds, hash of the field's name).
     expiries: BTreeSet<(u64, u64)>,
     /// Allocated bytes of all fields.
     pair_bytes: usize,

@@ -40,9 +40,8 @@ impl Drop for Chunk {
     }
 }
 
-/// Addresses of the memory that a push or a pop at one end of the list accesses: the chunk, its node, and the node's
-/// elements at this end. The addresses are only for prefetching and must not be dereferenced, because only a push or a
-/// pop updates them.
+/// Addresses to prefetch before a push or pop at one end of the list. Never dereference them: only push and pop update
+/// them, so other changes can leave them dangling.
 #[derive(Clone, Copy, Default)]
 struct EndAddresses {
     chunk: usize,
@@ -65,7 +64,8 @@ impl EndAddresses {
 #[derive(Clone, Default)]
 #[repr(C)]
 pub struct LargeList {
-    /// Must be the first field: the first two cache lines of the object are prefetched before the object is read.
+    /// Addresses to prefetch for the head and the tail. Must be the first field, because only the first two cache lines
+    /// of this struct are prefetched.
     end_addresses: [EndAddresses; 2],
     chunks: VecDeque<Chunk>,
     len: usize,
@@ -234,7 +234,8 @@ impl LargeList {
         self.update_end_compression(limits);
     }
 
-    /// Decompresses the first and the last `compress_depth` nodes. Compresses the next node after them on each side.
+    /// Decompresses the outer `compress_depth` nodes at each end of the list. Compresses the first inner node on each
+    /// side.
     fn update_end_compression(&mut self, limits: &ListLimits) {
         let depth = limits.compress_depth;
         if depth == 0 {
@@ -340,8 +341,8 @@ impl LargeList {
         self.update_end_address(side);
     }
 
-    /// Calls `visit` with each index and element, starting at `first`, until `visit` returns false. If `backwards` is
-    /// true, the next element is the one nearer to the head.
+    /// Calls `visit` with each index and element, starting at `first`, until `visit` returns false. Moves towards the
+    /// head if `backwards` is true, else towards the tail.
     pub fn visit(&self, first: usize, backwards: bool, mut visit: impl FnMut(usize, Element<'_>) -> bool) {
         let Some(position) = self.locate(first) else { return };
         let mut index = first;
@@ -414,8 +415,8 @@ impl LargeList {
         }
     }
 
-    /// Splits a node so that the element at `index` becomes the first one of its node. Returns the position of this
-    /// node. The node must not be compressed.
+    /// Splits a node before the element at `index`. Returns the position of the second part, which starts with this
+    /// element. If `index` is 0, the node stays whole. The node must not be compressed.
     fn split_node(&mut self, chunk: usize, at: usize, index: usize) -> (usize, usize) {
         if index == 0 {
             return (chunk, at);

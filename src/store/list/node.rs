@@ -46,8 +46,7 @@ pub enum NodeContent<'a> {
 }
 
 impl NodeContent<'_> {
-    /// Calls `visit` with each element, starting at index `first`, until `visit` returns false. Returns true if `visit`
-    /// never returned false.
+    /// Calls `visit` with each element, starting at index `first`. If `visit` returns false, stops and returns false.
     pub fn visit(&self, first: usize, mut visit: impl FnMut(Element<'_>) -> bool) -> bool {
         match self {
             NodeContent::Plain(bytes) => first > 0 || visit(Element::from_text(bytes)),
@@ -59,8 +58,8 @@ impl NodeContent<'_> {
         }
     }
 
-    /// Calls `visit` with each element, starting at index `last` and going backwards, until `visit` returns false.
-    /// Returns true if `visit` never returned false.
+    /// Calls `visit` with each element, going backwards from index `last`. If `visit` returns false, stops and returns
+    /// false.
     pub fn visit_reverse(&self, last: usize, mut visit: impl FnMut(Element<'_>) -> bool) -> bool {
         match self {
             NodeContent::Plain(bytes) => visit(Element::from_text(bytes)),
@@ -123,8 +122,8 @@ impl ListNode {
         self.buffer.len()
     }
 
-    /// Returns the size that the node's listpack has in a file, or the length of a plain element. Size limits refer to
-    /// this size.
+    /// Returns the size in bytes that counts towards the node size limit. This is the uncompressed size of the listpack
+    /// in RDB format, or the length of a plain element.
     pub fn content_bytes(&self) -> usize {
         match self.kind {
             NodeKind::Packed => (self.end - self.start) as usize + FRAME_BYTES,
@@ -287,7 +286,8 @@ impl ListNode {
     }
 }
 
-/// A change moves the shorter part of the listpack: the bytes before the changed range or the bytes behind this range.
+/// The buffer can have free space at both ends. So resizing a range moves either the bytes before it or the bytes after
+/// it, whichever are fewer.
 impl PackedBytes for ListNode {
     #[inline]
     fn bytes(&self) -> &[u8] {

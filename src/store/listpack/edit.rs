@@ -17,8 +17,8 @@ use crate::store::Entry;
 pub trait PackedBytes {
     fn bytes(&self) -> &[u8];
     fn bytes_mut(&mut self) -> &mut [u8];
-    /// Replaces a range by `len` bytes, which the caller must write. Moves the bytes behind the range. Returns all
-    /// bytes.
+    /// Resizes `range` to `len` bytes and moves the following bytes. Returns all bytes. The caller must then fill the
+    /// resized range.
     fn resize_range(&mut self, range: Range<usize>, len: usize) -> &mut [u8];
 
     /// Replaces a range by other bytes.

@@ -51,8 +51,8 @@ pub fn difference<'a>(first: SetRef<'a>, others: &[SetRef<'a>], visit: impl FnMu
 /// probability, but the order of the returned members is not always random. `random_below(n)` must return a random
 /// number below `n`.
 pub fn random_members<'a>(set: SetRef<'a>, count: usize, mut random_below: impl FnMut(u64) -> u64) -> Vec<Element<'a>> {
-    /// If at most 1/3 of the members of a large set are requested, random members are drawn one by one. With this
-    /// limit, few members are drawn twice.
+    /// Members of a large set are drawn one by one if at most 1/`SPARSE` of them are requested. Up to this share, few
+    /// draws hit the same member twice.
     const SPARSE: usize = 3;
     let len = set.len();
     let mut chosen = Vec::with_capacity(count.min(len));

@@ -50,8 +50,8 @@ pub struct StandaloneSet {
 }
 
 impl StandaloneSet {
-    /// Returns an empty set to which the caller will add `count` members, including `first`. Selects the encoding that
-    /// probably fits these members, to avoid a conversion.
+    /// Returns an empty set in the encoding that probably fits its future members, to avoid a conversion. `count` is
+    /// the number of these members, and `first` is one of them.
     pub fn for_members(first: &[u8], count: usize, limits: &EncodingLimits) -> StandaloneSet {
         let (encoding, bytes) = if count <= limits.intset_entries && parse_i64(first).is_some() {
             (Encoding::PackedAlternative, intset::EMPTY.to_vec())
@@ -63,7 +63,7 @@ impl StandaloneSet {
         StandaloneSet { encoding, bytes, set: LargeSet::default() }
     }
 
-    /// Returns an empty set. It is an intset until a member is added that is not an integer.
+    /// Returns an empty set, encoded as an intset.
     pub fn empty() -> StandaloneSet {
         StandaloneSet { encoding: Encoding::PackedAlternative, bytes: intset::EMPTY.to_vec(), set: LargeSet::default() }
     }
@@ -183,7 +183,7 @@ impl<'a, P: SetStorage> SetMut<'a, P> {
         inserted
     }
 
-    /// Adds a member that is not an integer to an intset. This changes the encoding.
+    /// Adds a non-integer member to an intset. The set becomes a listpack or a large set.
     fn insert_first_text(&mut self, member: &[u8]) -> bool {
         let SetRef::Integers(numbers) = self.view() else { return false };
         let count = numbers.len();

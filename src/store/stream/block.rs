@@ -23,7 +23,7 @@ use crate::store::listpack::{BYTES_MAX, Element, HEADER_BYTES, Listpack, unframe
 
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
-/// Maximum number of elements of an entry that can be packed without an allocation.
+/// Number of listpack elements in the stack buffer for a new entry. Larger entries need an allocation.
 const ELEMENTS_ON_STACK: usize = 12;
 /// Number of elements before the values of an entry with `SAME_FIELDS`: flags, ms and seq.
 const ENTRY_HEADER_ELEMENTS: i64 = 3;
@@ -129,7 +129,7 @@ impl<'a> StreamEntry<'a> {
         self.flags & SAME_FIELDS != 0
     }
 
-    /// Returns the number of elements that is stored at the end of the entry.
+    /// Returns the number of listpack elements in the entry, without the last one. The last element stores this number.
     fn element_count(&self) -> i64 {
         let fields = self.field_count as i64;
         if self.has_same_fields() { ENTRY_HEADER_ELEMENTS + fields } else { ENTRY_HEADER_ELEMENTS + 1 + 2 * fields }
@@ -242,15 +242,15 @@ impl StreamBlock {
         block
     }
 
-    /// Returns the block with these bytes from a file, or `None` if the bytes are invalid. `base` is the id of the
+    /// Creates a block from a listpack in RDB format. Returns `None` if the bytes are invalid. `base` is the id of the
     /// block.
     pub fn from_framed(framed: &[u8], base: StreamId) -> Option<StreamBlock> {
         let block = StreamBlock { bytes: unframe(framed)?.to_vec() };
         block.is_valid(base).then_some(block)
     }
 
-    /// Returns true if a valid listpack is a valid block: the number of entries and of their elements must be correct,
-    /// and the ids must be in ascending order.
+    /// Returns true if the stored entry counts and element counts are correct, and the ids ascend. The caller must have
+    /// validated the listpack itself.
     fn is_valid(&self, base: StreamId) -> bool {
         let list = Listpack::new(&self.bytes);
         let Some(header) = BlockHeader::read(list)

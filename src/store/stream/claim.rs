@@ -13,7 +13,7 @@ pub struct ClaimOptions {
     /// The new number of deliveries. If `None`, the number increases by one, or stays the same if `just_id` is true.
     pub delivery_count: Option<u64>,
     pub just_id: bool,
-    /// True if an entry that is not pending becomes pending.
+    /// The FORCE option: also claims entries that are not pending yet.
     pub force: bool,
 }
 
@@ -59,9 +59,9 @@ impl ConsumerGroup {
         ClaimResult::Claimed(pending)
     }
 
-    /// Claims pending entries, starting at `start`. Checks at most `tries_max` entries, and stops after `count_max`
-    /// entries that were claimed or found deleted. Calls `emit` for each of these entries. Returns the id at which to
-    /// continue, or `None` at the end.
+    /// Claims pending entries from `start` on, for XAUTOCLAIM. Calls `emit` for each entry that it claims or finds
+    /// deleted. Stops after `count_max` calls of `emit`, or after checking `tries_max` entries. Returns the id at which
+    /// to continue, or `None` at the end.
     pub fn auto_claim(
         &mut self,
         entries: &StreamEntries,

@@ -13,10 +13,11 @@ use crate::store::listpack::BYTES_MAX;
 
 /// If a trim removes more blocks than this, the blocks are freed in the background.
 const SYNC_FREE_BLOCKS_MAX: usize = 32;
-/// Memory per block besides its bytes: its place in the tree, whose nodes are two thirds full on average.
+/// Estimated bytes that the `BTreeMap` needs per block. Assumes that its nodes are two thirds full.
 const TREE_ENTRY_BYTES: usize = size_of::<(StreamId, StreamBlock)>() * 3 / 2;
 
-/// The first two cache lines of the object are prefetched. So the fields that every addition uses come first.
+/// The entries of a stream. The fields that XADD uses come first, because only the first two cache lines are
+/// prefetched.
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub struct StreamEntries {
@@ -65,7 +66,8 @@ pub struct TrimOptions {
 }
 
 impl StreamEntries {
-    /// Returns the entries in blocks from a file, or `None` if the blocks are empty or not in the order of their ids.
+    /// Creates the entries from the blocks of an RDB file. Returns `None` if a block is empty, or if the ids are out of
+    /// order.
     pub fn from_blocks(blocks: impl IntoIterator<Item = (StreamId, StreamBlock)>) -> Option<StreamEntries> {
         let mut entries = StreamEntries::default();
         let mut last = None;
@@ -116,7 +118,7 @@ impl StreamEntries {
         self.bytes + self.sealed.len() * TREE_ENTRY_BYTES
     }
 
-    /// Prefetches the memory that an addition uses. The object itself must be in the cache already.
+    /// Prefetches the parts of the last block that XADD uses. `self` must be in the CPU cache already.
     pub fn prefetch_end(&self) {
         if let Some((_, block)) = &self.open {
             block.prefetch_ends();
@@ -313,7 +315,8 @@ impl StreamEntries {
 
     // ---- counting all entries ever added --------------------------------------------------------------------------
 
-    /// Returns true if an entry with an id of at least `start` may have been deleted between existing entries.
+    /// Returns true if XDEL may have left a gap at or after `start`. Deletions before the first existing entry do not
+    /// count.
     pub fn has_tombstones_from(&self, start: StreamId) -> bool {
         !self.is_empty()
             && !self.max_deleted_id.is_zero()
@@ -321,8 +324,8 @@ impl StreamEntries {
             && start <= self.max_deleted_id
     }
 
-    /// Returns how many of the entries that were ever added have an id up to `id`. Deleted entries count, too. Returns
-    /// `None` if the number is unknown.
+    /// Returns the number of entries ever added up to and including `id`, or `None` if the number is unknown. Deleted
+    /// entries count, too.
     pub fn entries_added_up_to(&self, id: StreamId) -> Option<u64> {
         if self.entries_added == 0 {
             return Some(0);

@@ -51,7 +51,8 @@ pub struct ConsumerGroup {
     names_bytes: usize,
 }
 
-/// Estimated memory per pending entry: its place in two trees, whose nodes are two thirds full on average.
+/// Estimated bytes per pending entry, in the group's tree and the consumer's tree together. Assumes that tree nodes are
+/// two thirds full.
 const PENDING_BYTES: usize = (size_of::<(StreamId, PendingEntry)>() + size_of::<StreamId>()) * 3 / 2;
 /// Estimated memory per consumer, without its name.
 const CONSUMER_BYTES: usize = (size_of::<Consumer>() + size_of::<(Box<[u8]>, ConsumerId)>()) * 3 / 2;

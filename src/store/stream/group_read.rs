@@ -3,9 +3,8 @@
 use super::{ConsumerGroup, ConsumerId, PendingEntry, StreamEntries, StreamEntry, StreamId};
 
 impl ConsumerGroup {
-    /// Delivers new entries to a consumer, which are entries that the group has not read yet. Calls `emit` with each
-    /// entry. Delivers at most `count_max` entries; 0 means no limit. If `no_ack` is true, the entries do not become
-    /// pending. Returns the ids of the delivered entries.
+    /// Delivers the group's unread entries to a consumer, and returns their ids. Calls `emit` with each entry. Delivers
+    /// at most `count_max` entries; 0 means no limit. The entries become pending unless `no_ack` is true.
     pub fn read_new(
         &mut self,
         entries: &StreamEntries,
@@ -43,8 +42,8 @@ impl ConsumerGroup {
     }
 
     /// Delivers the pending entries of a consumer again, starting after the id `after`. Calls `emit` with each id and
-    /// its entry, or `None` if the entry was deleted. Returns the number of ids, and the new data of the entries that
-    /// still exist.
+    /// its entry (`None` if deleted). Returns the number of `emit` calls, and the updated [`PendingEntry`] of each
+    /// existing entry.
     pub fn read_pending(
         &mut self,
         entries: &StreamEntries,

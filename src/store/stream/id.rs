@@ -107,9 +107,9 @@ impl NewId {
     }
 }
 
-/// Parses one number of an id like Redis. Besides plain numbers, Redis accepts what `strtoull` in C accepts: white
-/// space, a sign and leading zeros. Numbers after `-` are negated modulo 2^64, but plain negative numbers such as `-1`
-/// are rejected.
+/// Parses one number of an id, as Redis does. Rejects plain negative numbers such as `-1`. Otherwise follows C's
+/// `strtoull`, which allows leading white space, a sign and leading zeros. So `-01` is accepted, and wraps around to
+/// 2^64 - 1.
 fn parse_number(text: &[u8]) -> Option<u64> {
     if let Some(number) = parse_u64(text) {
         return Some(number);

@@ -16,7 +16,8 @@ use crate::store::member_table::{MemberTable, TableItem};
 /// Number of elements that are removed from the index in one batch.
 const REMOVAL_BATCH: u64 = 16;
 
-/// The tree owns the elements. The index contains references to them.
+/// A sorted set that is too large for a listpack. `tree` owns the elements and keeps them in order. `index` finds them
+/// by member.
 #[derive(Default)]
 pub struct LargeZset {
     tree: RankTree,
@@ -36,8 +37,10 @@ fn hash_of(element: &ScoredMemberRef) -> u64 {
 }
 
 impl LargeZset {
-    /// Prefetches a member and, if the command needs ranks, the leaf that contains it and the leaf for its new score.
-    /// For commands by rank, prefetches the elements from that rank on.
+    /// Runs one prefetch step. Returns true if another step is needed.
+    ///
+    /// For `FromRank`, the steps prefetch the elements from the given rank on. For other targets, they prefetch the
+    /// member. For `ItemsAndRanks`, they also prefetch the tree leaves for the member's old and new score.
     pub fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {
         // The member is usually the last argument, after its score.
         let (member, score) = match hint.arguments {
@@ -108,8 +111,8 @@ impl LargeZset {
         Some((self.tree.rank_of(score, member), score))
     }
 
-    /// Calls `score` with the present score of a member, or with `None` if the member does not exist. Then sets the
-    /// score that `score` returns. If `score` returns `None`, nothing changes.
+    /// Inserts or updates a member. The callback `score` receives the current score, or `None` for a new member. It
+    /// returns the score to set, or `None` to change nothing.
     pub fn upsert(&mut self, member: &[u8], score: impl FnOnce(Option<f64>) -> Option<f64>) {
         let hash = hash(member);
         match self.index.find(hash, |element| element.member() == member).copied() {
@@ -174,7 +177,8 @@ impl LargeZset {
         }
     }
 
-    /// Returns the number of elements for which `before` is true. These must be the first elements of the set.
+    /// Returns the number of elements for which `before` is true. As for `slice::partition_point`, these elements must
+    /// come before all others.
     pub fn partition_point(&self, before: impl Fn(f64, ScoredMemberRef) -> bool) -> u64 {
         self.tree.partition_point(before)
     }
@@ -223,8 +227,7 @@ impl ZsetBuilder {
         self.elements.iter().map(|element| element.reference().member().len()).max().unwrap_or(0)
     }
 
-    /// Adds a member. If the member was added before, its new score is the result of `combine` for the old score and
-    /// `score`.
+    /// Adds a member. If the member exists already, its score becomes `combine(old_score, score)`.
     pub fn add_or_combine(&mut self, score: f64, member: &[u8], combine: impl FnOnce(f64, f64) -> f64) {
         let hash = hash(member);
         match self.index.find_mut(hash, |element| element.member() == member) {

@@ -32,8 +32,8 @@ impl PackedScore {
     }
 }
 
-/// Returns the score that a listpack element contains, or 0 if the element is not a score. The second case cannot
-/// happen, because listpacks are checked when they are loaded.
+/// Returns the score in a listpack element. The fallback 0 is never used in practice, because scores are validated when
+/// a listpack is loaded.
 #[inline]
 pub fn score_or_zero(element: Element<'_>) -> f64 {
     parse_score(element).unwrap_or(0.0)

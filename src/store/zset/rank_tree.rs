@@ -100,8 +100,8 @@ impl RankTree {
         self.root.find_leaf(score, member).prefetch();
     }
 
-    /// Prefetches the place of a rank in its leaf. If `elements` is true, prefetches the elements from that rank on
-    /// instead. Their places should be in the cache already.
+    /// Prefetches for a read that starts at `rank`. Call it first with `elements` false, to prefetch the scores and
+    /// pointers in the leaf. Then call it with `elements` true, to prefetch the elements themselves.
     pub fn prefetch_rank(&self, rank: u64, elements: bool) {
         let (leaf, at) = descend(&self.root, rank, &mut TreePath::new());
         if elements {
@@ -116,7 +116,8 @@ impl RankTree {
         self.root.rank_of(score, member)
     }
 
-    /// Returns the number of elements for which `before` is true. These must be the first elements of the tree.
+    /// Returns the number of elements for which `before` is true. As for `slice::partition_point`, these elements must
+    /// come before all others.
     pub fn partition_point(&self, before: impl Fn(f64, ScoredMemberRef) -> bool) -> u64 {
         self.root.partition_point(&before)
     }
@@ -146,7 +147,7 @@ fn descend<'a>(mut node: &'a TreeNode, mut rank: u64, path: &mut TreePath<'a>) -
     }
 }
 
-/// The inner nodes on the path from the root to a leaf, each with the index of the subtree that the path takes.
+/// Path from the root to a leaf. Each item is an inner node and the index of the chosen child.
 type TreePath<'a> = SmallVec<[(&'a InnerNode, usize); 6]>;
 
 /// An iterator over scores and members in order.

@@ -45,7 +45,7 @@ unsafe impl Sync for ScoredMember {}
 // SAFETY: all methods only read, except `set_score`, whose caller must have exclusive access to the element.
 unsafe impl Sync for ScoredMemberRef {}
 
-/// Target of the references in unused places of an inner node.
+/// Placeholder element. The unused references of an inner tree node point to it.
 static EMPTY_MEMBER: [u64; 2] = [0, 0];
 
 impl ScoredMember {
@@ -131,7 +131,8 @@ impl ScoredMemberRef {
         unsafe { self.0.as_ptr().cast::<f64>().write(score) }
     }
 
-    /// Returns the member, borrowed from this reference. [`ScoredMember::member`] borrows it from the element.
+    /// Returns the member. The result lives only as long as this reference. For a longer borrow, use
+    /// [`ScoredMember::member`].
     #[inline]
     pub fn member(&self) -> &[u8] {
         // SAFETY: the element exists, as the comment at the top of this file explains.

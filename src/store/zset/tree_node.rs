@@ -13,7 +13,8 @@ use crate::store::lazyfree;
 const LEAF_CAPACITY: usize = 63;
 /// Maximum number of subtrees of an inner node.
 const INNER_CAPACITY: usize = 63;
-/// A node with fewer elements or subtrees is filled from its neighbour or merged with it.
+/// Minimum number of elements or subtrees in a node. If a removal leaves fewer, the node takes some from a neighbour or
+/// merges with it.
 const NODE_LEN_MIN: usize = 20;
 /// Two neighbours are merged if they have at most this many elements or subtrees together. So the result has room to
 /// grow.
@@ -123,7 +124,8 @@ impl LeafNode {
         lower_bound(&self.scores[..self.len], &self.elements, score, member, element_ref)
     }
 
-    /// Returns the number of elements for which `before` is true. These must be the first elements of the node.
+    /// Returns the number of elements for which `before` is true. As for `slice::partition_point`, these elements must
+    /// come before all others.
     fn partition_point(&self, before: impl Fn(f64, ScoredMemberRef) -> bool) -> usize {
         let (mut low, mut high) = (0, self.len);
         while low < high {
@@ -344,9 +346,8 @@ impl TreeNode {
     /// Inserts a new element. If the node is full, it is split, and the new right half is returned. The caller must
     /// insert this right half after this node.
     ///
-    /// `is_last` means that no element of the tree follows this node. If the new element belongs at the end of such a
-    /// node, the node stays full and the right half contains only the new element. So all nodes but the last are full
-    /// if the elements are inserted in order.
+    /// `is_last` is true for the rightmost node of its level. An append to such a node splits it unevenly: the node
+    /// stays full, and the right half gets only the new element. So inserting in ascending order produces full nodes.
     pub fn insert(&mut self, score: f64, element: ScoredMember, is_last: bool) -> Option<TreeNode> {
         match self {
             TreeNode::Leaf(leaf) => {
@@ -368,7 +369,8 @@ impl TreeNode {
                 let is_last = is_last && at + 1 == inner.len;
                 let Some(split) = inner.node_mut(at).insert(score, element, is_last) else {
                     inner.counts[at] += 1;
-                    // Only an element before all others changes the first element of a subtree.
+                    // Only subtree 0 can get a new first element. Any other subtree is chosen only for elements after
+                    // its first one.
                     if at == 0 {
                         (inner.scores[0], inner.first_members[0]) = inner.node(0).first();
                     }
@@ -411,8 +413,9 @@ impl TreeNode {
         }
     }
 
-    /// Changes the score of an element in place if it has neighbours on both sides in its leaf and stays between them.
-    /// Otherwise removes and returns the element.
+    /// Tries to change the score of an element in place, and returns `None` on success. This works if the element stays
+    /// between two neighbours in its leaf. Otherwise removes and returns the element, and the caller must reinsert it
+    /// with the new score.
     pub fn update_score(&mut self, score: f64, member: &[u8], new_score: f64) -> Option<ScoredMember> {
         match self {
             TreeNode::Leaf(leaf) => {
@@ -492,7 +495,8 @@ impl TreeNode {
         }
     }
 
-    /// Returns the number of elements for which `before` is true. These must be the first elements of the node.
+    /// Returns the number of elements for which `before` is true. As for `slice::partition_point`, these elements must
+    /// come before all others.
     pub fn partition_point(&self, before: &impl Fn(f64, ScoredMemberRef) -> bool) -> u64 {
         match self {
             TreeNode::Leaf(leaf) => leaf.partition_point(before) as u64,

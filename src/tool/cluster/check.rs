@@ -59,7 +59,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             report(format!("{name} does not answer the other nodes."), remedy);
             continue;
         }
-        // Only the node itself lists its open slots.
+        // Use the node's own report, because other nodes do not list its migrating and importing slots.
         for slot in own.iter().filter_map(NodeReport::myself).flat_map(|myself| &myself.moving) {
             report(format!("{name} has an unfinished move: {slot}."), format!("redis-cli --cluster fix {any_node}"));
         }

@@ -56,7 +56,7 @@ fn start_node(server: &Path, port: u16, node_dir: &Path) -> Result<(), String> {
     let mut command = Command::new(server);
     command.args(["--port", &port.to_string(), "--bind", HOST, "--cluster-enabled", "yes", "--daemonize", "yes"]);
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
-    // A primary need not wait for more replicas before their first sync.
+    // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
     let started = command.stdin(Stdio::null()).status().map_err(|error| format!("{}: {error}", server.display()))?;
     let log = node_dir.join("server.log");

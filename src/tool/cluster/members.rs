@@ -43,7 +43,7 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     if let Some(primary) = replica_of {
         new.run(&["CLUSTER", "REPLICATE", primary])?;
     }
-    // A move of slots fails as long as a node does not know the new node.
+    // Wait until all nodes know the new node. Before that, moving slots to it would fail.
     let is_known = |node: &NodeView| node.id == id && node.primary.as_deref() == replica_of;
     wait("telling the other nodes", || {
         let reports = view::read_reports(&members, node.password.as_deref());
@@ -56,7 +56,8 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     Ok(ToolStatus::Intact)
 }
 
-/// Checks that a node is empty and alone. If it had slots, either its keys or those of the cluster would be removed.
+/// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,
+/// and the losing side would delete its keys.
 fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, String> {
     let report = NodeReport::read(client)?;
     let [myself] = &report.view[..] else {
@@ -95,15 +96,15 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
     let connect = |known: &NodeView| Client::connect(&known.address, node.password.as_deref());
     let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
-    // A node that does not answer needs no reset, and another node may have its address. With a new id, the node can
-    // join again at once.
+    // Reset the removed node if it answers. Check its id first, because another node may now use the address. The hard
+    // reset gives the node a new id, so it can join again at once.
     if let Ok(mut client) = connect(removed)
         && client.text(&["CLUSTER", "MYID"]).is_ok_and(|found| found == id)
     {
         client.run(&["CLUSTER", "RESET", "HARD"])?;
     }
     for mut client in others {
-        // The nodes also tell each other whom they have forgotten.
+        // "Unknown node" counts as success: the node may have learned of the removal from another node.
         let forgotten = client.run(&["CLUSTER", "FORGET", id]);
         forgotten.map(drop).or_else(|error| if error.contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }

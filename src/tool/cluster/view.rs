@@ -73,7 +73,7 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
     text.lines().map(parse).collect()
 }
 
-/// What a node says itself.
+/// The replies of one node to CLUSTER NODES and INFO.
 #[derive(Clone)]
 pub struct NodeReport {
     pub view: Vec<NodeView>,

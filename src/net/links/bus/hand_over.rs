@@ -28,7 +28,7 @@ pub async fn hand_over(engine: &Engine) {
     tracing::info!("Handing over to the replica {}:{} before exiting.", replica.ip, replica.port);
     let handed_over = timeout(TIME_LIMIT, async {
         request_failover(engine, &replica).await?;
-        // The replica may stop, too.
+        // Stop waiting if the replica disconnects. It may be shutting down, too.
         let must_wait = |state: &mut ClusterState| {
             state.myself().is_primary() && state.nodes().any(|(_, node)| node.address == replica && node.is_connected)
         };

@@ -34,7 +34,7 @@ use crate::persistence::cluster_config::ClusterConfigFile;
 use crate::persistence::log_directory::LogDirectory;
 
 const TICK: Duration = Duration::from_millis(100);
-/// Long enough for two elections.
+/// Time that a restarted primary without a log waits for a replica to take over. Long enough for two elections.
 const TAKEOVER_TIME: Duration = Duration::from_secs(3);
 
 /// Reads nodes.conf and turns cluster mode on. The node does not talk to others before [`start`].
@@ -81,8 +81,8 @@ fn listen(config: &Config) -> Result<Vec<std::net::TcpListener>, String> {
     Ok(listeners)
 }
 
-/// Keeps the ports of a primary without a log closed, until its replica has had the time to take over. Otherwise the
-/// replica would replace its data by the older or empty data set of this node.
+/// Delays the start if this node is a primary without a log, so that a replica can take over. Such a primary restarts
+/// with old or no data, and a full sync would overwrite the replica's newer data.
 fn wait_for_takeover(state: &ClusterState, config: &Config) {
     let has_log = config.appendonly && LogDirectory::in_data_directory(Path::new(".")).exists();
     if !has_log && state.myself().is_voter() && state.replicas_of(state.my_key()).next().is_some() {
