@@ -249,12 +249,13 @@ impl ClusterState {
 
     /// CLUSTER SAVECONFIG
     pub fn save(&mut self) {
-        self.changes.commitment = true;
+        self.has_recent_config = false;
+        self.actions.push(Action::ReplaceConfigFile);
     }
 
     /// Called if nodes.conf could not be written. The next attempt follows within a second.
     pub fn on_save_failed(&mut self) {
-        self.has_unsynced_config = true;
+        self.has_recent_config = true;
     }
 
     // ---- epochs -------------------------------------------------------------------------------------------------

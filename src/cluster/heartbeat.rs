@@ -30,7 +30,9 @@ impl ClusterState {
         if self.tick_count.is_multiple_of(TICKS_PER_SECOND) {
             self.ping_silent_node();
             self.consider_replica_migration();
-            self.changes.commitment |= self.has_unsynced_config;
+            if self.has_recent_config {
+                self.save();
+            }
         }
         self.check_nodes();
         self.renew_write_permission();
@@ -249,10 +251,13 @@ impl ClusterState {
         }
         (node.is_cairn, node.has_no_log) = (header.is_cairn, extensions.has_no_log);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
-        let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
-        let [hostname, human_name] = names;
-        changed |= node.hostname != hostname || node.human_name != human_name;
-        (node.hostname, node.human_name) = (hostname, human_name);
+        // The first message of a Cairn node has no extensions. This does not mean that its names are empty.
+        if !header.is_cairn || extensions.shard_id.is_some() {
+            let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
+            let [hostname, human_name] = names;
+            changed |= node.hostname != hostname || node.human_name != human_name;
+            (node.hostname, node.human_name) = (hostname, human_name);
+        }
         if let Some(shard_id) = extensions.shard_id.filter(|id| *id != node.shard_id) {
             node.shard_id = shard_id;
             changed = true;

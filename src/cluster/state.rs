@@ -102,8 +102,8 @@ pub struct ClusterState {
     pub(super) manual_failover: ManualFailover,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
     pub(super) forgotten: BTreeMap<NodeId, u64>,
-    /// True if the last change of nodes.conf is not synced yet. This is done once a second.
-    pub(super) has_unsynced_config: bool,
+    /// True if a saved change is not in nodes.conf itself yet. That file is replaced at most once a second.
+    pub(super) has_recent_config: bool,
     pub(super) tick_count: u64,
     /// Received messages of this type are ignored, for tests.
     pub(super) dropped_type: Option<u16>,
@@ -150,7 +150,7 @@ impl ClusterState {
             election: Election::default(),
             manual_failover: ManualFailover::default(),
             forgotten: BTreeMap::new(),
-            has_unsynced_config: false,
+            has_recent_config: false,
             tick_count: 0,
             dropped_type: None,
             message_counts: MessageCounts::default(),

@@ -58,10 +58,12 @@ pub struct PeerAddress {
 /// What the caller must do after a step. The caller must keep the order of the returned actions.
 #[derive(Clone, Debug)]
 pub enum Action {
-    /// Write nodes.conf. If `sync` is true, the file must be on the disk before the next votes are sent.
+    /// Store the text of nodes.conf. If `sync` is true, it must be on the disk before the next votes are sent.
     SaveConfig {
         sync: bool,
     },
+    /// Replace the file nodes.conf itself, and sync it. This takes longer than [`Action::SaveConfig`].
+    ReplaceConfigFile,
     /// Publish [`ClusterState::topology`], and apply it to the slots.
     UpdateTopology,
     /// Connect to the bus port of a node. If `address.ip` is empty, look up the hostname.
@@ -124,7 +126,7 @@ impl ClusterState {
         }
         if changes.commitment || changes.config && saves_now {
             actions.insert(0, Action::SaveConfig { sync: changes.commitment });
-            self.has_unsynced_config = !changes.commitment;
+            self.has_recent_config = true;
         } else {
             self.changes.config = changes.config;
         }

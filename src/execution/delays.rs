@@ -55,7 +55,7 @@ impl BatchRunner<'_> {
     #[cold]
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {
         match kind {
-            _ if !request.has_valid_arity() => false,
+            _ if !request.has_valid_arity() || session.is_loading_file => false,
             PauseKind::All => true,
             PauseKind::Write if request.command.has(RUNS_QUEUE) => {
                 session.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
@@ -77,7 +77,7 @@ impl BatchRunner<'_> {
         // Commands of a primary are not delayed. If this replica fell behind, it would need a full sync, which is more
         // work.
         if restrictions & restriction::THROTTLE_WRITES != 0
-            && session.relay_buffer.is_none()
+            && !session.must_obey()
             && let Some(delay_ms) = self.throttle_delay_ms(session, request)
         {
             return Some(DelayReason::Throttle { delay_ms });

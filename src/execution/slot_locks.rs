@@ -196,7 +196,9 @@ impl<'e> BatchRunner<'e> {
         if !slots.has_refused() {
             return Ok(());
         }
-        if cx.command.has(ALL_SLOTS) && cx.command.has(WRITE) {
+        let queue = cx.session.transaction.iter().flat_map(|transaction| &transaction.queue);
+        let mut commands = queue.clone().map(|queued| registry::by_id(CommandId(queued.command))).chain([cx.command]);
+        if commands.any(|command| command.has(ALL_SLOTS) && command.has(WRITE)) {
             return Err(NotRun::Rejected(ReplyError::new(
                 "MISCONF Some slots are refused; flushing or swapping databases would lose them. INFO persistence lists \
                  them.",
@@ -204,7 +206,7 @@ impl<'e> BatchRunner<'e> {
         }
         let mut slots_of_keys = SmallVec::new();
         keys::add_slots(cx.command, args, &mut slots_of_keys);
-        for queued in cx.session.transaction.iter().flat_map(|transaction| &transaction.queue) {
+        for queued in queue {
             let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
             keys::add_slots(registry::by_id(CommandId(queued.command)), &args, &mut slots_of_keys);
         }

@@ -191,11 +191,17 @@ impl StorageFile for DiskFile {
         self.file.write_all_at(bytes, at)
     }
 
-    fn write_back(&self, range: Range<u64>) {
+    fn write_back(&self, range: Range<u64>) -> io::Result<()> {
         let (start, len) = DiskFile::offsets(&range);
         let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // SAFETY: a system call on numbers and an open descriptor. If it fails, the following `sync` reports the error.
-        unsafe { libc::sync_file_range(self.file.as_raw_fd(), start, len, flags) };
+        // SAFETY: a system call on numbers and an open descriptor.
+        if unsafe { libc::sync_file_range(self.file.as_raw_fd(), start, len, flags) } == 0 {
+            return Ok(());
+        }
+        let error = io::Error::last_os_error();
+        // Some sandboxes do not offer this call. Then `sync` writes all pages.
+        let is_unsupported = matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP));
+        if is_unsupported { Ok(()) } else { Err(error) }
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -312,8 +312,8 @@ fn run_round(core: &JournalCore, lanes: &mut [SyncedPosition]) -> Result<(), Jou
     });
     for (segment, end) in &dirty {
         let range = chunk_start(segment.synced_end())..chunk_start(*end);
-        if !range.is_empty() {
-            segment.storage_file().inspect(|file| file.write_back(range));
+        if let Some(file) = segment.storage_file().filter(|_| !range.is_empty()) {
+            file.write_back(range).map_err(|error| report_sync_error(core, segment, &error))?;
         }
     }
     for (segment, end) in &dirty {

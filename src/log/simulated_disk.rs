@@ -489,15 +489,19 @@ impl StorageFile for SimulatedFile {
         Ok(())
     }
 
-    fn write_back(&self, range: Range<u64>) {
+    fn write_back(&self, range: Range<u64>) -> io::Result<()> {
         let mut state = self.disk.0.state.lock();
+        let outcome = state.check_failure(DiskOperation::Sync);
         let mut content = self.inode.content.lock();
         self.inode.for_each_dirty_sector(&mut content, |content, sector, bytes| {
             if (sector.start as u64) < range.end && (sector.end as u64) > range.start && state.rng.below(4) > 0 {
-                content.durable[sector.clone()].copy_from_slice(bytes);
+                if outcome.is_ok() {
+                    content.durable[sector.clone()].copy_from_slice(bytes);
+                }
                 content.assumed_durable[sector].copy_from_slice(bytes);
             }
         });
+        outcome
     }
 
     fn sync(&self) -> io::Result<()> {

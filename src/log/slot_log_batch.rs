@@ -318,7 +318,7 @@ impl SlotLogBatch<'_> {
             }
             for (number, range) in unsynced {
                 if let Some(TablespaceFileState::Ready(open)) = files.get(number) {
-                    open.file.write_back(range.clone());
+                    open.file.write_back(range.clone())?;
                     open.file.sync()?;
                 }
             }

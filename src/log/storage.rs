@@ -47,7 +47,8 @@ pub trait StorageFile: Send + Sync {
     /// stores into a mapping of this range cannot fail because of a full disk.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
     /// Writes the changed pages of `range` to the disk. This makes a later `sync` faster, but guarantees nothing.
-    fn write_back(&self, range: Range<u64>);
+    /// An error counts as a failed sync: Linux reports each write error only once, so the next `sync` may succeed.
+    fn write_back(&self, range: Range<u64>) -> io::Result<()>;
     /// Makes the content and the length of the file durable.
     fn sync(&self) -> io::Result<()>;
     /// Returns the disk space of `range` to the file system. The range then reads as zeros.

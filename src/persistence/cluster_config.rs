@@ -3,41 +3,43 @@
 //! | file | purpose |
 //! |---|---|
 //! | `nodes.conf` | A new file is synced, and then replaces the old file. So a power failure leaves one of them |
-//! | `nodes.conf.recent` | A newer text that must only survive the end of the process. It is overwritten in place |
+//! | `nodes.conf.recent` | The texts that are newer than `nodes.conf`. The last valid text counts |
 //! | `nodes.conf.lock` | Only one process may use the files: two nodes with the same id would damage the cluster |
 //!
-//! Replacing a file takes milliseconds, and each moved slot changes the text several times. So these changes first go
-//! to `nodes.conf.recent`. That file has a CRC32 in 8 hexadecimal digits, the new text, and a zero byte. The CRC32
-//! covers the content of `nodes.conf` and then the new text. So `nodes.conf.recent` is ignored if it is incomplete, or
-//! if `nodes.conf` has changed.
+//! Replacing a file takes milliseconds, and each moved slot changes the text several times. So each new text is first
+//! appended to `nodes.conf.recent`, and `nodes.conf` follows within a second.
+//!
+//! A record in `nodes.conf.recent` is a CRC32 in 8 hexadecimal digits, the text, and a zero byte. Another zero byte
+//! follows the last record. The CRC32 covers `nodes.conf` and the text, so a new `nodes.conf` invalidates the records.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use parking_lot::Mutex;
-
 const CHECKSUM_DIGITS: usize = 8;
+/// Minimum size of `nodes.conf.recent`. With this space, a node can still vote for some time if its disk is full.
+const RESERVED_BYTES: usize = 128 << 10;
 
 pub struct ClusterConfigFile {
     path: PathBuf,
-    /// The content of `nodes.conf`. Locked while a file is written.
-    synced_text: Mutex<String>,
+    /// The content of `nodes.conf`.
+    base_text: String,
     recent: File,
+    /// Position of the next record in `recent`.
+    recent_end: usize,
     /// Holds the lock until the process ends.
     _lock: File,
 }
 
-fn checksum(synced_text: &str, text: &str) -> String {
-    format!("{:0CHECKSUM_DIGITS$x}", crc32fast::hash([synced_text, text].concat().as_bytes()))
+fn checksum(base_text: &str, text: &str) -> String {
+    format!("{:0CHECKSUM_DIGITS$x}", crc32fast::hash([base_text, text].concat().as_bytes()))
 }
 
-/// Extracts the text from the bytes of `nodes.conf.recent`. Returns `None` if the checksum is invalid.
-fn recent_text<'c>(content: &'c [u8], synced_text: &str) -> Option<&'c str> {
-    let content = std::str::from_utf8(content.split(|byte| *byte == 0).next()?).ok()?;
-    let (stored, text) = content.split_at_checked(CHECKSUM_DIGITS)?;
-    (!synced_text.is_empty() && stored == checksum(synced_text, text)).then_some(text)
+/// Returns the text of a record, if the record is valid.
+fn record_text<'r>(record: &'r [u8], base_text: &str) -> Option<&'r str> {
+    let (stored, text) = std::str::from_utf8(record).ok()?.split_at_checked(CHECKSUM_DIGITS)?;
+    (!base_text.is_empty() && stored == checksum(base_text, text)).then_some(text)
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -58,36 +60,44 @@ impl ClusterConfigFile {
             TryLockError::WouldBlock => format!("{} is in use by another node of the cluster", path.display()),
             TryLockError::Error(error) => failed(error),
         })?;
-        let synced_text = match fs::read_to_string(path) {
+        let base_text = match fs::read_to_string(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.map_err(failed)?,
         };
         let (mut recent, mut content) = (open(".recent").map_err(failed)?, Vec::new());
         recent.read_to_end(&mut content).map_err(failed)?;
-        let text = recent_text(&content, &synced_text).unwrap_or(&synced_text).to_owned();
-        Ok((
-            ClusterConfigFile { path: path.to_owned(), synced_text: Mutex::new(synced_text), recent, _lock: lock },
-            text,
-        ))
+        let (mut text, mut recent_end) = (base_text.clone(), 0);
+        for newer in content.split(|byte| *byte == 0).map_while(|record| record_text(record, &base_text)) {
+            recent_end += CHECKSUM_DIGITS + newer.len() + 1;
+            newer.clone_into(&mut text);
+        }
+        // Ignore errors: the node must also start on a full disk.
+        let _ = recent.write_all(&vec![0; RESERVED_BYTES.saturating_sub(content.len())]);
+        Ok((ClusterConfigFile { path: path.to_owned(), base_text, recent, recent_end, _lock: lock }, text))
     }
 
-    /// Stores a new text. Calls `text` while no other thread writes, so a newer text is never replaced by an older one.
-    /// If `sync` is true, the text is in `nodes.conf` and on the disk when this returns.
-    pub fn write(&self, text: impl FnOnce() -> String, sync: bool) -> io::Result<()> {
-        let mut synced_text = self.synced_text.lock();
-        let text = text();
-        if !sync {
-            return self.recent.write_all_at(format!("{}{text}\0", checksum(&synced_text, &text)).as_bytes(), 0);
+    /// Stores a new text. It survives the end of the process. If `sync` is true, it also survives a power failure.
+    pub fn append(&mut self, text: &str, sync: bool) -> io::Result<()> {
+        if self.base_text.is_empty() {
+            return self.replace(text.to_owned());
         }
+        let record = format!("{}{text}\0\0", checksum(&self.base_text, text));
+        self.recent.write_all_at(record.as_bytes(), self.recent_end as u64)?;
+        self.recent_end += record.len() - 1;
+        if sync { self.recent.sync_data() } else { Ok(()) }
+    }
+
+    /// Replaces `nodes.conf` and syncs it. Removes the records.
+    pub fn replace(&mut self, text: String) -> io::Result<()> {
         let temporary = with_suffix(&self.path, ".new");
         let mut file = File::create(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &self.path)?;
-        *synced_text = text;
-        self.recent.write_all_at(&[0], 0)?;
+        (self.base_text, self.recent_end) = (text, 0);
         let directory = self.path.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(directory)?.sync_all()
+        File::open(directory)?.sync_all()?;
+        self.recent.write_all_at(&[0], 0)
     }
 }
 
@@ -100,24 +110,25 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("cairn-cluster-config-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let path = directory.join("nodes.conf");
-        let (file, text) = ClusterConfigFile::open(&path).unwrap();
+        let open = || ClusterConfigFile::open(&path).unwrap();
+        let (mut file, text) = open();
         assert_eq!(text, "");
         assert!(ClusterConfigFile::open(&path).err().unwrap().contains("is in use by another node"));
-        file.write(|| "one\n".into(), false).unwrap();
-        file.write(|| "two\n".into(), true).unwrap();
+        file.append("one\n", false).unwrap();
+        file.append("two\n", true).unwrap();
         drop(file);
-        assert_eq!(ClusterConfigFile::open(&path).unwrap().1, "two\n");
-        let text_after = |writes: &[(&str, bool)]| {
-            let (file, _) = ClusterConfigFile::open(&path).unwrap();
-            writes.iter().for_each(|(text, sync)| file.write(|| (*text).into(), *sync).unwrap());
-            drop(file);
-            ClusterConfigFile::open(&path).unwrap().1
-        };
-        assert_eq!(text_after(&[("three\n", false), ("two\n", true)]), "two\n");
-        assert_eq!(text_after(&[("a long text\n", false), ("four\n", false)]), "four\n");
-        assert_eq!(fs::read_to_string(&path).unwrap(), "two\n", "only a synced text replaces the file");
+        assert_eq!(open().1, "two\n");
+        open().0.append("three\n", false).unwrap();
+        assert_eq!((open().1, fs::read_to_string(&path).unwrap()), ("three\n".into(), "one\n".into()));
+        let (file, _) = open();
+        file.recent.write_all_at(b"x", file.recent_end as u64 - 3).unwrap();
+        drop(file);
+        assert_eq!(open().1, "two\n", "an incomplete record is ignored");
+        open().0.replace("one\n".into()).unwrap();
+        assert_eq!(open().1, "one\n");
+        open().0.append("four\n", false).unwrap();
         fs::write(&path, "edited\n").unwrap();
-        assert_eq!(text_after(&[]), "edited\n");
+        assert_eq!(open().1, "edited\n");
         fs::remove_dir_all(&directory).unwrap();
     }
 }

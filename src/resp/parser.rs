@@ -10,7 +10,7 @@ use crate::base::number::parse_i64;
 use crate::base::quoting::split_arguments;
 
 /// Maximum number of arguments in a request.
-pub const ARGUMENTS_MAX: i64 = 1024 * 1024;
+pub const ARGUMENTS_MAX: i64 = i32::MAX as i64;
 /// Maximum length of an inline request, and of a header line such as `*3` or `$5`, in bytes.
 pub const INLINE_BYTES_MAX: usize = 64 * 1024;
 /// Limits for clients that are not authenticated: number of arguments, and bytes of one argument.
@@ -338,7 +338,7 @@ mod tests {
             Parsed::Malformed(error) => error,
             other => panic!("{other:?}"),
         };
-        assert_eq!(malformed(b"*1048577\r\n"), ProtocolError::MultibulkLength);
+        assert_eq!(malformed(b"*2147483648\r\n"), ProtocolError::MultibulkLength);
         assert_eq!(malformed(b"*x\r\n"), ProtocolError::MultibulkLength);
         assert_eq!(malformed(b"*1\r\n$-1\r\n"), ProtocolError::BulkLength);
         assert_eq!(malformed(b"*1\r\n$536870913\r\n"), ProtocolError::BulkLength);

@@ -96,11 +96,14 @@ local base_functions = {
 
 -- Maximum number of results that fit on Lua's stack. Lua's own unpack does not check this if the number overflows.
 local RESULTS_MAX = 7999
+-- Lua converts indexes to integers of 32 bits.
+local INDEX_MAX = 2147483647
 
 function base_functions.unpack(list, first, last)
     check_table(list, "unpack")
     local from, to = tonumber(first) or 1, tonumber(last) or #list
-    if to - from >= RESULTS_MAX then
+    -- The first condition is also true for NaN.
+    if not (to - from < RESULTS_MAX) or from <= to and (from < -INDEX_MAX - 1 or to > INDEX_MAX) then
         error("too many results to unpack", 2)
     elseif from > to then
         return

@@ -71,7 +71,9 @@ fn write_table(reply: &mut ReplyWriter<'_>, table: &Table, protocol: Protocol, d
     if let Value::Table(verbatim) = field("verbatim_string")
         && let (Some(format), Some(text)) = (text_field(&verbatim, "format"), text_field(&verbatim, "string"))
     {
-        let format: String = String::from_utf8_lossy(&format).chars().chain("   ".chars()).take(3).collect();
+        // The protocol has exactly three bytes for the format.
+        let to_ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '?' };
+        let format: String = format.iter().chain(b"   ").take(3).map(to_ascii).collect();
         return reply.verbatim(&format, text);
     }
     if let Value::Table(map) = field("map") {

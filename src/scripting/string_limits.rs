@@ -56,7 +56,8 @@ pub fn install_limits(lua: &Lua) -> mlua::Result<()> {
         // returns the number of results.
         strings.set(name, unsafe { lua.create_c_function(limited)? })?;
     }
-    Ok(())
+    // This is the old name of `gmatch`.
+    strings.set("gfind", strings.get::<Function>("gmatch")?)
 }
 
 /// Calls Lua's own function.

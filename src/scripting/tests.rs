@@ -308,6 +308,8 @@ fn string_functions_cannot_exhaust_stack_or_memory() {
         ("return string.gsub('a', string.rep('a-', 1e5), '')", "pattern too complex"),
         ("return string.gmatch('a', string.rep('a+', 1e5))()", "pattern too complex"),
         ("local text = string.rep('a', 1e5); return text:find(string.rep('.?', 1e5))", "pattern too complex"),
+        ("return string.gfind('a', string.rep('a+', 1e5))()", "pattern too complex"),
+        ("return unpack({}, 0/0, 2147483647)", "too many results to unpack"),
         ("return string.rep('a', 2^40)", "resulting string too large"),
         ("return string.rep('a', {})", "bad argument #2 to 'rep' (number expected, got table)"),
         ("return string.find({}, 'a')", "bad argument #1 to 'find' (string expected, got table)"),

@@ -64,7 +64,7 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
         let idle_ms = now_ms.saturating_sub(client.last_active_ms.load(Ordering::Relaxed));
         if timeout_ms > 0
             && idle_ms > timeout_ms
-            && !client.has_flag(flag::MONITOR | flag::BLOCKED | flag::REPLICA | flag::PRIMARY)
+            && !client.has_flag(flag::MONITOR | flag::PUBSUB | flag::BLOCKED | flag::REPLICA | flag::PRIMARY)
         {
             tracing::debug!("Closing idle client id={}", client.id);
             client.kill();

@@ -141,3 +141,23 @@ fn idle_clients_time_out() {
     idle.expect_no_reply(Duration::from_millis(1500));
     assert_eq!(idle.run("PING").text(), "PONG");
 }
+
+#[test]
+fn the_idle_timeout_does_not_close_subscribers() {
+    let server = Server::start_with(&["--timeout", "1"]);
+    let (mut subscriber, mut idle, mut client) = (server.client(), server.client(), server.client());
+    subscriber.run("SUBSCRIBE news");
+    idle.run("PING");
+    wait_until("the idle client is closed", || client.info("clients", "connected_clients") != "3");
+    assert_eq!(client.run("PUBLISH news text"), Reply::Integer(1));
+}
+
+#[test]
+fn a_client_that_disconnects_during_wait_is_removed() {
+    let server = Server::start();
+    let (mut waiting, mut client) = (server.client(), server.client());
+    waiting.send_line("WAIT 5 0");
+    wait_until("the client waits", || client.info("clients", "blocked_clients") == "1");
+    drop(waiting);
+    wait_until("the client is removed", || client.info("clients", "connected_clients") == "1");
+}

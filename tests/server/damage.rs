@@ -122,6 +122,9 @@ fn assert_refused(server: &Server, key: &str, complete: &Dataset) {
         "FLUSHALL".to_owned(),
         "SWAPDB 0 1".to_owned(),
     ] {
+        assert_eq!(client.run("MULTI"), Reply::ok());
+        client.run(&command);
+        assert!(client.run("EXEC").is_error(), "{command} in a transaction");
         let error = client.run(&command).error();
         assert!(error.starts_with(if command.contains(key) { &start } else { "MISCONF " }), "{command} => {error}");
     }

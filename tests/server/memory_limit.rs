@@ -206,3 +206,15 @@ fn large_commands_do_not_exceed_the_limit_much() {
     }
     assert!(peak_bytes < LIMIT_BYTES * 3 / 2, "{peak_bytes} bytes");
 }
+
+#[test]
+fn no_key_is_evicted_during_a_pause() {
+    let server = Server::start_with(&["--maxmemory-policy", "allkeys-lru"]);
+    let mut client = server.client();
+    for line in ["SET key value", "CLIENT PAUSE 60000 WRITE", "CONFIG SET maxmemory 1"] {
+        assert_eq!(client.run(line), Reply::ok());
+    }
+    assert_eq!(client.run("DBSIZE"), Reply::Integer(1));
+    client.run("CLIENT UNPAUSE");
+    client.wait_for("DBSIZE", &Reply::Integer(0));
+}

@@ -486,3 +486,12 @@ fn reply_forms_in_both_protocols() {
         assert_eq!(escape(&third.read_raw(resp3.len())), escape(resp3), "{name} in RESP3");
     }
 }
+
+#[test]
+fn a_request_can_have_more_than_a_million_arguments() {
+    const FIELDS: i64 = 530_000;
+    let server = Server::start();
+    let pairs = (0..FIELDS).flat_map(|number| [number.to_string(), "v".into()]);
+    let words: Vec<Vec<u8>> = ["HSET".into(), "hash".into()].into_iter().chain(pairs).map(String::into_bytes).collect();
+    assert_eq!(server.client().command(&words), Reply::Integer(FIELDS));
+}

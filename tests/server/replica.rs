@@ -302,3 +302,25 @@ fn a_replica_keeps_its_data_if_the_primary_sends_invalid_data() {
     assert_eq!(reader.run("REPLICAOF NO ONE"), Reply::ok());
     assert_eq!(reader.run("SET own 2"), Reply::ok());
 }
+
+#[test]
+fn a_full_sync_during_a_pause_removes_the_old_keys() {
+    let (primary, replica) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
+    let mut reader = replica.client();
+    check(&mut reader, "SET old value\nCLIENT PAUSE 60000 WRITE");
+    follow(&mut reader, &primary);
+    wait_for_link(&mut reader);
+    assert_eq!(reader.run("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn scans_of_a_replica_remove_no_expired_keys() {
+    let (primary, replica) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
+    let (mut writer, mut reader) = (primary.client(), replica.client());
+    follow(&mut reader, &primary);
+    wait_for_link(&mut reader);
+    check(&mut writer, "DEBUG SET-ACTIVE-EXPIRE 0\nSET key value PX 50");
+    wait_until_in_sync(&mut writer, &mut reader);
+    reader.wait_for("EXISTS key", &Reply::Integer(0));
+    check(&mut reader, "RANDOMKEY\nSCAN 0 COUNT 100000\nDBSIZE => :1");
+}

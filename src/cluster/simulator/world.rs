@@ -226,6 +226,7 @@ impl World {
                         machine.synced_config = machine.config.clone();
                     }
                 }
+                Action::ReplaceConfigFile => self.run_actions(id, vec![Action::SaveConfig { sync: true }]),
                 Action::UpdateTopology => self.find_rivals(id),
                 Action::DropKeys(_) | Action::Deliver { .. } => {}
                 Action::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),

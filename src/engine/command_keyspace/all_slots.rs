@@ -118,8 +118,11 @@ impl CommandKeyspace<'_> {
         })
     }
 
-    /// Removes those of `keys` that have expired. All keys must be in this slot.
+    /// Removes those of `keys` that have expired, unless `keeps_expired` is set. All keys must be in this slot.
     pub fn delete_expired_keys(&mut self, id: SlotId, keys: &[Vec<u8>]) {
+        if self.keeps_expired {
+            return;
+        }
         let bytes: usize = keys.iter().map(|key| del_effect_bytes(key)).sum();
         // The request has reserved log space, but a scan may find more expired keys than fit into this space.
         let has_space = match self.pending_effects.propagator() {

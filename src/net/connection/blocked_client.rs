@@ -160,9 +160,12 @@ impl Connection {
         self.unsent.push(reply);
     }
 
-    /// Reads input while the client waits for keys, to notice when the client disconnects. Stores the input in `input`.
+    /// Reads input into `input` during a wait that may never end, to notice when the client disconnects.
     pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
-        if !matches!(self.session.blocked_on, Some(BlockedOn::Keys(_))) {
+        if !matches!(
+            self.session.blocked_on,
+            Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. })
+        ) {
             return Poll::Pending;
         }
         loop {

@@ -56,7 +56,13 @@ impl<'a> HashMut<'a> {
     #[inline]
     pub fn set_all(&mut self, pairs: &[&[u8]]) -> u64 {
         let limit = self.limits.value_bytes;
-        if self.encoding() == Encoding::Packed && pairs.iter().all(|text| text.len() <= limit) && self.fits(pairs) {
+        // `set_packed_pairs` compares each field with all others, so it must not get many fields.
+        let are_few = pairs.len() / PAIR_STRIDE <= self.limits.entries;
+        if self.encoding() == Encoding::Packed
+            && are_few
+            && pairs.iter().all(|text| text.len() <= limit)
+            && self.fits(pairs)
+        {
             return self.set_packed_pairs(pairs);
         }
         let pairs = pairs.chunks_exact(2);

@@ -262,7 +262,9 @@ impl StreamBlock {
         let (mut live, mut deleted, mut last) = (0, 0, None);
         while let Some(entry) = entries.advance() {
             let stored_count = list.previous_offset(entries.front).and_then(|at| list.get(at));
+            // `delete` needs flags of one byte, which is followed by one byte for its length.
             if entry.field_count == 0
+                || list.next_offset(entry.at) != Some(entry.at + 2)
                 || last.unwrap_or(base) > entry.id
                 || last == Some(entry.id)
                 || stored_count != Some(Element::Integer(entry.element_count()))

@@ -5,6 +5,7 @@ import { createCluster } from "redis";
 import { pause } from "./check.mjs";
 
 const WORKERS = 6;
+const STUCK_MS = 4000;
 const [library, prefix, tagList, ...nodes] = process.argv.slice(2);
 const tags = tagList.split(",");
 const acknowledged = {};
@@ -29,7 +30,21 @@ async function connect() {
   return client.connect();
 }
 
-async function work(client, ownTags) {
+// node-redis can keep a command for an unreachable node for ever. Then an application must create a new client.
+async function call(command) {
+  const used = client;
+  if (library === "ioredis") return command(await used);
+  const timeout = Symbol();
+  const reply = await Promise.race([used.then(command), pause(STUCK_MS).then(() => timeout)]);
+  if (reply !== timeout) return reply;
+  if (client === used) {
+    used.then((old) => old.destroy()).catch(() => {});
+    client = connect();
+  }
+  throw new Error("timeout of the application");
+}
+
+async function work(ownTags) {
   let failures = 0;
   let lastSuccess = now();
   for (let index = 0; !stopping; index += 1) {
@@ -38,13 +53,13 @@ async function work(client, ownTags) {
     const number = acknowledged[key]?.[0] ?? 0;
     let operation = "get";
     try {
-      const found = Number(await client.get(key));
+      const found = Number(await call((cluster) => cluster.get(key)));
       if (found !== number) {
         operation = "compare";
         throw new Error(`${key} is ${found}, not ${number}`);
       }
       operation = "set";
-      await client.set(key, String(number + 1));
+      await call((cluster) => cluster.set(key, String(number + 1)));
     } catch (error) {
       failures += 1;
       report(operation, error);
@@ -59,8 +74,9 @@ async function work(client, ownTags) {
 }
 
 process.stdin.on("end", () => { stopping = true; }).resume();
-const client = await connect();
+let client = connect();
+await client;
 await Promise.all(Array.from({ length: WORKERS }, (_, worker) =>
-  work(client, tags.slice((worker * tags.length) / WORKERS, ((worker + 1) * tags.length) / WORKERS))));
+  work(tags.slice((worker * tags.length) / WORKERS, ((worker + 1) * tags.length) / WORKERS))));
 print({ acknowledged, longest_pause_s: longestPause });
 process.exit(0);

@@ -13,8 +13,9 @@ WORKERS = 6
 
 prefix, tags, *nodes = sys.argv[1:]
 tags = tags.split(",")
+# By default, redis-py forgets the hostnames, and cannot find nodes that have new addresses.
 client = RedisCluster(startup_nodes=[ClusterNode(*node.split(":")) for node in nodes], decode_responses=True,
-                      socket_timeout=2, socket_connect_timeout=2)
+                      socket_timeout=2, socket_connect_timeout=2, dynamic_startup_nodes=False)
 acknowledged = {}
 longest_pauses_s = [0] * WORKERS
 stopping = threading.Event()

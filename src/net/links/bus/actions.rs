@@ -1,7 +1,9 @@
 //! Carries out the actions of the cluster state, on the thread that changed the state.
 
+use std::io;
 use std::sync::{Arc, mpsc as blocking};
 
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::connections::LinkTask;
@@ -15,7 +17,7 @@ use crate::persistence::cluster_config::ClusterConfigFile;
 
 pub struct BusDriver {
     engine: Arc<Engine>,
-    file: ClusterConfigFile,
+    file: Mutex<ClusterConfigFile>,
     links: mpsc::UnboundedSender<LinkTask>,
     role: blocking::Sender<RoleTask>,
 }
@@ -27,15 +29,16 @@ impl BusDriver {
         links: mpsc::UnboundedSender<LinkTask>,
     ) -> Result<BusDriver, String> {
         let role = role::start(engine).map_err(|error| format!("Can't start a thread for the cluster: {error}"))?;
-        Ok(BusDriver { engine: engine.clone(), file, links, role })
+        Ok(BusDriver { engine: engine.clone(), file: Mutex::new(file), links, role })
     }
 
-    /// Writes nodes.conf. Returns false if that fails.
-    fn save(&self, sync: bool) -> bool {
-        let text = || self.engine.cluster.read(|state| state.config_text()).unwrap_or_default();
-        let saved = self.file.write(text, sync);
+    /// Calls `write` with the text of nodes.conf. Returns false if that fails.
+    fn save(&self, write: impl FnOnce(&mut ClusterConfigFile, String) -> io::Result<()>) -> bool {
+        // The text is read under the lock, so an older text never replaces a newer one.
+        let mut file = self.file.lock();
+        let saved = write(&mut file, self.engine.cluster.read(|state| state.config_text()).unwrap_or_default());
         if let Err(error) = &saved {
-            tracing::error!("Can't write the cluster configuration: {error}. This node does not vote until it can.");
+            tracing::error!("Can't write the cluster configuration: {error}. This node may be unable to vote.");
             self.engine.cluster.read(ClusterState::on_save_failed);
         }
         saved.is_ok()
@@ -49,7 +52,11 @@ impl ClusterDriver for BusDriver {
             // The threads run until the process ends, so these channels are never closed.
             let _ = match action {
                 Action::SaveConfig { sync } => {
-                    is_saved &= self.save(sync);
+                    is_saved &= self.save(|file, text| file.append(&text, sync));
+                    continue;
+                }
+                Action::ReplaceConfigFile => {
+                    self.save(ClusterConfigFile::replace);
                     continue;
                 }
                 // Do not send a vote that is not on the disk. After a crash, this node could vote again in the same
