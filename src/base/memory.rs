@@ -201,7 +201,7 @@ pub fn set_background_purging(on: bool) -> Result<(), String> {
 
 /// Returns the allocated bytes according to jemalloc's own counters. Takes microseconds, because jemalloc adds them up.
 fn allocated_bytes() -> u64 {
-    // These keys exist in every build of jemalloc. Without statistics they are zero.
+    // Errors are ignored. If jemalloc was built without statistics, the result is 0.
     let _ = epoch::advance();
     stats::allocated::read().unwrap_or(0) as u64
 }

@@ -31,7 +31,7 @@ pub struct ShortHeartbeats {
 }
 
 impl ShortHeartbeats {
-    /// Returns the bytes to send for a complete message.
+    /// If possible, shortens a heartbeat to its difference from the previous one. Otherwise returns `message`.
     pub fn shorten(&mut self, message: &Arc<Vec<u8>>) -> Arc<Vec<u8>> {
         if !wire::is_heartbeat(message) {
             return message.clone();

@@ -13,7 +13,7 @@ use crate::engine::persistence_state::JobKind;
 use crate::engine::session::BlockedOn;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
-use crate::execution::rebuild_commands::{prepare_rebuild_effect, rebuild_effect};
+use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::ReplyError;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
 use crate::store::{Db, DbIndex, Entry};
@@ -115,11 +115,9 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
     if only_if_free && cx.keyspace.exists(to) {
         return Ok(false);
     }
-    let (db, mut copy_effect) = (cx.keyspace.db, Vec::new());
-    if SlotId::of_key(from) != SlotId::of_key(to) && cx.keyspace.pending_effects.are_needed() {
-        // Each slot has its own log, so the log of the new slot needs the whole value.
-        copy_effect = cx.keyspace.peek(from).map_or(Vec::new(), |entry| rebuild_effect(entry, db, to));
-        reserve_log_space(cx, args, copy_effect.iter().map(EffectCommand::log_bytes).sum())?;
+    let mut effect = copy_effect(cx, args, cx.keyspace.db)?;
+    if let Effect::LogCommands(commands) = &mut effect {
+        commands.insert(0, EffectCommand::new(cx.keyspace.db, &[b"DEL", from]));
     }
     let Some(mut entry) = cx.keyspace.remove(from) else { return Err(ReplyError::NoSuchKey) };
     entry.set_lru(cx.keyspace.new_key_lru());
@@ -128,11 +126,22 @@ fn rename_generic(cx: &mut Cx<'_>, args: &[&[u8]], only_if_free: bool) -> Result
     cx.keyspace.notify(GENERIC, "rename_to", to);
     // `remove` and `put` counted one change each, but RENAME is one change.
     cx.keyspace.changes -= 1;
-    if !copy_effect.is_empty() {
-        cx.keyspace.effect.set(db, &[b"DEL", from]);
-        cx.keyspace.effect.extend(copy_effect);
-    }
+    cx.keyspace.effect = effect;
     Ok(true)
+}
+
+/// Returns the effect of copying the key `args[1]` to the key `args[2]` in `db`, and reserves log space for it. Each
+/// slot has its own log, so the log of another slot needs the whole value.
+fn copy_effect(cx: &mut Cx<'_>, args: &[&[u8]], db: DbIndex) -> Result<Effect, ReplyError> {
+    let (from, to) = (args[1], args[2]);
+    if SlotId::of_key(from) == SlotId::of_key(to) {
+        return Ok(Effect::Verbatim);
+    }
+    let is_logged = cx.keyspace.pending_effects.are_logged();
+    let commands =
+        cx.keyspace.peek(from).filter(|_| is_logged).map_or(Vec::new(), |entry| rebuild_effect(entry, db, to));
+    reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
+    Ok(Effect::LogCommands(commands))
 }
 
 /// RENAME key newkey
@@ -201,19 +210,15 @@ pub fn copy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(entry) if replace || !taken => Some(entry.clone_with_key(to, access)),
         _ => None,
     };
-    let copy_effect = match &copied {
-        Some(copied) if SlotId::of_key(from) != SlotId::of_key(to) => {
-            prepare_rebuild_effect(cx, args, copied.view(), db, to)?
-        }
-        _ => Vec::new(),
-    };
+    if copied.is_some() {
+        cx.keyspace.effect = copy_effect(cx, args, db)?;
+    }
     cx.reply.integer(i64::from(copied.is_some()));
     if let Some(copied) = copied {
         with_database(&mut cx.keyspace, db, |space| {
             put_new_key(space, copied, to);
             space.notify(GENERIC, "copy_to", to);
         });
-        cx.keyspace.effect.extend(copy_effect);
     }
     Ok(())
 }

@@ -175,7 +175,7 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
         blocked += u32::from(client.has_flag(flag::BLOCKED));
     });
     text.heading("Clients");
-    text.field("connected_clients", engine.clients.count());
+    text.field("connected_clients", engine.clients.count().saturating_sub(engine.replication.replicas.count()));
     text.field("cluster_connections", 0);
     text.field("maxclients", cx.config().maxclients);
     text.field("client_recent_max_input_buffer", input_bytes_max);

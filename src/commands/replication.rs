@@ -50,7 +50,7 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if engine.persistence.is_loading() {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
-        engine.unset_primary();
+        engine.become_primary();
         tracing::warn!("Primary mode enabled (failover request from {})", cx.session.handle.peer.address());
     }
     // The argument is the position of the next byte that the replica needs, counted from 1.
@@ -186,7 +186,7 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     if args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one") {
         if engine.is_replica() {
-            engine.unset_primary();
+            engine.become_primary();
             tracing::warn!("Primary mode enabled (request from {})", cx.session.handle.peer.address());
         }
         cx.reply.ok();
@@ -207,7 +207,7 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         primary.host,
         cx.session.handle.peer.address()
     );
-    engine.set_primary(primary);
+    engine.become_replica_of(primary);
     cx.reply.ok();
     Ok(())
 }

@@ -38,7 +38,7 @@ pub enum DirectiveKind {
     /// One or more of these words.
     EnumSet(&'static [&'static str]),
     Text(TextFormat),
-    /// A value with its own syntax, described by the text.
+    /// A value with its own syntax. The field describes the syntax.
     Special(&'static str),
     /// A directive that may occur several times in a file. Fields: minimum argument count, maximum argument count,
     /// syntax.

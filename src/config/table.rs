@@ -55,8 +55,8 @@ section "Network" {
     unixsocket: String = unset(), "unixsocket", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
     /// Permissions of the Unix socket, in octal. 0 means that the umask determines them.
     unixsocketperm: u32 = 0, "unixsocketperm", Octal(0, 0o777), [], Supported;
-    /// Seconds after which an idle client is disconnected. 0 means never. Replicas, blocked clients and clients in
-    /// MONITOR mode are not disconnected.
+    /// Seconds after which an idle client is disconnected. 0 means never. Replicas, subscribers, blocked clients and
+    /// clients in MONITOR mode are not disconnected.
     timeout: u32 = 0, "timeout", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Seconds after which TCP keepalive probes are sent to a silent client. They detect broken connections. 0 means no
     /// probes.

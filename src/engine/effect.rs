@@ -165,6 +165,8 @@ pub enum Effect {
     ReplacedArgument(u32, Box<[u8]>),
     /// These commands replace the command of the client. If the list is empty, nothing more must be propagated.
     Commands(Vec<EffectCommand>),
+    /// The log gets these commands. Replicas get the command as the client sent it, which can be much shorter.
+    LogCommands(Vec<EffectCommand>),
 }
 
 impl Effect {
@@ -178,7 +180,7 @@ impl Effect {
         *self = Effect::ReplacedArgument(index as u32, argument.into());
     }
 
-    /// Adds a command to the effect. Its first argument is the key.
+    /// Adds a command to the effect. The key must directly follow the command name.
     pub fn add(&mut self, db: DbIndex, command: &[&[u8]]) {
         self.commands().push(EffectCommand::new(db, command));
     }

@@ -96,7 +96,7 @@ impl Engine {
             (None, _) => return,
         };
         *self.replication.failover.state.lock() = FailoverState::HandingOver;
-        self.set_primary(successor);
+        self.become_replica_of(successor);
     }
 
     fn replica_with_all_writes(&self, request: &FailoverRequest) -> Option<PrimaryAddress> {
@@ -112,7 +112,7 @@ impl Engine {
     pub fn abort_failover(&self, reason: &str) {
         tracing::warn!("Aborting the failover: {reason}");
         if self.replication.failover.is_handing_over() {
-            self.unset_primary();
+            self.become_primary();
         }
         self.end_failover();
     }

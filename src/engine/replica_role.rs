@@ -226,7 +226,7 @@ impl Engine {
 
     /// Makes this server a replica, or changes its primary. Clients that wait for keys, replicas or the disk get an
     /// error. The caller must hold the global lock exclusively.
-    pub fn set_primary(&self, primary: PrimaryAddress) {
+    pub fn become_replica_of(&self, primary: PrimaryAddress) {
         let was_replica = self.is_replica();
         self.set_link_target(Some(primary.clone()));
         self.set_replicaof(Some((primary.host, primary.port)));
@@ -252,7 +252,7 @@ impl Engine {
 
     /// Makes this server a primary. Its data set gets a new replication id. The caller must hold the global lock
     /// exclusively.
-    pub fn unset_primary(&self) {
+    pub fn become_primary(&self) {
         self.set_link_target(None);
         self.set_replicaof(None);
         self.replication.ids.lock().replace_id(ReplicationIds::default().current, self.feeds.replication_stream.end());
@@ -385,7 +385,7 @@ mod tests {
     fn a_new_role_changes_the_replication_id() {
         let engine = engine();
         let first_id = engine.replication.ids.lock().current.clone();
-        engine.set_primary(primary("one"));
+        engine.become_replica_of(primary("one"));
         let target = engine.replication.role.link_target();
         assert_eq!(target.primary, Some(primary("one")));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA | restriction::PRIMARY_DOWN);
@@ -407,7 +407,7 @@ mod tests {
         engine.continue_relay(Some("def"));
         engine.feeds.replication_stream.relay(b"12345");
 
-        engine.unset_primary();
+        engine.become_primary();
         assert_eq!((engine.persistence.restrictions(), engine.config.load().replicaof.clone()), (0, None));
         assert!(engine.feeds.replication_stream.accepts_effects() && engine.replication.role.status().is_none());
         let ids = engine.replication.ids.lock().clone();
@@ -422,9 +422,9 @@ mod tests {
     #[test]
     fn calls_for_an_old_primary_have_no_effect() {
         let engine = engine();
-        engine.set_primary(primary("one"));
+        engine.become_replica_of(primary("one"));
         let old_generation = engine.replication.role.link_target().generation;
-        engine.set_primary(primary("two"));
+        engine.become_replica_of(primary("two"));
         let link = Arc::new(ClientHandle::placeholder());
         assert!(!engine.begin_sync_load(old_generation, 1) && !engine.persistence.is_loading());
         assert!(!engine.begin_relay(old_generation, "abc", 100) && !engine.attach_link(old_generation, &link));

@@ -28,6 +28,14 @@ pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u
             args[index as usize] = &argument;
             propagate_verbatim(cx, db, &args)
         }
+        Effect::LogCommands(commands) => {
+            for command in &commands {
+                let args: SmallVec<[&[u8]; 8]> = command.arguments().collect();
+                cx.keyspace.add_log_effect(SlotId::of_key(args[command.key_index]), command.db, &args);
+            }
+            cx.keyspace.pending_effects.add_replica_command(db, args);
+            Ok(())
+        }
         Effect::Commands(commands) => match &commands[..] {
             [only] => {
                 let args: SmallVec<[&[u8]; 8]> = only.arguments().collect();

@@ -211,7 +211,7 @@ impl Connection {
         if requests.kill {
             return true;
         }
-        // The reply comes before messages about the changes of the same command.
+        // Handle the reply of the blocked command first. It must precede the messages that this command caused.
         if let Some(reply) = requests.reply {
             self.receive_reply(shared, &reply);
         } else if requests.retry_blocked {

@@ -18,9 +18,9 @@
 
 use super::RdbValue;
 
-/// Newest version of Redis that Cairn reads.
+/// Newest version of Redis's RDB format that Cairn reads.
 pub const REDIS_VERSION_MAX: u32 = 12;
-/// The only version of Valkey that Cairn reads.
+/// The only version of Valkey's RDB format that Cairn reads.
 pub const VALKEY_VERSION: u32 = 80;
 
 /// Names at the start of the files of Redis and Valkey.

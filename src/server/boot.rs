@@ -124,7 +124,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     let _ = engine.scripting.interpreter.set(Box::new(LuaEngine::new(config.lua_enable_deprecated_api)));
     if let Some((host, port)) = config.replicaof.clone() {
         let _exclusive_guard = engine.global_lock.lock_exclusive();
-        engine.set_primary(PrimaryAddress { host, port });
+        engine.become_replica_of(PrimaryAddress { host, port });
     }
     let bus = if config.cluster_enabled { Some(bus::prepare(&engine, &engine.config.load())?) } else { None };
     // Clients can connect at once. They get the error LOADING until the data set is loaded.
@@ -289,6 +289,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         })?;
         // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
+        acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
         if let Some(prepared) = prepared_listeners {
             listeners.switch_to(prepared, &acceptor);
         }

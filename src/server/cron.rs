@@ -78,7 +78,6 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
 /// closes replicas that time out.
 fn replication_cron(engine: &Engine, config: &Config) {
     let (replicas, stream, now_ms) = (&engine.replication.replicas, &engine.feeds.replication_stream, clock::unix_ms());
-    stream.set_backlog_bytes(config.repl_backlog_size);
     let due_actions = || {
         let status = PrimaryStatus {
             now_ms,

@@ -23,13 +23,13 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Print the changes of a key or a slot as commands, one on each line
 ///
-/// Each line has the time, the sequence number in the slot, the database, the part of a
+/// Each line has the time, the sequence number in the slot, the database, the position in its
 /// transaction, and the command with quotes, as redis-cli accepts it:
 ///
 ///   2026-11-22T23:00:00.123+01:00 17 db0 1/2 "SET" "greeting" "hello"
 ///
-/// A dash instead of the part means that there is no transaction, or that its parts are no longer
-/// known. Checkpoints move the changes to the slot logs, which do not store the parts. They also
+/// A dash instead of 1/2 means that there is no transaction, or that the position is no longer
+/// known. Checkpoints move the changes to the slot logs, which do not store positions. They also
 /// leave out changes that later commands replaced, unless log-retention keeps them.
 ///
 /// The command changes nothing. It also works while a server uses the directory.

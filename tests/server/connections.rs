@@ -161,3 +161,23 @@ fn a_client_that_disconnects_during_wait_is_removed() {
     drop(waiting);
     wait_until("the client is removed", || client.info("clients", "connected_clients") == "1");
 }
+
+#[test]
+fn the_idle_timeout_starts_again_after_a_blocked_command() {
+    let server = Server::start_with(&["--timeout", "3"]);
+    let mut client = server.client();
+    client.run("BLPOP list 3.2");
+    // The server checks for idle clients once a second.
+    std::thread::sleep(Duration::from_millis(1300));
+    assert_eq!(client.run("SET key value"), Reply::ok());
+}
+
+#[test]
+fn a_monitor_has_the_output_limit_of_normal_clients() {
+    let server = Server::start_with(&["--client-output-buffer-limit", "normal 1mb 0 0"]);
+    let (mut monitor, mut client) = (server.client(), server.client());
+    monitor.run("MONITOR");
+    let command = [b"EXISTS".to_vec(), vec![b'x'; 100_000]];
+    (0..300).for_each(|_| drop(client.command(&command)));
+    wait_until("the monitor is closed", || client.info("clients", "connected_clients") == "1");
+}

@@ -324,3 +324,16 @@ fn scans_of_a_replica_remove_no_expired_keys() {
     reader.wait_for("EXISTS key", &Reply::Integer(0));
     check(&mut reader, "RANDOMKEY\nSCAN 0 COUNT 100000\nDBSIZE => :1");
 }
+
+#[test]
+fn rename_and_copy_send_no_values_to_replicas() {
+    let (primary, replica) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
+    let (mut writer, mut reader) = (primary.client(), replica.client());
+    check(&mut writer, "SETRANGE one 99999 x");
+    follow(&mut reader, &primary);
+    wait_for_link(&mut reader);
+    check(&mut writer, "RENAME one two\nCOPY two three");
+    wait_until_in_sync(&mut writer, &mut reader);
+    check(&mut reader, "EXISTS one two => :1\nSTRLEN three => :100000");
+    assert!(writer.info("replication", "master_repl_offset").parse::<u64>().expect("a number") < 1000);
+}

@@ -49,9 +49,11 @@ impl World {
     }
 
     /// Panics if two nodes accept writes for one slot.
-    pub fn check_owners(&self) {
+    /// If `changed` is set, only this machine has changed since the last call.
+    pub fn check_owners(&self, changed: Option<MachineId>) {
         for (one, other) in self.rivals.iter().copied() {
-            if !self.accepts_writes(one) || !self.accepts_writes(other) {
+            let is_unchanged = changed.is_some_and(|id| id != one && id != other);
+            if is_unchanged || !self.accepts_writes(one) || !self.accepts_writes(other) {
                 continue;
             }
             let slot = SlotId::all().find(|slot| {

@@ -270,6 +270,10 @@ impl World {
             self.events.pop();
             self.now_ms = at_ms;
             let event = self.pending.remove(&number).expect("each event runs once");
+            let changed = match event {
+                Event::Tick(id) | Event::Input(id, _) => Some(id),
+                Event::Arrive { .. } | Event::MoveSlot(_) => None,
+            };
             match event {
                 Event::Tick(id) => {
                     // Ignore the ticks of an earlier process. A new process has its own ticks.
@@ -284,7 +288,7 @@ impl World {
                 Event::Arrive { from, to } => self.arrive(from, to),
                 Event::MoveSlot(step) => self.continue_move(step),
             }
-            self.check_owners();
+            self.check_owners(changed);
         }
         self.now_ms = end_ms;
     }

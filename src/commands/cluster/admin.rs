@@ -63,7 +63,7 @@ pub fn replicate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         [_, _, no, one] if no.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => {
             if cx.engine().is_replica() {
                 discard_data_set(cx)?;
-                cx.engine().unset_primary();
+                cx.engine().become_primary();
             }
             administer(cx, |state| {
                 state.replicate_no_one();
@@ -99,7 +99,7 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let engine = cx.engine();
     if engine.is_replica() {
         discard_data_set(cx)?;
-        engine.unset_primary();
+        engine.become_primary();
     } else if has_keys(cx) {
         return Err(ReplyError::new("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }

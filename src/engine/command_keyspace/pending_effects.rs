@@ -46,6 +46,11 @@ impl<'a> PendingEffects<'a> {
         self.propagator.is_some()
     }
 
+    /// Returns true if the log receives the effects.
+    pub fn are_logged(&self) -> bool {
+        self.propagator.is_some_and(|propagator| propagator.sink.is_some())
+    }
+
     /// Returns true if replicas receive the effects.
     pub fn are_replicated(&self) -> bool {
         !self.skips_replicas
@@ -123,7 +128,7 @@ impl CommandKeyspace<'_> {
     /// Like [`CommandKeyspace::add_effect`], but only for the log. For commands that change several slots: the log
     /// needs one effect for each slot, and replicas get the whole command.
     pub fn add_log_effect(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
-        if self.pending_effects.propagator.is_some_and(|propagator| propagator.sink.is_some()) {
+        if self.pending_effects.are_logged() {
             let change = self.number_change(id, database, arguments);
             self.pending_effects.collected.get_or_insert_default().for_log.push(&change);
         }

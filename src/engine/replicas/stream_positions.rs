@@ -34,13 +34,13 @@ use crate::log::storage::Storage;
 
 /// Name of the file in the directory of the log.
 pub const FILE_NAME: &str = "stream-positions";
+/// Replaces the space between the time and the offset in the line of a final position.
+const FINAL_SEPARATOR: char = '.';
 const LINE_BYTES: usize = 32;
 /// Maximum number of positions. The file has 8 KiB.
 const POSITIONS_MAX: usize = 254;
 /// Minimum time between two positions. `hz` determines how often the background thread runs.
 const PERIOD_MS: u64 = 50;
-/// Time between two positions with `hz 1`.
-const PERIOD_MS_MAX: u64 = 1000;
 const FILE_BYTES: usize = (POSITIONS_MAX + 2) * LINE_BYTES;
 /// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
 const ACK_AGE_MAX_S: u64 = 2;
@@ -57,6 +57,8 @@ struct StreamPosition {
     /// Unix time in milliseconds. All changes with an earlier time are in the stream before `offset`.
     time_ms: u64,
     offset: u64,
+    /// True if this server stopped being a primary here. It may have lost its replicas long before.
+    is_final: bool,
 }
 
 /// The part of the history of this server that its new primary may not have.
@@ -93,7 +95,11 @@ impl PositionState {
     fn add(&mut self, position: StreamPosition) {
         // Removes positions with a later time. They exist if the clock was set back, and they would hide later changes.
         while self.positions.pop_back_if(|last| last.time_ms > position.time_ms).is_some() {}
-        match self.positions.back_mut().filter(|last| last.offset == position.offset) {
+        match self
+            .positions
+            .back_mut()
+            .filter(|last| (last.offset, last.is_final) == (position.offset, position.is_final))
+        {
             Some(last) => {
                 last.time_ms = position.time_ms;
                 self.updates = self.updates.saturating_add(1);
@@ -110,19 +116,24 @@ impl PositionState {
         }
     }
 
-    /// Adds the final position, at the end of the stream. Its time must show when a replica was last connected. So if
-    /// no replica is connected now, it gets the time of the previous position.
-    fn add_last(&mut self, now_ms: u64, offset: u64) {
-        let Some(last) = self.positions.back() else { return };
-        let has_replica = now_ms <= self.last_call_ms + PERIOD_MS_MAX;
-        self.add(StreamPosition { time_ms: if has_replica { now_ms + 1 } else { last.time_ms }, offset });
+    /// Adds the position at the end of the stream, if there are other positions.
+    fn add_final(&mut self, time_ms: u64, offset: u64) {
+        if !self.positions.is_empty() {
+            self.add(StreamPosition { time_ms, offset, is_final: true });
+        }
+    }
+
+    /// Returns the time of the last position at which a replica received the stream.
+    fn replicated_until_ms(&self) -> Option<u64> {
+        self.positions.iter().rfind(|position| !position.is_final).map(|position| position.time_ms)
     }
 
     fn encode(&self) -> String {
         let mut text = format!("{:<width$}\n", self.replication_id, width = 2 * LINE_BYTES - 1);
-        for StreamPosition { time_ms, offset } in &self.positions {
+        for StreamPosition { time_ms, offset, is_final } in &self.positions {
+            let separator = if *is_final { FINAL_SEPARATOR } else { ' ' };
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "{time_ms:014} {offset:016}");
+            let _ = writeln!(text, "{time_ms:014}{separator}{offset:016}");
         }
         // The spaces at the end overwrite all positions of the previous content.
         format!("{text:<FILE_BYTES$}")
@@ -134,10 +145,10 @@ impl PositionState {
         let replication_id = lines.next().unwrap_or_default().trim_end().to_owned();
         let mut state = PositionState { replication_id, ..PositionState::default() };
         for line in lines.filter(|line| line.len() == LINE_BYTES - 1) {
-            if let Some((time_ms, offset)) = line.split_once(' ')
+            if let Some((time_ms, offset)) = line.split_once([' ', FINAL_SEPARATOR])
                 && let (Ok(time_ms), Ok(offset)) = (time_ms.parse(), offset.parse())
             {
-                state.add(StreamPosition { time_ms, offset });
+                state.add(StreamPosition { time_ms, offset, is_final: line.contains(FINAL_SEPARATOR) });
             }
         }
         state.must_save = false;
@@ -180,20 +191,21 @@ impl StreamPositions {
     pub fn unshared_history(&self, shared_offset: Option<u64>, now_ms: u64) -> Option<UnsharedHistory> {
         let state = self.0.lock();
         let (first, last) = (state.positions.front()?, state.positions.back()?);
+        let replicated_until_ms = state.replicated_until_ms()?;
         let is_shared = |position: &&StreamPosition| shared_offset.is_some_and(|offset| position.offset <= offset);
         let shared = state.positions.iter().rev().find(is_shared);
         let since_ms = match shared {
             Some(shared) => shared.time_ms,
             None if shared_offset.is_some() => first.time_ms,
             None if now_ms < state.last_call_ms + KEEP_CHANGES_MS => {
-                first.time_ms.max(last.time_ms.saturating_sub(LOSS_DELAY_MS))
+                first.time_ms.max(replicated_until_ms.saturating_sub(LOSS_DELAY_MS))
             }
             None => u64::MAX,
         };
         Some(UnsharedHistory {
             since_ms,
             is_complete: shared.is_some(),
-            replicated_until_ms: last.time_ms,
+            replicated_until_ms,
             stream_bytes: last.offset.saturating_sub(shared_offset.unwrap_or(last.offset)),
         })
     }
@@ -203,8 +215,8 @@ impl StreamPositions {
     pub fn keep_changes_from_ms(&self, now_ms: u64) -> u64 {
         let state = self.0.lock();
         let lost_ms = now_ms.saturating_sub(state.last_call_ms);
-        let last = state.positions.back().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms));
-        last.map_or(u64::MAX, |last| last.time_ms.saturating_sub(LOSS_DELAY_MS))
+        let last_ms = state.replicated_until_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms));
+        last_ms.map_or(u64::MAX, |last_ms| last_ms.saturating_sub(LOSS_DELAY_MS))
     }
 }
 
@@ -229,7 +241,7 @@ impl Engine {
                 *state = PositionState { replication_id, ..PositionState::default() };
             } else {
                 if let Some((time_ms, _)) = state.next.take_if(|(_, batches)| self.global_lock.are_finished(batches)) {
-                    state.add(StreamPosition { time_ms, offset: self.feeds.replication_stream.end() });
+                    state.add(StreamPosition { time_ms, offset: self.feeds.replication_stream.end(), is_final: false });
                 }
                 if state.next.is_none() {
                     state.next = Some((state.last_call_ms, self.global_lock.running_batches()));
@@ -256,7 +268,7 @@ impl Engine {
         let mut state = self.replication.stream_positions.0.lock();
         let is_same_stream = state.replication_id == self.replication.ids.lock().current;
         if is_same_stream {
-            state.add_last(clock::unix_ms(), self.feeds.replication_stream.end());
+            state.add_final(clock::unix_ms() + 1, self.feeds.replication_stream.end());
         }
         self.save_stream_positions(&mut state);
     }
@@ -268,7 +280,9 @@ mod tests {
 
     fn positions(of: &[(u64, u64)]) -> StreamPositions {
         let mut state = PositionState { replication_id: "abc".into(), ..PositionState::default() };
-        of.iter().for_each(|(time_ms, offset)| state.add(StreamPosition { time_ms: *time_ms, offset: *offset }));
+        of.iter().for_each(|(time_ms, offset)| {
+            state.add(StreamPosition { time_ms: *time_ms, offset: *offset, is_final: false })
+        });
         StreamPositions(Mutex::new(state))
     }
 
@@ -276,8 +290,11 @@ mod tests {
     fn changes_after_the_loss_of_all_replicas_are_unshared() {
         let positions = positions(&[(10_000, 1), (20_000, 2)]);
         positions.0.lock().last_call_ms = 20_000;
-        positions.0.lock().add_last(45_000, 9);
+        positions.0.lock().add_final(45_000, 9);
         assert_eq!(positions.unshared_history(None, 50_000).unwrap().since_ms, 20_000 - LOSS_DELAY_MS);
+        assert_eq!(positions.unshared_history(Some(9), 50_000).unwrap().since_ms, 45_000);
+        let state = positions.0.lock();
+        assert_eq!(PositionState::decode(&state.encode()).positions, state.positions);
     }
 
     #[test]

@@ -40,7 +40,8 @@ const ADVANCE_BYTES: usize = 64 << 10;
 const UNDECLARED_KEY_ERROR: &str = "ERR Script attempted to access a key that it was not called with, after it had written, and \
                             another script that did so needs one of its keys. Name all keys in the call.";
 
-/// Busy flag for the lock timeouts in this file. Always false, because a waiting script checks for interrupts itself.
+/// A `LockTimeout` ends early if its busy flag is true. A waiting script checks for interrupts itself, so it passes
+/// this flag, which is always false.
 static NEVER_BUSY: AtomicBool = AtomicBool::new(false);
 
 fn request_effect_bytes(args: &[&[u8]]) -> usize {

@@ -156,6 +156,7 @@ impl Connection {
         self.session.blocked_on = None;
         self.handle.wait_state.end();
         self.wait_timer = None;
+        self.reset_idle_time();
         self.handle.set_flag(flag::BLOCKED, false);
         self.unsent.push(reply);
     }

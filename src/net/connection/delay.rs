@@ -38,6 +38,7 @@ impl Connection {
         };
         if over {
             self.delay = None;
+            self.reset_idle_time();
             self.handle.set_flag(flag::BLOCKED, false);
             return false;
         }

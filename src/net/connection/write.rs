@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use super::{Connection, ReplicaSender};
+use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
@@ -58,7 +59,10 @@ impl Connection {
         while self.unsent.len() > 0 {
             match self.socket.poll_write(cx, self.unsent.next_chunk()) {
                 Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(Ok(count)) => self.unsent.advance(count),
+                Poll::Ready(Ok(count)) => {
+                    self.unsent.advance(count);
+                    self.reset_idle_time();
+                }
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Pending => return Ok(()),
             }
@@ -68,6 +72,13 @@ impl Connection {
         self.unsent.over_soft_limit_since_ms =
             self.unsent.over_soft_limit_since_ms.filter(|_| self.replica_sender.is_some());
         Ok(())
+    }
+
+    /// Restarts the time for the directive `timeout`. On the link to a primary, only input counts as activity.
+    pub(super) fn reset_idle_time(&self) {
+        if !self.handle.has_flag(flag::PRIMARY) {
+            self.handle.last_active_ms.store(clock::unix_ms(), Ordering::Relaxed);
+        }
     }
 
     /// Returns true if the client has too much unsent output. For a replica, this includes its part of the replication
@@ -119,8 +130,6 @@ impl Connection {
         let limits = &worker.config().client_output_buffer_limit;
         if self.replica_sender.is_some() {
             ReplicaSender::output_limit(limits.replica, worker.config())
-        } else if self.session.is_monitor {
-            limits.replica
         } else if self.session.subscriptions().is_some() {
             limits.pubsub
         } else {

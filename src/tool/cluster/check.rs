@@ -76,7 +76,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             owners
         };
         match own {
-            Err(error) => report(format!("{error}."), "Check that this node runs, and its port and password.".into()),
+            Err(error) => report(error.clone(), "Check that this node runs, and its port and password.".into()),
             Ok(own) if owners(&own.view) != owners(nodes) => report(
                 format!("{name} sees other owners of slots than {any_node}."),
                 "Wait some seconds. If it stays so, check the connections between the bus ports.".into(),

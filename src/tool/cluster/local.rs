@@ -90,10 +90,17 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
         })?;
     } else {
         started?;
+        println!("{} already has a cluster. Started {} of its nodes.", arguments.dir.display(), missing.len());
     }
+    let mut members = Vec::new();
     for port in &ports {
         let mut node = Client::connect(&address(*port), None)?;
-        wait(&format!("the node on port {port} to accept commands"), || Ok(accepts_commands(&mut node))).map_err(|reason| {
+        if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
+            println!("The node on port {port} is not part of the cluster. `cairn cluster add` adds it.");
+            continue;
+        }
+        members.push(*port);
+        wait(&format!("waiting for the node on port {port}"), || Ok(accepts_commands(&mut node))).map_err(|reason| {
             format!(
                 "{reason}\n`cairn cluster check {}` shows why. To begin again without any data, stop the nodes with \
                  `cairn cluster down`, and remove the directory {}.",
@@ -102,14 +109,15 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
             )
         })?;
     }
-    let (first, dir) = (ports[0], arguments.dir.display());
+    let dir = arguments.dir.display();
+    let first = members.first().ok_or(format!("there is no cluster. Run `cairn cluster down`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
          redis-cli -c -p {first}                    use it\n\
          cairn cluster status 127.0.0.1:{first}     show the nodes\n\
-         cairn cluster down --dir {dir}       stop it",
-        ports.len(),
-        ports[ports.len() - 1],
+         cairn cluster down --dir {dir}        stop it",
+        members.len(),
+        members[members.len() - 1],
     );
     Ok(ToolStatus::Intact)
 }
@@ -174,7 +182,10 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
     }
     let count = stop_all(dir, &ports);
     println!("{count} nodes were stopped. `cairn cluster up --dir {}` starts them again.", dir.display());
-    Ok(ToolStatus::Intact)
+    match ports.iter().find(|port| Client::connect(&address(**port), None).is_ok()) {
+        Some(port) => Err(format!("the port {port} is still in use: by another program, or by a node with a password")),
+        None => Ok(ToolStatus::Intact),
+    }
 }
 
 /// Stops the nodes that have their data in this directory. Returns how many were running.

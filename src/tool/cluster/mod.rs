@@ -76,6 +76,7 @@ enum ClusterCommand {
 
 #[derive(Args)]
 pub struct UpArguments {
+    /// Number of primaries of a new cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=500))]
     primaries: u16,
     /// Number of replicas of each primary

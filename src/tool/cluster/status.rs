@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::NodeArguments;
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
+use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
 const REFRESH: Duration = Duration::from_secs(1);
@@ -16,7 +17,8 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
     let (mut addresses, password) = (vec![node.node.clone()], node.password.as_deref());
     loop {
-        let (info, nodes) = read_from_any(&addresses, password)?;
+        let (info, nodes) = read_from_any(&addresses, password)
+            .map_err(|error| format!("{error}\nName a working node as HOST:PORT."))?;
         addresses.splice(1.., nodes.iter().map(|node| node.address.clone()));
         let (table, status) = table(&info, nodes, password);
         let mut out = std::io::stdout();
@@ -47,7 +49,8 @@ fn lag_text(replica: &NodeReport, primary: Option<&NodeReport>) -> String {
 }
 
 fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (String, ToolStatus) {
-    let state = Client::field(info, "cluster_state");
+    let served: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
+    let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };
     // Sort the nodes, so that each primary is followed by its replicas.
     let addresses: HashMap<String, String> = nodes.iter().map(|node| (node.id.clone(), node.address.clone())).collect();
     nodes.sort_by_key(|node| {
@@ -55,8 +58,7 @@ fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (Strin
     });
     let reports = view::read_reports(&nodes, password);
     let mut text = format!(
-        "cluster {state}, {} of 16384 slots, epoch {}\n\n{:<22} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
-        Client::field(info, "cluster_slots_assigned"),
+        "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<22} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
         Client::field(info, "cluster_current_epoch"),
         "node",
         "role",

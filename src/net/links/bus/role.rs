@@ -39,7 +39,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
             RoleTask::BecomePrimary => {
                 let _exclusive_guard = engine.global_lock.lock_exclusive();
                 if engine.is_replica() {
-                    engine.unset_primary();
+                    engine.become_primary();
                 }
             }
             RoleTask::PauseWrites { until_ms } => pause_writes(engine, until_ms),
@@ -53,7 +53,7 @@ fn follow(engine: &Engine, address: NodeAddress) {
     let _exclusive_guard = engine.global_lock.lock_exclusive();
     if engine.replication.role.status().is_none_or(|status| status.primary != primary) {
         tracing::warn!("This node is a replica of {}:{} from now on.", primary.host, primary.port);
-        engine.set_primary(primary);
+        engine.become_replica_of(primary);
     }
 }
 
