@@ -108,6 +108,11 @@ pub const DOUBLE_AS_INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
 /// - An integer is above [`DOUBLE_AS_INTEGER_MAX`], and would need more than 7 trailing zeros.
 /// - A fraction is outside the range 0.001 to 10,000, and would need 7 or more digits after the point.
 pub fn format_double(value: f64) -> String {
+    format_double_with_limit(value, DOUBLE_AS_INTEGER_MAX)
+}
+
+/// Like [`format_double`], with `integer_max` in place of [`DOUBLE_AS_INTEGER_MAX`].
+pub fn format_double_with_limit(value: f64, integer_max: f64) -> String {
     if value.is_nan() {
         return "nan".into();
     }
@@ -116,7 +121,7 @@ pub fn format_double(value: f64) -> String {
         return format!("{sign}inf");
     }
     let size = value.abs();
-    if size.trunc() == size && size <= DOUBLE_AS_INTEGER_MAX {
+    if size.trunc() == size && size <= integer_max {
         return format!("{sign}{}", size as i64);
     }
     let scientific = format!("{size:e}");

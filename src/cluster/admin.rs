@@ -216,9 +216,9 @@ impl ClusterState {
         }
     }
 
-    /// Updates the slot states after the data set is loaded. `slots` are the slots with keys. A primary takes such a
+    /// Updates the slot states after a start or after a move. `slots` are the slots with keys. A primary takes such a
     /// slot if it has no owner, and marks it as importing if another node owns it.
-    pub fn claim_loaded_slots(&mut self, slots: &SlotSet) {
+    pub fn claim_used_slots(&mut self, slots: &SlotSet) {
         if self.myself().is_replica() {
             return;
         }

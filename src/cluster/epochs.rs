@@ -18,7 +18,7 @@ impl ClusterState {
         true
     }
 
-    fn take_next_epoch(&mut self) {
+    pub(super) fn take_next_epoch(&mut self) {
         self.current_epoch = self.current_epoch.saturating_add(1);
         let epoch = self.current_epoch;
         self.node_mut(self.myself).config_epoch = epoch;
@@ -30,7 +30,9 @@ impl ClusterState {
     pub(super) fn resolve_epoch_collision(&mut self, sender: NodeKey) {
         let (myself, other) = (self.myself(), self.node(sender));
         let collides = myself.is_primary() && other.is_primary() && myself.config_epoch == other.config_epoch;
-        if collides && myself.id < other.id {
+        // A primary that has just started may meet its successor, which has newer data. The successor must win.
+        let may_be_replaced = self.claimed_ms == 0 && myself.is_voter() && myself.shard_id == other.shard_id;
+        if collides && myself.id < other.id && !may_be_replaced {
             self.take_next_epoch();
         }
     }

@@ -66,7 +66,8 @@ impl ClusterState {
             self.is_ok = is_ok;
             self.changes.topology = true;
             tracing::warn!("Cluster state changed: {}", if is_ok { "ok" } else { "fail" });
-            if is_ok && is_primary {
+            // This node can only have been replaced while it was stopped, or while it had no majority.
+            if is_ok && is_primary && self.minority_ms >= self.claimed_ms {
                 self.confirm_ownership();
             }
         }

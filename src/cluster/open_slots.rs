@@ -6,7 +6,9 @@
 
 use super::message::OpenSlot;
 use super::node::{Node, NodeKey, flag};
+use super::slot_set::SlotSet;
 use super::state::ClusterState;
+use crate::base::key_slot::SlotId;
 
 impl ClusterState {
     /// Returns the open slots for a heartbeat to `receiver`.
@@ -28,8 +30,10 @@ impl ClusterState {
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
     pub(super) fn inherit_open_slots(&mut self) {
         for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.open_slots_of_primary) {
-            let Some(peer) =
-                self.find(&peer).map(|peer| self.successor_or_same(peer)).filter(|peer| *peer != self.myself)
+            let Some(peer) = self
+                .find(&peer)
+                .map(|peer| self.successor_of(peer).unwrap_or(peer))
+                .filter(|peer| *peer != self.myself)
             else {
                 continue;
             };
@@ -42,19 +46,35 @@ impl ClusterState {
         }
     }
 
-    /// Updates the targets of all moves after a failover.
-    pub(super) fn follow_replaced_targets(&mut self) {
-        self.migrating_to = self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_or_same(*key))).collect();
+    /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
+    /// just before it failed. Clients have written to this node since, so only this node has the current keys.
+    pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, claimed: &SlotSet) {
+        if self.node(claimant).shard_id != self.myself().shard_id {
+            return;
+        }
+        let is_complete = |slot: &SlotId, source: &mut NodeKey| *source != claimant && claimed.contains(*slot);
+        let complete: SlotSet = self.importing_from.extract_if(.., is_complete).map(|(slot, _)| slot).collect();
+        if !complete.is_empty() {
+            self.add_slots(&complete);
+            self.take_next_epoch();
+            self.broadcast_pong(|_, _| true);
+        }
     }
 
-    /// Returns the node that has replaced the primary `key`. Returns `key` if no node has replaced it.
-    fn successor_or_same(&self, key: NodeKey) -> NodeKey {
+    /// Updates the targets of all moves after a failover.
+    pub(super) fn follow_replaced_targets(&mut self) {
+        self.migrating_to =
+            self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_of(*key).unwrap_or(*key))).collect();
+    }
+
+    /// Returns the node that has replaced the primary `key`, if there is one.
+    pub(super) fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
         let old = self.node(key);
         if old.is_voter() {
-            return key;
+            return None;
         }
         let is_successor = |node: &Node| node.is_voter() && !node.has(flag::MYSELF) && node.shard_id == old.shard_id;
-        self.keys_of(is_successor).pop().unwrap_or(key)
+        self.keys_of(is_successor).pop()
     }
 }
 

@@ -14,9 +14,10 @@ impl ClusterState {
         if claimant == self.myself {
             return;
         }
+        self.complete_inherited_imports(claimant, slots);
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
-        let mut has_new_slots = false;
+        let (mut has_new_slots, mut exported) = (false, SlotSet::default());
         for slot in SlotId::all() {
             let owner = self.owner(slot);
             if !slots.contains(slot) {
@@ -37,11 +38,12 @@ impl ClusterState {
                 // The keys of an importing slot come from its new owner now.
                 self.importing_from.entry(slot).and_modify(|source| *source = claimant);
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
-                if owner == Some(self.myself) {
+                if self.migrating_to.remove(&slot).is_some() {
+                    exported.insert(slot);
+                } else if owner == Some(self.myself) {
                     lost.insert(slot);
                 }
                 has_new_slots = true;
-                self.migrating_to.remove(&slot);
                 self.set_owner(slot, Some(claimant));
             }
         }
@@ -51,14 +53,16 @@ impl ClusterState {
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
         if taken_from_my_shard > 0 && shard_is_empty && may_follow {
-            tracing::warn!(
-                "All slots have moved to the node {}. This node becomes its replica.",
-                self.node(claimant).id
-            );
-            self.follow(claimant);
+            // If a failover and a move happened together, this node stays in its shard.
+            let primary = my_shard.and_then(|key| self.successor_of(key)).unwrap_or(claimant);
+            tracing::warn!("All slots have moved. This node becomes a replica of {}.", self.node(primary).id);
+            self.follow(primary);
         } else {
             if !lost.is_empty() {
                 self.actions.push(Action::DropKeys(Box::new(lost)));
+            }
+            if !exported.is_empty() {
+                self.actions.push(Action::CheckExports(Box::new(exported)));
             }
             self.leave_replica_chain();
         }

@@ -79,6 +79,9 @@ pub enum Action {
     },
     /// Another node has taken over these slots of this primary. Remove their keys.
     DropKeys(Box<SlotSet>),
+    /// Another node has taken over these migrating slots. If keys are left here, they may be the only copy. Then the
+    /// caller must pass their slots to [`ClusterState::claim_used_slots`], so that an operator can finish the move.
+    CheckExports(Box<SlotSet>),
     /// Become a replica of this primary, or follow it at its new address.
     Follow(NodeAddress),
     /// Stop being a replica. The data stays.

@@ -270,6 +270,15 @@ impl Engine {
         topology.is_ok && (topology.is_in_my_shard(slot) || topology.is_importing(slot))
     }
 
+    /// Reports to the cluster state which of these slots have keys on this node.
+    pub fn claim_slots_with_keys(&self, slots: &SlotSet) {
+        let has_keys = |slot: &SlotId| self.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty());
+        let used: SlotSet = slots.iter().filter(has_keys).collect();
+        if !used.is_empty() {
+            self.administer_cluster(|state| state.claim_used_slots(&used));
+        }
+    }
+
     /// Removes the keys of slots that another node has taken over.
     pub fn drop_lost_keys(&self, slots: &SlotSet) {
         let _background = self.background_lock.lock();

@@ -17,7 +17,6 @@ use super::shutdown::{self, Signals};
 use super::title::Title;
 use super::{cron, logging};
 use crate::base::hash::KeyHasher;
-use crate::base::key_slot::SlotId;
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::base::{memory, process};
 use crate::cluster::SlotSet;
@@ -189,9 +188,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         },
     };
     if let Some(tasks) = bus {
-        let used = SlotId::all().filter(|slot| engine.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty()));
-        let used: SlotSet = used.collect();
-        engine.administer_cluster(|state| state.claim_loaded_slots(&used));
+        engine.claim_slots_with_keys(&SlotSet::all());
         bus::start(&engine, tasks)?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;

@@ -10,7 +10,7 @@ use super::list::ListRef;
 use super::set::SetRef;
 use super::stream::{Stream, StreamId};
 use super::zset::ZsetRef;
-use crate::base::number::format_double;
+use crate::base::number::format_double_with_limit;
 use crate::base::sha1;
 
 #[derive(Default)]
@@ -55,7 +55,8 @@ pub fn of_value(entry: EntryRef<'_>) -> String {
         ValueType::Set => SetRef::new(entry).iter().for_each(|member| digest.combine(&member.text())),
         ValueType::Zset => {
             for (member, score) in ZsetRef::new(entry).iter() {
-                digest.combine_pair(&member, format_double(score).as_bytes());
+                // Unlike in replies, 1000000000 is written as 1e+9.
+                digest.combine_pair(&member, format_double_with_limit(score, 0.0).as_bytes());
             }
         }
         ValueType::Hash => {

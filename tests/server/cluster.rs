@@ -1,5 +1,6 @@
 //! Clusters of several nodes: redirections, slots that move, failovers, and nodes of Redis among those of Cairn.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::support::{
@@ -228,4 +229,17 @@ fn a_primary_with_an_endless_script_is_replaced() {
     assert_eq!(nodes[0].run("SCRIPT KILL"), Reply::ok());
     assert!(client.reply().is_error());
     wait_until("the old primary is a replica", || !nodes[0].is_primary());
+}
+
+#[test]
+fn keys_survive_if_the_target_claims_their_slot_too_early() {
+    let nodes = start_cluster("cc", 2);
+    assert_eq!(nodes[0].run("MSET {bar}1 a {bar}2 b"), Reply::ok());
+    move_key(&nodes[0], &nodes[1], "{bar}1");
+    assert_eq!(nodes[1].run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
+    wait_until("the slot stays open", || nodes[0].run("CLUSTER NODES").text().contains("[5061-<-"));
+    let address = format!("127.0.0.1:{}", nodes[0].server.port());
+    let fixed = Command::new("redis-cli").args(["--cluster", "fix", &address]).output().expect("redis-cli");
+    assert!(fixed.status.success(), "{}", String::from_utf8_lossy(&fixed.stdout));
+    wait_until("one node has both keys", || run_on_owner(&nodes, "EXISTS {bar}1 {bar}2") == Some(Reply::Integer(2)));
 }

@@ -155,6 +155,7 @@ fn test_replication(is_cairn_primary: bool) {
             is_replicated(command) && !command.iter().any(|word| differs_in_valkey(word))
         });
         for line in [
+            format!("ZADD scores{round} 1e9 a 0.1 b -inf c 1200 d 0 e 1.5e300 f"),
             format!("HSET small{round} one 1 two 2"),
             format!("HPEXPIREAT small{round} {EXPIRY_MS} FIELDS 1 one"),
             format!("COPY small{round} copied{round}"),
@@ -185,7 +186,10 @@ fn test_replication(is_cairn_primary: bool) {
     for key in writer.run("KEYS *").items() {
         // The comparison above has updated the cached count of HyperLogLogs, but only in Cairn.
         let value = writer.command(&[&b"GET"[..], key.bytes()].map(Vec::from));
-        if matches!(value, Reply::Bulk(bytes) if bytes.starts_with(b"HYLL")) {
+        // For a few scores, Valkey uses more digits than necessary.
+        let kind = writer.command(&[&b"TYPE"[..], key.bytes()].map(Vec::from));
+        let has_random_scores = kind.bytes() == b"zset" && !key.bytes().starts_with(b"scores");
+        if has_random_scores || matches!(value, Reply::Bulk(bytes) if bytes.starts_with(b"HYLL")) {
             continue;
         }
         let command = [b"DEBUG", &b"DIGEST-VALUE"[..], key.bytes()].map(Vec::from);

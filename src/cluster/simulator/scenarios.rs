@@ -217,3 +217,21 @@ fn a_lagging_replica_replaces_a_primary_without_a_log_at_once() {
     world.kill(0);
     assert!(failover_ms(&mut world) < 2000);
 }
+
+#[test]
+fn a_target_that_dies_before_it_announces_its_new_slot_returns_as_a_replica() {
+    for seed in 0..20 {
+        let mut world = small_cluster(seed, &settings(15_000));
+        let (slot, source, target) = (first_slot(), world.id_of(0), world.id_of(1));
+        world.administer(1, |state| state.set_slot(slot, SlotChange::ImportingFrom(source), false)).unwrap();
+        world.administer(0, |state| state.set_slot(slot, SlotChange::MigratingTo(target), true)).unwrap();
+        world.run(1000);
+        world.close_all(1);
+        world.administer(1, |state| state.set_slot(slot, SlotChange::OwnedBy(target), true)).unwrap();
+        world.kill(1);
+        world.machines[0].moved_slots.insert(slot);
+        world.run_until(2000, |world| world.accepts_writes(4));
+        world.start(1);
+        world.run_until(1500, |world| is_replica(world, 1) && world.writer(slot) == Some(4));
+    }
+}

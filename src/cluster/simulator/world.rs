@@ -228,7 +228,7 @@ impl World {
                 }
                 Action::ReplaceConfigFile => self.run_actions(id, vec![Action::SaveConfig { sync: true }]),
                 Action::UpdateTopology => self.find_rivals(id),
-                Action::DropKeys(_) | Action::Deliver { .. } => {}
+                Action::DropKeys(_) | Action::CheckExports(_) | Action::Deliver { .. } => {}
                 Action::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
                 Action::Disconnect(link) => self.close((id, link)),
                 Action::Send { links, message } => {

@@ -35,6 +35,9 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         let lost = SLOT_COUNT - covered;
         let remedy = match nodes.iter().any(|node| node.has("fail") && node.slot_count() > 0) {
             true => "Start the failed nodes again, see below.".into(),
+            false if nodes.len() == 1 && covered == 0 => {
+                "This node is not part of a cluster. Check another node.".into()
+            }
             false => format!("redis-cli --cluster fix {any_node}"),
         };
         report(format!("{lost} slots are not served."), remedy);

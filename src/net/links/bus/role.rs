@@ -15,6 +15,7 @@ use crate::engine::replica_role::PrimaryAddress;
 pub enum RoleTask {
     ApplyTopology,
     DropKeys(Box<SlotSet>),
+    CheckExports(Box<SlotSet>),
     Follow(NodeAddress),
     BecomePrimary,
     PauseWrites { until_ms: u64 },
@@ -35,6 +36,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
         match task {
             RoleTask::ApplyTopology => engine.apply_topology(),
             RoleTask::DropKeys(slots) => engine.drop_lost_keys(&slots),
+            RoleTask::CheckExports(slots) => engine.claim_slots_with_keys(&slots),
             RoleTask::Follow(address) => follow(engine, address),
             RoleTask::BecomePrimary => {
                 let _exclusive_guard = engine.global_lock.lock_exclusive();
