@@ -164,6 +164,8 @@ impl ClusterState {
                 }
                 let target = self.find_primary(&id, "I don't know about node")?;
                 self.migrating_to.insert(slot, target);
+                // The target must know the epoch of this node, because it needs a higher epoch to keep the slot.
+                self.broadcast_pong(|key, _| key == target);
             }
             SlotChange::ImportingFrom(id) => {
                 if self.is_mine(slot) {

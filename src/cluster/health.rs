@@ -47,6 +47,7 @@ impl ClusterState {
             covered += if node.is_failed() && !has_time { 0 } else { node.slot_count };
         }
         self.voter_count = voter_count;
+        self.has_failed_voters = self.nodes.values().any(|node| node.is_voter() && node.is_failed());
         self.has_suspects = self.nodes.values().any(Node::is_suspected);
         let is_primary = self.myself().is_primary();
         let has_waited = self.started_ms > 0 && now_ms.saturating_sub(self.started_ms) >= WRITABLE_DELAY_MS;

@@ -220,6 +220,7 @@ impl ClusterState {
         if !self.is_from_before_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_slots(link, sender, header);
+            self.report_slots_of_predecessor(link, sender);
         }
         // Read the open slots only from the connection that the primary has opened, because it announces changes there.
         // A message on the other connection could be older.
@@ -322,7 +323,7 @@ impl ClusterState {
         (self.node(owner).config_epoch > epoch).then_some(owner)
     }
 
-    fn send_update(&mut self, link: LinkId, owner: NodeKey) {
+    pub(super) fn send_update(&mut self, link: LinkId, owner: NodeKey) {
         let node: &Node = self.node(owner);
         let body = Body::Update { node: node.id, config_epoch: node.config_epoch, slots: node.slots.clone() };
         self.send(link, body);

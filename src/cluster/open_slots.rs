@@ -8,6 +8,7 @@ use super::message::OpenSlot;
 use super::node::{Node, NodeKey, flag};
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
+use super::step::LinkId;
 use crate::base::key_slot::SlotId;
 
 impl ClusterState {
@@ -48,8 +49,11 @@ impl ClusterState {
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
     /// just before it failed. Clients have written to this node since, so only this node has the current keys.
-    pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, claimed: &SlotSet) {
-        if self.node(claimant).shard_id != self.myself().shard_id {
+    pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
+        // Only the successor may do this. With a new epoch, the replaced primary would take back the whole shard.
+        let my_epoch = self.myself().config_epoch;
+        let is_successor = my_epoch >= epoch && self.predecessor == Some(claimant);
+        if !is_successor {
             return;
         }
         let is_complete = |slot: &SlotId, source: &mut NodeKey| *source != claimant && claimed.contains(*slot);
@@ -59,6 +63,18 @@ impl ClusterState {
             self.take_next_epoch();
             self.broadcast_pong(|_, _| true);
         }
+    }
+
+    /// Tells a new primary about the slots that its failed predecessor still owns. Perhaps the predecessor announced
+    /// its last slot only to this node.
+    pub(super) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
+        let node = self.node(successor);
+        if !self.has_failed_voters || !node.is_cairn || !node.is_voter() {
+            return;
+        }
+        let is_predecessor =
+            |old: &Node| old.is_voter() && old.is_failed() && old.shard_id == node.shard_id && old.id != node.id;
+        self.keys_of(is_predecessor).into_iter().for_each(|key| self.send_update(link, key));
     }
 
     /// Updates the targets of all moves after a failover.

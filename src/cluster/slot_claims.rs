@@ -14,7 +14,7 @@ impl ClusterState {
         if claimant == self.myself {
             return;
         }
-        self.complete_inherited_imports(claimant, slots);
+        self.complete_inherited_imports(claimant, epoch, slots);
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
         let (mut has_new_slots, mut exported) = (false, SlotSet::default());
@@ -100,9 +100,9 @@ impl ClusterState {
 
     /// Handles a message about a newer owner of some slots: the node `id`, with `epoch`.
     pub(super) fn on_update(&mut self, id: NodeId, epoch: u64, slots: &SlotSet) {
-        let Some(key) = self.find(&id).filter(|key| self.node(*key).config_epoch < epoch) else { return };
-        if key == self.myself {
-            return;
+        let Some(key) = self.find(&id).filter(|key| *key != self.myself) else { return };
+        if self.node(key).config_epoch >= epoch {
+            return self.complete_inherited_imports(key, epoch, slots);
         }
         self.set_primary(key);
         self.node_mut(key).config_epoch = epoch;

@@ -78,6 +78,8 @@ pub struct ClusterState {
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
     /// On a replica, the open slots from the last heartbeat of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
+    /// The primary that this node has replaced, until one of the two nodes becomes a replica.
+    pub(super) predecessor: Option<NodeKey>,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -88,6 +90,8 @@ pub struct ClusterState {
     pub(super) voter_count: usize,
     /// False if no node is suspected. Then gossip need not search for suspected nodes.
     pub(super) has_suspects: bool,
+    /// True if a failed primary has slots.
+    pub(super) has_failed_voters: bool,
     /// Time at which the health must be computed again, even if nothing else changes.
     pub(super) health_deadline_ms: u64,
     /// The next gossip begins with this node.
@@ -136,12 +140,14 @@ impl ClusterState {
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             open_slots_of_primary: Vec::new(),
+            predecessor: None,
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
             is_ok: false,
             voter_count: 0,
             has_suspects: false,
+            has_failed_voters: false,
             health_deadline_ms: u64::MAX,
             gossip_cursor: NodeKey(0),
             started_ms: 0,
@@ -337,6 +343,7 @@ impl ClusterState {
 
     /// Makes a node a replica of `primary`. `None` is a primary that this node does not know.
     pub(super) fn set_replica(&mut self, key: NodeKey, primary: Option<NodeKey>) {
+        self.predecessor.take_if(|predecessor| key == *predecessor || key == self.myself);
         let node = self.node_mut(key);
         node.set(flag::PRIMARY | flag::MIGRATE_TO, false);
         node.set(flag::REPLICA, true);

@@ -8,7 +8,8 @@ use crate::resp::ReplyError;
 
 /// TIME
 pub fn time(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let now_us = match cx.in_exec {
+    // The time stands still in a script. If the script waits for a later time, it continues when it counts as busy.
+    let now_us = match cx.in_exec && !cx.engine().scripting.busy.is_busy() {
         true => *cx.keyspace.exec_time_us.get_or_insert_with(clock::unix_us),
         false => clock::unix_us(),
     };

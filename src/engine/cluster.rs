@@ -153,9 +153,12 @@ impl Engine {
         // Another thread applies a new role. Until then, `status` describes the old role.
         let has_shard_data = state.my_primary().is_none_or(|key| {
             let NodeAddress { ip, port, .. } = &state.node(key).address;
-            status.is_some_and(|status| {
-                status.has_primary_data && (ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port))
-            })
+            // A replica that cannot write its log no longer receives changes.
+            self.effect_sink().is_none_or(|log| log.is_running())
+                && status.is_some_and(|status| {
+                    status.has_primary_data
+                        && (ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port))
+                })
         });
         // Report offset 0 if the data comes from another shard, because offsets of different shards are not comparable.
         // Also report 0 while loading, so that CLUSTER SLOTS omits this node.

@@ -152,12 +152,12 @@ pub struct SharedKeyCounts {
 }
 
 impl SharedKeyCounts {
-    /// Counts the keys again, unless another thread is already counting them.
-    fn count(&self, engine: &Engine, volatile: bool, now_ms: u64) {
-        if let Some(mut next) = self.next.try_lock() {
-            next.count(engine, volatile, now_ms, &self.current);
-            std::mem::swap(&mut *next, &mut *self.current.write());
-        }
+    /// Counts the keys again. Returns false at once if another thread is already counting them.
+    fn count(&self, engine: &Engine, volatile: bool, now_ms: u64) -> bool {
+        let Some(mut next) = self.next.try_lock() else { return false };
+        next.count(engine, volatile, now_ms, &self.current);
+        std::mem::swap(&mut *next, &mut *self.current.write());
+        true
     }
 }
 
@@ -291,7 +291,7 @@ impl Evictor {
                 _ if sampled > 0 || recounted => break,
                 _ => {
                     // Keys were removed since the last count, or there is nothing to evict.
-                    counts.count(run.engine, volatile, run.now_ms);
+                    missed |= !counts.count(run.engine, volatile, run.now_ms);
                     (recounted, failures) = (true, 0);
                 }
             }
@@ -491,3 +491,21 @@ pub fn run_in_background(engine: &Arc<Engine>, evictor: &mut Evictor) {
 
 /// Largest number of eviction runs in one call. Each run has the time limit of one command.
 const BACKGROUND_RUNS: u32 = 50;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::execution::testing::TestServer;
+
+    #[test]
+    fn eviction_does_not_fail_while_another_thread_counts_the_keys() {
+        let mut server = TestServer::new();
+        server.run("SET key value");
+        let config = Config { maxmemory_policy: MaxmemoryPolicy::AllkeysLru, ..Config::default() };
+        let (engine, now_ms) = (&*server.engine, clock::unix_ms());
+        let clock = AccessClock::at(now_ms, lfu_config(&config));
+        let _counting = engine.memory.key_counts.next.lock();
+        let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+        assert!(Evictor::default().choose_key(&run).err() == Some(EvictionResult::Running));
+    }
+}

@@ -92,7 +92,11 @@ impl<'e> BatchRunner<'e> {
         shared_guard: &mut Option<SharedGuard<'e>>,
         exclusive_guard: &mut Option<ExclusiveGuard<'e>>,
     ) -> bool {
-        let conditions = || (self.engine.is_replica(), self.engine.pause.is_by_server());
+        let engine = self.engine;
+        let conditions = || {
+            let feeds = (engine.effect_sink_generation(), engine.feeds.replication_stream.accepts_effects());
+            (engine.is_replica(), engine.pause.is_by_server(), feeds)
+        };
         let admitted_conditions = conditions();
         *shared_guard = None;
         let (global_lock, busy) = (&self.engine.global_lock, self.engine.scripting.busy.busy_flag());
@@ -107,7 +111,8 @@ impl<'e> BatchRunner<'e> {
             };
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
         if conditions() != admitted_conditions && !cx.session.waits_for_locks {
-            // A failover or a shutdown began while this thread held no lock. The request must be admitted again.
+            // The role, a pause or the receivers of effects changed while this thread held no lock. The request must
+            // start again.
             *exclusive_guard = None;
         } else if exclusive_guard.is_some() {
             cx.keyspace.slots.lock_all();

@@ -170,10 +170,7 @@ impl Connection {
             if self.session.close_mode == CloseMode::CloseAfterReply {
                 return if self.unsent.len() == 0 { Poll::Ready(ConnectionEnd::Closed) } else { Poll::Pending };
             }
-            if self.is_delayed(cx, shared) {
-                return Poll::Pending;
-            }
-            if self.is_blocked(cx, shared) {
+            if self.is_delayed(cx, shared) || self.is_blocked(cx, shared) {
                 return self.read_ahead(cx, shared);
             }
             match ready!(self.read_and_run(cx, shared)) {

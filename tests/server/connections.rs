@@ -181,3 +181,18 @@ fn a_monitor_has_the_output_limit_of_normal_clients() {
     (0..300).for_each(|_| drop(client.command(&command)));
     wait_until("the monitor is closed", || client.info("clients", "connected_clients") == "1");
 }
+
+#[test]
+fn the_command_of_a_client_that_disconnects_during_a_pause_does_not_run() {
+    let server = Server::start();
+    let (mut gone, mut patient, mut client) = (server.client(), server.client(), server.client());
+    client.run("CLIENT PAUSE 60000 WRITE");
+    gone.send_line("INCR counter");
+    patient.send_line("INCR counter");
+    wait_until("the clients wait", || client.info("clients", "blocked_clients") == "2");
+    patient.send_line("INCR counter");
+    drop(gone);
+    wait_until("the client is removed", || client.info("clients", "connected_clients") == "2");
+    client.run("CLIENT UNPAUSE");
+    assert_eq!((patient.reply(), patient.reply()), (Reply::Integer(1), Reply::Integer(2)));
+}

@@ -136,3 +136,10 @@ fn shutdown_nosave_does_not_wait_for_a_busy_script() {
     server.client().send_line("SHUTDOWN NOSAVE");
     server.wait_exit();
 }
+
+#[test]
+fn a_script_that_waits_for_a_later_time_ends() {
+    let server = Server::start_with(&["--busy-reply-threshold", "50"]);
+    let script = "local first = redis.call('TIME')[2] while redis.call('TIME')[2] == first do end return 1";
+    assert_eq!(server.client().run(&format!("EVAL \"{script}\" 0")), Reply::Integer(1));
+}

@@ -2,6 +2,7 @@
 //! operation, it must have either the old data or the new data.
 
 use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::{DataDirectory, Reply, Server, check, wait_until};
 use crate::tool::cairn;
@@ -95,4 +96,33 @@ fn a_server_does_not_write_to_the_new_directory_of_another_server() {
     server.kill();
     let server = Server::start_on(&directory, &[]);
     check(&mut server.client(), "DBSIZE => :2\nGET k => \"1\"\nLRANGE l 0 -1 => [\"a\" \"b\"]");
+}
+
+#[test]
+fn scripts_that_lock_all_slots_write_to_a_log_that_is_just_turned_on() {
+    let directory = DataDirectory::new();
+    let mut server = Server::start_on(&directory, &[]);
+    for round in 0..8 {
+        let mut client = server.client();
+        assert_eq!(client.run("CONFIG SET appendonly no"), Reply::ok());
+        let is_on = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            for writer in 0..3 {
+                let (mut client, is_on) = (server.client(), &is_on);
+                scope.spawn(move || {
+                    for number in (0..5000).take_while(|_| !is_on.load(Ordering::Relaxed)) {
+                        client.run(&format!("EVAL \"redis.call('INCR', ARGV[1])\" 0 {round}:{writer}:{number}"));
+                    }
+                });
+            }
+            assert_eq!(client.run("CONFIG SET appendonly yes"), Reply::ok());
+            wait_until("the log is complete", || client.info("persistence", "aof_enabled") == "1");
+            wait_until("the log is in use", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+            is_on.store(true, Ordering::Relaxed);
+        });
+        let key_count = client.run("DBSIZE");
+        server.kill();
+        server = Server::start_on(&directory, &[]);
+        assert_eq!(server.client().run("DBSIZE"), key_count);
+    }
 }

@@ -218,20 +218,65 @@ fn a_lagging_replica_replaces_a_primary_without_a_log_at_once() {
     assert!(failover_ms(&mut world) < 2000);
 }
 
+/// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.
+fn cluster_with_open_slot(seed: u64) -> World {
+    let mut world = small_cluster(seed, &settings(15_000));
+    let (source, target) = (world.id_of(0), world.id_of(1));
+    world.administer(1, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
+    world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true)).unwrap();
+    world.machines[0].moved_slots.insert(first_slot());
+    world.run(1000);
+    world
+}
+
+fn take_first_slot(world: &mut World, id: MachineId) {
+    world.administer(id, |state| state.set_slot(first_slot(), SlotChange::OwnedBy(state.myself().id), true)).unwrap();
+}
+
 #[test]
-fn a_target_that_dies_before_it_announces_its_new_slot_returns_as_a_replica() {
-    for seed in 0..20 {
-        let mut world = small_cluster(seed, &settings(15_000));
-        let (slot, source, target) = (first_slot(), world.id_of(0), world.id_of(1));
-        world.administer(1, |state| state.set_slot(slot, SlotChange::ImportingFrom(source), false)).unwrap();
-        world.administer(0, |state| state.set_slot(slot, SlotChange::MigratingTo(target), true)).unwrap();
-        world.run(1000);
+fn a_target_that_dies_during_a_move_returns_as_a_replica() {
+    for seed in 0..40 {
+        let mut world = cluster_with_open_slot(seed);
+        // Either the target takes the slot without telling anybody, or later its successor takes the slot.
+        let is_taken_early = seed % 2 == 0;
         world.close_all(1);
-        world.administer(1, |state| state.set_slot(slot, SlotChange::OwnedBy(target), true)).unwrap();
+        if is_taken_early {
+            take_first_slot(&mut world, 1);
+        }
         world.kill(1);
-        world.machines[0].moved_slots.insert(slot);
         world.run_until(2000, |world| world.accepts_writes(4));
+        if !is_taken_early {
+            take_first_slot(&mut world, 4);
+        }
         world.start(1);
-        world.run_until(1500, |world| is_replica(world, 1) && world.writer(slot) == Some(4));
+        world.run(3000);
+        assert!(is_replica(&world, 1) && world.writer(first_slot()) == Some(4), "seed {seed}");
     }
+}
+
+#[test]
+fn the_successor_gets_a_slot_that_the_target_has_announced_only_to_the_source() {
+    let mut world = cluster_with_open_slot(1);
+    // Otherwise the source would refuse its vote, because the successor does not know the new epoch.
+    world.administer(1, |state| state.raise_epoch());
+    world.run(10_000);
+    world.network.cut.extend((2..6).map(|other| (1, other)));
+    take_first_slot(&mut world, 1);
+    world.run(10);
+    world.network.cut.clear();
+    world.kill(1);
+    world.run_until(2000, |world| world.writer(first_slot()) == Some(4) && world.agreed_owners().is_ok());
+}
+
+#[test]
+fn the_target_of_a_move_learns_the_epoch_of_the_source() {
+    let mut world = small_cluster(1, &settings(15_000));
+    let target = world.id_of(1);
+    let epoch = world.administer(0, |state| {
+        assert!(state.raise_epoch());
+        state.set_slot(first_slot(), SlotChange::MigratingTo(target), true).unwrap();
+        state.my_epoch()
+    });
+    world.run(5);
+    assert_eq!(world.machines[1].state.as_ref().unwrap().current_epoch(), epoch);
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
+use super::delay::RequestDelay;
 use super::{Connection, ConnectionEnd};
 use crate::config::choices::AppendFsync;
 use crate::engine::Worker;
@@ -161,12 +162,15 @@ impl Connection {
         self.unsent.push(reply);
     }
 
-    /// Reads input into `input` during a wait that may never end, to notice when the client disconnects.
+    /// Reads input into `input` during a long wait, to notice when the client disconnects.
     pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
-        if !matches!(
+        let is_blocked = matches!(
             self.session.blocked_on,
             Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. })
-        ) {
+        );
+        // The commands of a primary must run even if it disconnects.
+        let is_paused = matches!(self.delay, Some(RequestDelay::Pause(_))) && !self.session.must_obey();
+        if !is_blocked && !is_paused {
             return Poll::Pending;
         }
         loop {

@@ -49,14 +49,15 @@ fn lag_text(replica: &NodeReport, primary: Option<&NodeReport>) -> String {
 }
 
 fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (String, ToolStatus) {
-    let served: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
-    let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };
     // Sort the nodes, so that each primary is followed by its replicas.
     let addresses: HashMap<String, String> = nodes.iter().map(|node| (node.id.clone(), node.address.clone())).collect();
     nodes.sort_by_key(|node| {
         (addresses.get(node.primary.as_ref().unwrap_or(&node.id)), node.primary.is_some(), node.address.clone())
     });
     let reports = view::read_reports(&nodes, password);
+    let working = nodes.iter().zip(&reports).filter(|(node, report)| !node.has("fail") && report.is_ok());
+    let served: usize = working.map(|(node, _)| node.slot_count()).sum();
+    let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };
     let mut text = format!(
         "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<22} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
         Client::field(info, "cluster_current_epoch"),
@@ -74,6 +75,7 @@ fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (Strin
             _ if node.has("fail") => "failed",
             _ if node.has("fail?") || found.is_err() => "silent",
             Some(_) => "replica",
+            None if node.has("slave") => "replica",
             None => "primary",
         };
         let (keys, memory, lag) = match found {
