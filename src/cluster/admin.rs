@@ -186,9 +186,14 @@ impl ClusterState {
                         slot.number()
                     ));
                 }
+                // With a new epoch, a replaced primary would take back all of its old slots.
+                if owner == self.myself && self.importing_from.contains_key(&slot) && self.may_be_replaced() {
+                    return Err("This node reaches no majority, so a replica may have replaced it.".into());
+                }
                 self.give_slot(slot, owner, has_keys);
             }
         }
+        self.inherited_imports.remove(slot);
         self.announce_open_slots();
         self.changes.add(Changes::visible());
         Ok(())

@@ -132,7 +132,10 @@ impl ClusterState {
     }
 
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
-        self.current_epoch = self.current_epoch.saturating_add(1);
+        // A primary that imports a slot may have taken the next epoch just before it failed. Its successor must have a
+        // higher epoch.
+        let is_importing = self.open_slots_of_primary.iter().any(|open| open.is_import);
+        self.current_epoch = self.current_epoch.saturating_add(if is_importing { 2 } else { 1 });
         self.changes.commitment = true;
         let epoch = self.current_epoch;
         let longest_ms = (self.settings.node_timeout_ms * 2).max(RETRY_MS_MIN);

@@ -98,16 +98,25 @@ impl ClusterState {
     /// Returns the time at which this node's permission to write expires, unless new pongs extend it. Before this time,
     /// a majority cannot declare this node failed for being silent.
     pub fn write_permission_until_ms(&self) -> u64 {
-        if !self.myself().is_voter() {
-            return u64::MAX;
-        }
+        if self.myself().is_voter() { self.confirmed_until_ms() } else { u64::MAX }
+    }
+
+    /// Returns true if a replica may have replaced this node without its knowledge.
+    pub(super) fn may_be_replaced(&self) -> bool {
+        self.write_permission_until_ms() <= self.environment.now_ms
+            && !self.is_confirming_ownership()
+            && self.nodes.values().any(|node| !node.has(flag::MYSELF) && node.shard_id == self.myself().shard_id)
+    }
+
+    /// Returns the time until which the last answers of a majority are valid.
+    fn confirmed_until_ms(&self) -> u64 {
         let others = self.nodes.iter().filter(|(key, node)| **key != self.myself && node.is_voter());
         let mut answered_ms: Vec<u64> = others
             .map(|(_, node)| node.answered_ping_ms)
             .filter(|ping_ms| *ping_ms >= self.claimed_ms.max(1))
             .collect();
-        // This node itself is part of the majority.
-        let needed = self.majority().saturating_sub(1);
+        // A voter is part of the majority itself.
+        let needed = self.majority() - usize::from(self.myself().is_voter());
         if needed == 0 {
             return u64::MAX;
         }
@@ -120,11 +129,15 @@ impl ClusterState {
     /// Pings some primaries before the permission to write ends. The normal pings are not enough: they skip nodes that
     /// are alive according to gossip.
     pub(super) fn renew_write_permission(&mut self) {
-        let (now_ms, until_ms) = (self.environment.now_ms, self.write_permission_until_ms());
+        // A primary without slots needs the answers as soon as it gets its first slot.
+        if self.myself().is_replica() {
+            return;
+        }
+        let (now_ms, until_ms) = (self.environment.now_ms, self.confirmed_until_ms());
         if until_ms > now_ms + self.settings.node_timeout_ms / 2 {
             return;
         }
-        if until_ms > 0 && until_ms <= now_ms && self.is_ok {
+        if until_ms > 0 && until_ms <= now_ms && self.is_ok && self.myself().is_voter() {
             // Another node may have taken over the slots. `minority_ms` starts a delay in which this node can learn of
             // that.
             self.minority_ms = now_ms;

@@ -45,6 +45,7 @@ impl ClusterState {
                 _ => None,
             };
         }
+        self.inherited_imports = self.importing_from.keys().copied().collect();
     }
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
@@ -56,7 +57,8 @@ impl ClusterState {
         if !is_successor {
             return;
         }
-        let is_complete = |slot: &SlotId, source: &mut NodeKey| *source != claimant && claimed.contains(*slot);
+        let is_complete =
+            |slot: &SlotId, _: &mut NodeKey| self.inherited_imports.contains(*slot) && claimed.contains(*slot);
         let complete: SlotSet = self.importing_from.extract_if(.., is_complete).map(|(slot, _)| slot).collect();
         if !complete.is_empty() {
             self.add_slots(&complete);

@@ -80,6 +80,8 @@ pub struct ClusterState {
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
     /// The primary that this node has replaced, until one of the two nodes becomes a replica.
     pub(super) predecessor: Option<NodeKey>,
+    /// The slots that the predecessor was importing, until an operator changes their state.
+    pub(super) inherited_imports: SlotSet,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -141,6 +143,7 @@ impl ClusterState {
             importing_from: BTreeMap::new(),
             open_slots_of_primary: Vec::new(),
             predecessor: None,
+            inherited_imports: SlotSet::default(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,

@@ -152,12 +152,13 @@ pub struct SharedKeyCounts {
 }
 
 impl SharedKeyCounts {
-    /// Counts the keys again. Returns false at once if another thread is already counting them.
-    fn count(&self, engine: &Engine, volatile: bool, now_ms: u64) -> bool {
-        let Some(mut next) = self.next.try_lock() else { return false };
-        next.count(engine, volatile, now_ms, &self.current);
-        std::mem::swap(&mut *next, &mut *self.current.write());
-        true
+    /// Counts the keys again. If another thread is counting them, returns at once, unless `must_count` is true. The
+    /// wait is short, because counting never waits for a slot.
+    fn count(&self, run: &EvictionRun<'_>, volatile: bool, must_count: bool) {
+        if let Some(mut next) = if must_count { Some(self.next.lock()) } else { self.next.try_lock() } {
+            next.count(run.engine, volatile, run.now_ms, &self.current);
+            std::mem::swap(&mut *next, &mut *self.current.write());
+        }
     }
 }
 
@@ -277,7 +278,7 @@ impl Evictor {
         let is_random = matches!(policy, MaxmemoryPolicy::AllkeysRandom | MaxmemoryPolicy::VolatileRandom);
         let wanted = if is_random { 1 } else { run.config.maxmemory_samples };
         if counts.current.read().is_outdated(volatile, run.now_ms) {
-            counts.count(run.engine, volatile, run.now_ms);
+            counts.count(run, volatile, false);
         }
         let (mut sampled, mut failures, mut recounted, mut missed) = (0, 0, false, false);
         while sampled < wanted {
@@ -291,7 +292,7 @@ impl Evictor {
                 _ if sampled > 0 || recounted => break,
                 _ => {
                     // Keys were removed since the last count, or there is nothing to evict.
-                    missed |= !counts.count(run.engine, volatile, run.now_ms);
+                    counts.count(run, volatile, true);
                     (recounted, failures) = (true, 0);
                 }
             }
@@ -504,8 +505,14 @@ mod tests {
         let config = Config { maxmemory_policy: MaxmemoryPolicy::AllkeysLru, ..Config::default() };
         let (engine, now_ms) = (&*server.engine, clock::unix_ms());
         let clock = AccessClock::at(now_ms, lfu_config(&config));
-        let _counting = engine.memory.key_counts.next.lock();
-        let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
-        assert!(Evictor::default().choose_key(&run).err() == Some(EvictionResult::Running));
+        let counting = engine.memory.key_counts.next.lock();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+                assert!(Evictor::default().choose_key(&run).is_ok());
+            });
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            drop(counting);
+        });
     }
 }

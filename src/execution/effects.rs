@@ -29,7 +29,7 @@ pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u
             propagate_verbatim(cx, db, &args)
         }
         Effect::LogCommands(commands) => {
-            for command in &commands {
+            for command in commands {
                 let args: SmallVec<[&[u8]; 8]> = command.arguments().collect();
                 cx.keyspace.add_log_effect(SlotId::of_key(args[command.key_index]), command.db, &args);
             }

@@ -243,8 +243,10 @@ fn a_target_that_dies_during_a_move_returns_as_a_replica() {
         if is_taken_early {
             take_first_slot(&mut world, 1);
         }
+        let old_epoch = world.machines[1].state.as_ref().unwrap().my_epoch();
         world.kill(1);
         world.run_until(2000, |world| world.accepts_writes(4));
+        assert!(world.machines[4].state.as_ref().unwrap().my_epoch() > old_epoch);
         if !is_taken_early {
             take_first_slot(&mut world, 4);
         }
@@ -279,4 +281,46 @@ fn the_target_of_a_move_learns_the_epoch_of_the_source() {
     });
     world.run(5);
     assert_eq!(world.machines[1].state.as_ref().unwrap().current_epoch(), epoch);
+}
+
+#[test]
+fn a_target_that_was_replaced_during_a_pause_takes_no_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.machines[1].is_paused = true;
+    world.run_until(30_000, |world| world.accepts_writes(4));
+    world.resume(1);
+    let change = SlotChange::OwnedBy(world.id_of(1));
+    assert!(world.administer(1, |state| state.set_slot(first_slot(), change, true)).is_err());
+    world.run_until(2000, |world| is_replica(world, 1));
+}
+
+#[test]
+fn a_returning_source_does_not_change_the_owner_of_a_moved_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.kill(0);
+    world.run_until(2000, |world| world.accepts_writes(3));
+    world.run(100);
+    take_first_slot(&mut world, 1);
+    world.run(100);
+    // The successor of the source still has some keys.
+    world.administer(3, |state| state.claim_used_slots(&[first_slot()].into_iter().collect()));
+    world.start(0);
+    world.run(3000);
+    assert_eq!(world.writer(first_slot()), Some(1));
+}
+
+#[test]
+fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
+    let mut world = World::new(1, 41, &settings(2000));
+    world.create_cluster(32, 0);
+    let source = world.id_of(0);
+    for (id, slot) in (32..41).zip(SlotId::all()) {
+        world.run(3000);
+        world.administer(id, |state| {
+            state.set_slot(slot, SlotChange::ImportingFrom(source), false).unwrap();
+            state.set_slot(slot, SlotChange::OwnedBy(state.myself().id), false).unwrap();
+        });
+        world.moves.insert(slot, world.now_ms);
+        assert!(world.accepts_writes(id));
+    }
 }

@@ -27,7 +27,7 @@ use crate::rdb::format::RdbDialect;
 use crate::rdb::primitives::RdbEncoder;
 use crate::rdb::ziplist;
 use crate::store::encoding_limits::PackedLimits;
-use crate::store::hash::{HashBuilder, HashField, HashRef, from_listpack};
+use crate::store::hash::{EXPIRY_END_MS, HashBuilder, HashField, HashRef, from_listpack};
 use crate::store::listpack::edit;
 use crate::store::listpack::{Element, Listpack};
 use crate::store::{CollectionValue, Encoding, EntryRef};
@@ -42,8 +42,6 @@ pub const EXPIRING: u8 = 24;
 pub const EXPIRING_LISTPACK: u8 = 25;
 
 const DAMAGED: &str = "an invalid hash";
-/// Expiry times must be below this, in Unix milliseconds.
-const EXPIRY_END_MS: u64 = 1 << 48;
 
 pub fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
@@ -105,7 +103,8 @@ fn read_fields<R: Read>(
         source.read_string(&mut name)?;
         source.read_string(value)?;
         let expiry_ms = before.zip(read_after(source)?).map(|(before, after)| before.max(after));
-        let Some(expiry_ms) = expiry_ms.filter(|expiry_ms| *expiry_ms < EXPIRY_END_MS) else { return Ok(None) };
+        // Valkey allows later times than HPEXPIREAT does here. The log could not replay such a time.
+        let Some(expiry_ms) = expiry_ms.map(|expiry_ms| expiry_ms.min(EXPIRY_END_MS - 1)) else { return Ok(None) };
         if !builder.add(&name, value, (expiry_ms > 0).then_some(expiry_ms)) {
             return Ok(None);
         }
@@ -227,4 +226,19 @@ fn pack_by_expiry(hash: HashRef<'_>, expiring: bool) -> Vec<u8> {
         [field.name, field.value, expiry].into_iter().take(if expiring { 3 } else { 2 })
     });
     edit::pack(elements)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::hash::earliest_field_expiry_ms;
+
+    #[test]
+    fn a_very_late_expiry_becomes_the_latest_possible_one() {
+        let mut source = ChecksumReader::new(&b"\x01\x01f\x01v"[..], 100);
+        let limits = PackedLimits { entries: 128, value_bytes: 64 };
+        let hash = read_fields(&mut source, &mut Vec::new(), limits, |_| Ok(Some(1 << 47)), |_| Ok(Some(0)));
+        let entry = hash.unwrap().unwrap().into_entry(b"key", None, 0);
+        assert_eq!(earliest_field_expiry_ms(entry.view()), Some(EXPIRY_END_MS - 1));
+    }
 }

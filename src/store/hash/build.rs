@@ -15,8 +15,6 @@ use crate::store::{CollectionValue, Encoding, LargeCollection, ValueType};
 const COMPARED_FIELDS_MAX: usize = 16;
 /// Number of fields that can be collected without an allocation.
 const PAIRS_ON_STACK: usize = 8;
-/// In files of Redis, the expiry of a field must be below this Unix time in milliseconds.
-const STORED_EXPIRY_END_MS: i64 = 1 << 48;
 
 /// Alternating names and values. All names are different.
 pub type FieldPairs<'a> = SmallVec<[Element<'a>; PAIRS_ON_STACK * PAIR_STRIDE]>;
@@ -108,7 +106,7 @@ pub fn from_listpack(framed: &[u8], expiring: bool, limits: PackedLimits) -> Opt
 }
 
 fn is_expiry(element: Element<'_>) -> bool {
-    matches!(element, Element::Integer(0..STORED_EXPIRY_END_MS))
+    matches!(element, Element::Integer(time_ms) if (0..super::EXPIRY_END_MS as i64).contains(&time_ms))
 }
 
 fn has_duplicates(list: Listpack<'_>, stride: usize) -> bool {
