@@ -78,7 +78,7 @@ impl ClusterState {
             return;
         }
         let role = if entry.flags & flag::REPLICA != 0 { flag::REPLICA } else { flag::PRIMARY };
-        let mut node = Node::new(entry.id, role, self.environment.now_ms);
+        let mut node = Node::new(entry.id, role | entry.flags & flag::EXTENSIONS, self.environment.now_ms);
         node.address = entry.address.clone();
         self.add_node(node);
     }

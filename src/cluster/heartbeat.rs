@@ -62,8 +62,9 @@ impl ClusterState {
         (node.link, node.link_created_ms, node.is_connected) = (Some(link), now_ms, false);
         let (mut address, hostname) = (node.address.clone(), node.hostname.clone());
         // The node may have a new address. So every second attempt uses the hostname.
-        let is_lost = node.has(flag::SUSPECTED | flag::FAILED) && self.tick_count.is_multiple_of(2);
-        if is_lost && !hostname.is_empty() {
+        let is_lost = node.has(flag::SUSPECTED | flag::FAILED) || node.data_received_ms == 0 && node.ping_sent_ms != 0;
+        node.tries_hostname = is_lost && !hostname.is_empty() && !node.tries_hostname;
+        if node.tries_hostname {
             address.ip.clear();
         }
         self.links.insert(link, key);
@@ -104,10 +105,10 @@ impl ClusterState {
         if node.ping_sent_ms == 0 {
             node.ping_sent_ms = now_ms;
         }
-        if refused {
-            node.ended_ms = *node.refused_since_ms.get_or_insert(now_ms);
-        } else {
-            node.refused_since_ms = None;
+        // A hostname may lead to another machine, so only the IP address shows if the process has ended.
+        if !node.tries_hostname {
+            node.refused_since_ms = refused.then(|| node.refused_since_ms.unwrap_or(now_ms));
+            node.ended_ms = node.refused_since_ms.unwrap_or(node.ended_ms);
         }
         if has_answered {
             // Reconnect at once. If the port refuses the connection, the process has ended.

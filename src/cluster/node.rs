@@ -99,6 +99,8 @@ pub struct Node {
     /// The connection that this node has opened. Pings go over it.
     pub link: Option<LinkId>,
     pub link_created_ms: u64,
+    /// True if the last attempt to connect used the hostname instead of the IP address.
+    pub tries_hostname: bool,
     pub is_connected: bool,
     /// The connection that the other node has opened.
     pub inbound_link: Option<LinkId>,
@@ -139,6 +141,7 @@ impl Node {
             failure_reports: Vec::new(),
             link: None,
             link_created_ms: 0,
+            tries_hostname: false,
             is_connected: false,
             inbound_link: None,
             inbound_created_ms: 0,

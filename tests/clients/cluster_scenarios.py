@@ -152,21 +152,25 @@ def new_addresses(test):
 class Scenario(NamedTuple):
     run: Callable
     # The expected kinds of errors (see ERRORS), and for how many seconds after an event. After the last event, which is
-    # the end of all faults, the limit is at most RECOVERY_S.
+    # the end of all faults, the limit is at most `recovery_s`.
     errors_s: dict
     # A write may be lost if it was acknowledged between these times before and after an event, in seconds.
     lost_before_s: float = 0
     lost_after_s: float = 0
     needs_network: bool = False
+    recovery_s: float = 10
 
 
-RECOVERY_S = 10
 # The other nodes replace a silent primary after the node timeout, and up to half of it until they send the next ping.
 SILENT_S = 24
 SHORT = {"connection": 5, "timeout": 5, "down": 5}
 SILENT = {"connection": SILENT_S, "timeout": SILENT_S, "down": SILENT_S}
 # Some clients stay with a primary that is cut off, and get CLUSTERDOWN from it until the end.
 CUT = {kind: LONG_FAULT_S + 2 for kind in ("connection", "timeout", "down", "moved")}
+# A successor may not know the last open slot. Then clients are redirected in a circle until `redis-cli --cluster fix`.
+OPEN_SLOT = {**SHORT, "moved": 5}
+# The nodes find each other in seconds. But some clients try each old address before they use the hostnames again.
+OLD_ADDRESSES = {"connection": 60, "timeout": 60, "moved": 15, "down": 15}
 # A primary that is cut off accepts writes for the node timeout.
 CUT_LOSS = {"lost_before_s": 1, "lost_after_s": 16, "needs_network": True}
 
@@ -179,15 +183,15 @@ SCENARIOS = {
     "cut-direction": Scenario(cut_direction, CUT, **CUT_LOSS),
     "slow-link": Scenario(slow_link, {}, needs_network=True),
     "reshard": Scenario(reshard, {}),
-    "reshard-kill-source": Scenario(lambda test: reshard(test, lambda source, _: source), SHORT, lost_before_s=1),
-    "reshard-kill-target": Scenario(lambda test: reshard(test, lambda _, target: target), SHORT, lost_before_s=1),
-    "new-addresses": Scenario(new_addresses, SILENT, needs_network=True),
+    "reshard-kill-source": Scenario(lambda test: reshard(test, lambda source, _: source), OPEN_SLOT, lost_before_s=1),
+    "reshard-kill-target": Scenario(lambda test: reshard(test, lambda _, target: target), OPEN_SLOT, lost_before_s=1),
+    "new-addresses": Scenario(new_addresses, OLD_ADDRESSES, needs_network=True, recovery_s=60),
 }
 
 # The kinds of errors, in the words of the client libraries. The first match counts.
 ERRORS = {
     "down": r"(?i)cluster ?down",
-    "moved": r"MOVED",
+    "moved": r"MOVED|ASK|TTL exhausted|redirections|No more cluster attempts",
     "timeout": r"(?i)timed? ?out|deadline",
     "connection": r"(?i)refused|reset|closed|broken pipe|EOF|connect",
 }

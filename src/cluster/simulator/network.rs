@@ -72,8 +72,8 @@ impl World {
 
     pub fn connect(&mut self, from: End, ip: &str, hostname: &str) {
         // A hostname contains the number of a machine, which stays the same if the address changes.
-        let to =
-            self.machine_at(ip).filter(|_| !ip.is_empty()).or_else(|| hostname.strip_prefix("machine-")?.parse().ok());
+        let by_hostname = || hostname.strip_prefix("machine-")?.parse().ok();
+        let to = if ip.is_empty() { by_hostname() } else { self.machine_at(ip) };
         let Some(to) = to.filter(|to| !self.is_cut(from.0, *to)) else {
             let failed = Input::Disconnected { link: from.1, refused: false };
             return self.schedule(CONNECT_TIMEOUT_MS, Event::Input(from.0, failed));

@@ -81,7 +81,7 @@ fn a_cluster_heals_after_all_addresses_have_changed() {
         machine.ip = format!("10.9.9.{}", id + 1);
     }
     (0..6).for_each(|id| world.start(id));
-    world.run_until(30_000, |world| world.agreed_owners().is_ok());
+    world.run_until(5000, |world| (0..3).all(|id| world.accepts_writes(id)) && world.agreed_owners().is_ok());
     for machine in &world.machines {
         assert_eq!(machine.state.as_ref().unwrap().myself().address.ip, machine.ip);
     }

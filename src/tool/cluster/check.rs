@@ -84,13 +84,13 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 format!("{name} sees other owners of slots than {any_node}."),
                 "Wait some seconds. If it stays so, check the connections between the bus ports.".into(),
             ),
-            Ok(own) if own.is_link_down() => report(
-                format!("{name} does not receive the writes of its primary."),
-                "Wait for the end of its full sync. If there is none, check its masterauth and its server log.".into(),
-            ),
             Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
                 format!("{name} cannot write to its disk."),
                 "Check its free disk space and its server log.".into(),
+            ),
+            Ok(own) if own.is_link_down() => report(
+                format!("{name} does not receive the writes of its primary."),
+                "Wait for the end of its full sync. If there is none, check its masterauth and its server log.".into(),
             ),
             Ok(_) => {}
         }
