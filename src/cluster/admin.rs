@@ -188,12 +188,11 @@ impl ClusterState {
                 }
                 // With a new epoch, a replaced primary would take back all of its old slots.
                 if owner == self.myself && self.importing_from.contains_key(&slot) && self.may_be_replaced() {
-                    return Err("This node reaches no majority, so a replica may have replaced it.".into());
+                    return Err("A replica may have replaced this node. Try again later.".into());
                 }
                 self.give_slot(slot, owner, has_keys);
             }
         }
-        self.inherited_imports.remove(slot);
         self.announce_open_slots();
         self.changes.add(Changes::visible());
         Ok(())

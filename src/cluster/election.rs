@@ -233,7 +233,6 @@ impl ClusterState {
         let slots = self.node(primary).slots.clone();
         slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));
         self.inherit_open_slots();
-        self.predecessor = Some(primary);
         self.election = Election::default();
         self.reset_manual_failover();
         self.changes.commitment = true;

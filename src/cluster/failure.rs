@@ -24,12 +24,16 @@ const REFUSED_MS: u64 = 300;
 const TIMEOUTS: u64 = 2;
 /// A node that has sent something within this time counts as working.
 const RECENT_MS: u64 = 1000;
+/// If no new primary appears within this time after a vote, the election has probably failed.
+pub(super) const VOTE_MS: u64 = 2000;
 
 impl ClusterState {
     /// Pings silent nodes, and suspects those that do not answer.
     pub(super) fn check_nodes(&mut self) {
         let silent_before_ms = self.environment.now_ms.saturating_sub(self.settings.node_timeout_ms / 2);
-        let is_fine = |node: &Node| node.is_connected && node.ping_sent_ms == 0 && node.heard_ms() >= silent_before_ms;
+        let is_fine = |node: &Node| {
+            node.is_connected && node.ping_sent_ms == 0 && node.heard_ms() >= silent_before_ms && !node.is_failed()
+        };
         let needs_check = |(key, node): &(NodeKey, &Node)| {
             !node.has(flag::MYSELF | flag::HANDSHAKE) && (!is_fine(node) || self.manual_failover.is_for(*key))
         };
@@ -51,7 +55,7 @@ impl ClusterState {
             // Perhaps only the connection is broken. The next tick opens another one.
             self.close_link(key);
         } else if let Some(link) = link
-            && (!is_waiting && heard_ms > timeout_ms / 2 || self.manual_failover.is_for(key))
+            && (!is_waiting && (heard_ms > timeout_ms / 2 || node.is_failed()) || self.manual_failover.is_for(key))
         {
             self.send_heartbeat(link, HeartbeatKind::Ping);
             return;
@@ -148,7 +152,8 @@ impl ClusterState {
         let failed_for_ms = self.environment.now_ms.saturating_sub(node.failed_ms);
         // If this node has voted for a replica of the failed primary, or has asked for votes itself, there will
         // probably be a new primary.
-        let has_voted = node.voted_ms >= node.failed_ms || self.my_primary() == Some(key) && self.election.is_asking();
+        let is_vote_recent = node.voted_ms >= node.failed_ms && self.environment.now_ms < node.voted_ms + VOTE_MS;
+        let has_voted = is_vote_recent || self.my_primary() == Some(key) && self.election.is_asking();
         let may_return = !node.is_voter() || failed_for_ms > undo_ms || !has_voted || !self.has_successor(key);
         let cleared = if node.is_failed() && may_return { flag::FAILED | flag::SUSPECTED } else { flag::SUSPECTED };
         let node = self.node_mut(key);

@@ -9,7 +9,7 @@
 //! - Each election needs a majority, too. None of its voters has answered a ping of the old primary within the node
 //!   timeout. So the permission of the old primary has expired.
 
-use super::failure::has_ended;
+use super::failure::{VOTE_MS, has_ended};
 use super::message::HeartbeatKind;
 use super::node::{Node, NodeKey, flag};
 use super::state::{Changes, ClusterState};
@@ -103,8 +103,12 @@ impl ClusterState {
 
     /// Returns true if a replica may have replaced this node without its knowledge.
     pub(super) fn may_be_replaced(&self) -> bool {
-        self.write_permission_until_ms() <= self.environment.now_ms
-            && !self.is_confirming_ownership()
+        let now_ms = self.environment.now_ms;
+        let is_unconfirmed = self.write_permission_until_ms() <= now_ms && !self.is_confirming_ownership();
+        // After CLUSTER FAILOVER FORCE, a replica can win while the permission of this node is still valid.
+        let has_voted_for_replica =
+            self.myself().voted_ms > self.claimed_ms && now_ms < self.myself().voted_ms + VOTE_MS;
+        (is_unconfirmed || has_voted_for_replica)
             && self.nodes.values().any(|node| !node.has(flag::MYSELF) && node.shard_id == self.myself().shard_id)
     }
 

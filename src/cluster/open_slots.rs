@@ -45,21 +45,21 @@ impl ClusterState {
                 _ => None,
             };
         }
-        self.inherited_imports = self.importing_from.keys().copied().collect();
     }
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
     /// just before it failed. Clients have written to this node since, so only this node has the current keys.
     pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
         // Only the successor may do this. With a new epoch, the replaced primary would take back the whole shard.
-        let my_epoch = self.myself().config_epoch;
-        let is_successor = my_epoch >= epoch && self.predecessor == Some(claimant);
-        if !is_successor {
+        let myself = self.myself();
+        if myself.shard_id != self.node(claimant).shard_id || myself.config_epoch <= epoch {
             return;
         }
-        let is_complete =
-            |slot: &SlotId, _: &mut NodeKey| self.inherited_imports.contains(*slot) && claimed.contains(*slot);
-        let complete: SlotSet = self.importing_from.extract_if(.., is_complete).map(|(slot, _)| slot).collect();
+        // A claim without a higher epoch than the source is from the time before the slot left this shard.
+        let is_complete = |(slot, source): &(&SlotId, &NodeKey)| {
+            claimed.contains(**slot) && **source != claimant && self.node(**source).config_epoch < epoch
+        };
+        let complete: SlotSet = self.importing_from.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
         if !complete.is_empty() {
             self.add_slots(&complete);
             self.take_next_epoch();

@@ -78,10 +78,6 @@ pub struct ClusterState {
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
     /// On a replica, the open slots from the last heartbeat of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
-    /// The primary that this node has replaced, until one of the two nodes becomes a replica.
-    pub(super) predecessor: Option<NodeKey>,
-    /// The slots that the predecessor was importing, until an operator changes their state.
-    pub(super) inherited_imports: SlotSet,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -142,8 +138,6 @@ impl ClusterState {
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             open_slots_of_primary: Vec::new(),
-            predecessor: None,
-            inherited_imports: SlotSet::default(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
@@ -346,7 +340,6 @@ impl ClusterState {
 
     /// Makes a node a replica of `primary`. `None` is a primary that this node does not know.
     pub(super) fn set_replica(&mut self, key: NodeKey, primary: Option<NodeKey>) {
-        self.predecessor.take_if(|predecessor| key == *predecessor || key == self.myself);
         let node = self.node_mut(key);
         node.set(flag::PRIMARY | flag::MIGRATE_TO, false);
         node.set(flag::REPLICA, true);

@@ -64,6 +64,8 @@ pub struct Worker {
     has_propagated: Cell<bool>,
     evictor: RefCell<Evictor>,
     out_of_memory: Cell<bool>,
+    /// Time of the last eviction, if it was for a read. Otherwise 0.
+    read_eviction_ms: Cell<u64>,
     pub unserved_keys: RefCell<UnservedKeys>,
     /// Clients to wake after the batch.
     pub wakes: RefCell<PendingWakes>,
@@ -98,6 +100,7 @@ impl Worker {
             has_propagated: Cell::new(false),
             evictor: RefCell::default(),
             out_of_memory: Cell::new(false),
+            read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
             wakes: RefCell::default(),
             broadcast_keys: RefCell::default(),
@@ -118,6 +121,7 @@ impl Worker {
             has_propagated: Cell::new(false),
             evictor: RefCell::default(),
             out_of_memory: Cell::new(false),
+            read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
             wakes: RefCell::default(),
             broadcast_keys: RefCell::default(),
@@ -208,6 +212,16 @@ impl Worker {
             evictor.run(&self.engine, &self.config, effects, self.index, self.now_ms) == EvictionResult::Failed
         };
         self.out_of_memory.set(out_of_memory);
+        self.read_eviction_ms.set(0);
+    }
+
+    /// Like [`Worker::evict`], for a command that only reads. A search that finds no key visits all slots, so reads
+    /// repeat it at most once a millisecond.
+    pub fn evict_for_read(&self) {
+        if !self.is_out_of_memory() || self.read_eviction_ms.get() != self.now_ms {
+            self.evict();
+            self.read_eviction_ms.set(self.now_ms);
+        }
     }
 
     /// Returns true if memory was over its limit when the command started, and no key could be evicted.

@@ -7,7 +7,7 @@ use super::acl_check::{self, DeniedCall};
 use super::registry::{self, Command, CommandId};
 use super::scripts;
 use super::spec::{
-    ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED,
+    ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED, READONLY,
     RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
@@ -307,7 +307,10 @@ impl Admission<'_> {
     /// Evicts keys if memory is above `maxmemory`. If memory is still above the limit, rejects commands that need
     /// memory.
     fn check_memory(self, session: &Session, command: &Command) -> Result<(), ReplyError> {
-        self.worker.evict();
+        match command.has(READONLY) {
+            true => self.worker.evict_for_read(),
+            false => self.worker.evict(),
+        }
         if self.worker.is_out_of_memory() && needs_memory(session, command) {
             return Err(ReplyError::new(OUT_OF_MEMORY));
         }

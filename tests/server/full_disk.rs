@@ -360,6 +360,10 @@ fn punch_holes(log: &Path) {
         if entry.file_name().to_string_lossy().starts_with("journal-") {
             let bytes = fs::read(entry.path()).expect("a segment of the journal");
             let used = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1).next_multiple_of(4096);
+            // The server may just be creating this segment.
+            if used >= bytes.len() {
+                continue;
+            }
             let (offset, length) = (used.to_string(), (bytes.len() - used).to_string());
             let arguments = ["--punch-hole", "--offset", &offset, "--length", &length].map(OsStr::new);
             run("fallocate", &[&arguments[..], &[entry.path().as_os_str()]].concat()).expect("punch a hole");

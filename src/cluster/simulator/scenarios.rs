@@ -4,6 +4,7 @@ use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::Settings;
 use crate::cluster::admin::{FailoverMode, SlotChange};
+use crate::cluster::node::flag;
 
 fn settings(node_timeout_ms: u64) -> Settings {
     Settings { node_timeout_ms, ..Settings::default() }
@@ -250,6 +251,12 @@ fn a_target_that_dies_during_a_move_returns_as_a_replica() {
         if !is_taken_early {
             take_first_slot(&mut world, 4);
         }
+        if seed % 3 == 0 {
+            world.run(100);
+            world.kill(4);
+            world.run(1);
+            world.start(4);
+        }
         world.start(1);
         world.run(3000);
         assert!(is_replica(&world, 1) && world.writer(first_slot()) == Some(4), "seed {seed}");
@@ -323,4 +330,31 @@ fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
         world.moves.insert(slot, world.now_ms);
         assert!(world.accepts_writes(id));
     }
+}
+
+#[test]
+fn a_voter_serves_clients_again_soon_after_a_failed_election() {
+    let mut world = small_cluster(1, &settings(15_000));
+    world.run(3000);
+    let primary = world.id_of(0);
+    world.administer(1, |state| {
+        let now_ms = state.environment.now_ms;
+        let node = state.node_mut(state.find(&primary).unwrap());
+        node.set(flag::FAILED, true);
+        (node.failed_ms, node.voted_ms) = (now_ms, now_ms);
+        state.update_health();
+    });
+    assert!(!world.accepts_writes(1));
+    world.run_until(3000, |world| world.accepts_writes(1));
+}
+
+#[test]
+fn a_target_that_has_voted_for_its_replica_takes_no_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
+    world.network.cut.insert((4, 1));
+    world.run(5);
+    assert!(!is_replica(&world, 1));
+    let change = SlotChange::OwnedBy(world.id_of(1));
+    assert!(world.administer(1, |state| state.set_slot(first_slot(), change, true)).is_err());
 }
