@@ -159,7 +159,9 @@ impl StorageFile for MemoryFile {
         Ok(())
     }
 
-    fn write_back(&self, _: Range<u64>) {}
+    fn write_back(&self, _: Range<u64>) -> io::Result<()> {
+        Ok(())
+    }
 
     fn sync(&self) -> io::Result<()> {
         Ok(())
