@@ -24,15 +24,6 @@ pub enum FailoverMode {
     Takeover,
 }
 
-/// The new state of a slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotChange {
-    MigratingTo(NodeId),
-    ImportingFrom(NodeId),
-    Stable,
-    OwnedBy(NodeId),
-}
-
 impl ClusterState {
     /// Runs a command of an operator. Returns its result and the actions that follow from it.
     pub fn administer<R>(
@@ -45,7 +36,7 @@ impl ClusterState {
         (result, self.finish(true))
     }
 
-    fn find_known(&self, id: &NodeId, unknown: &str) -> Result<NodeKey, String> {
+    pub(super) fn find_known(&self, id: &NodeId, unknown: &str) -> Result<NodeKey, String> {
         self.find(id).ok_or_else(|| format!("{unknown} {id}"))
     }
 
@@ -152,80 +143,10 @@ impl ClusterState {
         }
     }
 
-    /// CLUSTER SETSLOT. `has_keys` is true if this server has keys in the slot.
-    pub fn set_slot(&mut self, slot: SlotId, change: SlotChange, has_keys: bool) -> AdminResult {
-        if self.myself().is_replica() {
-            return Err("Please use SETSLOT only with masters.".into());
-        }
-        match change {
-            SlotChange::MigratingTo(id) => {
-                if !self.is_mine(slot) {
-                    return Err(format!("I'm not the owner of hash slot {}", slot.number()));
-                }
-                let target = self.find_primary(&id, "I don't know about node")?;
-                self.migrating_to.insert(slot, target);
-                // The target must know the epoch of this node, because it needs a higher epoch to keep the slot.
-                self.broadcast_pong(|key, _| key == target);
-            }
-            SlotChange::ImportingFrom(id) => {
-                if self.is_mine(slot) {
-                    return Err(format!("I'm already the owner of hash slot {}", slot.number()));
-                }
-                let source = self.find_primary(&id, "I don't know about node")?;
-                self.importing_from.insert(slot, source);
-            }
-            SlotChange::Stable => {
-                self.importing_from.remove(&slot);
-                self.migrating_to.remove(&slot);
-            }
-            SlotChange::OwnedBy(id) => {
-                let owner = self.find_primary(&id, "Unknown node")?;
-                if self.is_mine(slot) && owner != self.myself && has_keys {
-                    return Err(format!(
-                        "Can't assign hashslot {} to a different node while I still hold keys for this hash slot.",
-                        slot.number()
-                    ));
-                }
-                // With a new epoch, a replaced primary would take back all of its old slots.
-                if owner == self.myself && self.importing_from.contains_key(&slot) && self.may_be_replaced() {
-                    return Err("A replica may have replaced this node. Try again later.".into());
-                }
-                self.give_slot(slot, owner, has_keys);
-            }
-        }
-        self.announce_open_slots();
-        self.changes.add(Changes::visible());
-        Ok(())
-    }
-
-    fn find_primary(&self, id: &NodeId, unknown: &str) -> Result<NodeKey, String> {
-        let key = self.find_known(id, unknown)?;
-        if self.node(key).is_replica() { Err("Target node is not a master".into()) } else { Ok(key) }
-    }
-
-    fn give_slot(&mut self, slot: SlotId, owner: NodeKey, has_keys: bool) {
-        let was_mine = self.is_mine(slot);
-        if !has_keys {
-            self.migrating_to.remove(&slot);
-        }
-        self.set_owner(slot, Some(owner));
-        if was_mine && owner != self.myself && self.myself().slot_count == 0 && self.settings.allow_replica_migration {
-            tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
-            self.follow(owner);
-        }
-        // Sync nodes.conf if this node gains the slot. Otherwise no node would claim the slot after a power failure.
-        self.changes.commitment |= owner == self.myself && !was_mine;
-        if owner == self.myself && self.importing_from.remove(&slot).is_some() {
-            // The other nodes accept the new owner only if it has a higher epoch.
-            self.bump_epoch();
-            self.broadcast_pong(|_, _| true);
-        }
-    }
-
     /// Updates the slot states after a start or after a move. `slots` are the slots with keys. A primary takes such a
     /// slot if it has no owner, and marks it as importing if another node owns it.
     pub fn claim_used_slots(&mut self, slots: &SlotSet) {
-        if self.myself().is_replica() {
+        if self.myself().is_replica() || slots.is_empty() {
             return;
         }
         for slot in slots

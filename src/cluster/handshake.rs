@@ -104,8 +104,12 @@ impl ClusterState {
             node.set(header.node_flags & (flag::PRIMARY | flag::REPLICA), true);
             tracing::info!("The node {} has joined.", header.sender);
         } else if node.id != header.sender {
-            // Another node now has this address.
+            // Another node now has this address. Example: the process has started again with an empty directory.
+            let now_ms = self.environment.now_ms;
             let node = self.node_mut(key);
+            if !node.tries_hostname {
+                node.set_refused(now_ms);
+            }
             node.set(flag::NO_ADDRESS, true);
             node.address.ip.clear();
             if node.hostname.is_empty() {

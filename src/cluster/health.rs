@@ -13,7 +13,6 @@ use super::failure::{VOTE_MS, has_ended};
 use super::message::HeartbeatKind;
 use super::node::{Node, NodeKey, flag};
 use super::state::{Changes, ClusterState};
-use super::step::LinkId;
 use crate::base::key_slot::SLOT_COUNT;
 
 /// After a restart, a primary waits for this time before it serves clients. Meanwhile, other nodes can report that it
@@ -148,8 +147,9 @@ impl ClusterState {
             self.is_ok = false;
             self.changes.add(Changes::visible());
         }
-        let can_answer = |node: &&Node| node.is_voter() && node.is_connected && node.ping_sent_ms == 0;
-        let links: Vec<LinkId> = self.nodes.values().filter(can_answer).filter_map(|node| node.link).collect();
+        let recent_ms = self.claimed_ms.max(now_ms.saturating_sub(self.settings.node_timeout_ms / 4));
+        let needs_ping = |node: &Node| node.is_voter() && node.ping_sent_ms == 0 && node.answered_ping_ms < recent_ms;
+        let links = self.connected_links(|_, node| needs_ping(node));
         for link in links.into_iter().take(self.majority()) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }

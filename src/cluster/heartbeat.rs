@@ -77,15 +77,9 @@ impl ClusterState {
         node.is_connected = true;
         node.refused_since_ms = None;
         node.unanswered_pings.clear();
-        // Keep the time of an earlier unanswered ping. Otherwise each new connection would reset the timeout, and a
-        // silent node would never be suspected.
-        let unanswered_ms = node.ping_sent_ms;
         let kind = if node.has(flag::MEET) { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         node.set(flag::MEET, false);
         self.send_heartbeat(link, kind);
-        if unanswered_ms > 0 {
-            self.node_mut(key).ping_sent_ms = unanswered_ms;
-        }
     }
 
     pub(super) fn on_disconnected(&mut self, link: LinkId, refused: bool) {
@@ -106,9 +100,10 @@ impl ClusterState {
             node.ping_sent_ms = now_ms;
         }
         // A hostname may lead to another machine, so only the IP address shows if the process has ended.
-        if !node.tries_hostname {
-            node.refused_since_ms = refused.then(|| node.refused_since_ms.unwrap_or(now_ms));
-            node.ended_ms = node.refused_since_ms.unwrap_or(node.ended_ms);
+        match refused {
+            _ if node.tries_hostname => {}
+            true => node.set_refused(now_ms),
+            false => node.refused_since_ms = None,
         }
         if has_answered {
             // Reconnect at once. If the port refuses the connection, the process has ended.
@@ -146,7 +141,11 @@ impl ClusterState {
         let (receiver, now_ms) = (self.links.get(&link).copied(), self.environment.now_ms);
         if let Some(key) = receiver.filter(|_| !link.is_inbound && kind != HeartbeatKind::Pong) {
             let node = self.node_mut(key);
-            node.ping_sent_ms = now_ms;
+            // Keep the time of an earlier unanswered ping. Otherwise each ping would restart the timeout, and a silent
+            // node might never be suspected.
+            if node.ping_sent_ms == 0 {
+                node.ping_sent_ms = now_ms;
+            }
             node.unanswered_pings.push_back(now_ms);
         }
         let gossip = self.gossip_entries(receiver);
@@ -226,7 +225,7 @@ impl ClusterState {
         // Read the open slots only from the connection that the primary has opened, because it announces changes there.
         // A message on the other connection could be older.
         if self.my_primary() == Some(sender) && link.is_inbound {
-            self.open_slots_of_primary.clone_from(&extensions.open_slots);
+            self.read_open_slots(header, &extensions.open_slots);
         }
         self.resolve_epoch_collision(sender);
         self.read_gossip(sender, gossip);
@@ -241,6 +240,9 @@ impl ClusterState {
         }
         (node.pong_received_ms, node.ping_sent_ms) = (now_ms, 0);
         self.clear_suspicion(sender);
+        if self.node(sender).primary == Some(self.myself) {
+            self.actions.push(Action::ReplicaAnswered);
+        }
     }
 
     /// Reads what the sender says about itself, apart from its role and its slots.

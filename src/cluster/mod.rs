@@ -31,6 +31,7 @@ pub mod settings;
 pub mod short_heartbeat;
 #[cfg(test)]
 mod simulator;
+pub mod slot_change;
 mod slot_claims;
 pub mod slot_set;
 pub mod state;

@@ -177,6 +177,15 @@ impl Node {
         self.has(flag::SUSPECTED)
     }
 
+    pub fn is_valkey(&self) -> bool {
+        self.has(flag::SHORT_HEADER)
+    }
+
+    /// Records that the process of the node does not listen at its address.
+    pub fn set_refused(&mut self, now_ms: u64) {
+        self.ended_ms = *self.refused_since_ms.get_or_insert(now_ms);
+    }
+
     pub fn set_offset(&mut self, offset: u64, now_ms: u64) {
         if now_ms >= self.offset_sample.1 + LAG_MS_MAX {
             (self.older_offset, self.offset_sample) = (self.offset_sample.0, (offset, now_ms));

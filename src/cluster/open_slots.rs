@@ -3,9 +3,13 @@
 //! The replica that replaces the source must know about the move. Otherwise it would treat the moved keys as missing,
 //! and accept new values for them. So a primary lists its open slots in each heartbeat to a Cairn replica. After a
 //! failover, the replica opens these slots, and the other primary continues the move with this replica.
+//!
+//! Valkey uses the replication stream for the same purpose. So between Valkey and Cairn, the primary sends each
+//! CLUSTER SETSLOT in this stream.
 
-use super::message::OpenSlot;
+use super::message::{Header, OpenSlot};
 use super::node::{Node, NodeKey, flag};
+use super::slot_change::SlotChange;
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
 use super::step::LinkId;
@@ -14,7 +18,7 @@ use crate::base::key_slot::SlotId;
 impl ClusterState {
     /// Returns the open slots for a heartbeat to `receiver`.
     pub(super) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
-        if !receiver.is_some_and(|key| inherits_open_slots(self.node(key), self.myself)) {
+        if !receiver.map(|key| self.node(key)).is_some_and(|node| node.is_cairn && node.primary == Some(self.myself)) {
             return Vec::new();
         }
         let exports = self.migrating_to.iter().map(|entry| (entry, false));
@@ -22,10 +26,34 @@ impl ClusterState {
         entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id }).collect()
     }
 
-    /// Sends the open slots to the replicas of this node.
-    pub(super) fn announce_open_slots(&mut self) {
-        let myself = self.myself;
-        self.broadcast_pong(|_, node| inherits_open_slots(node, myself));
+    /// Reads a heartbeat of the primary of this node.
+    pub(super) fn read_open_slots(&mut self, header: &Header, open_slots: &[OpenSlot]) {
+        if header.is_cairn {
+            open_slots.clone_into(&mut self.open_slots_of_primary);
+        } else {
+            // A move is complete when the owner has changed.
+            self.open_slots_of_primary.retain(|open| open.is_import != header.slots.contains(open.slot));
+        }
+    }
+
+    /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
+    pub fn has_valkey_replica(&self) -> bool {
+        self.replicas_of(self.myself).any(|(_, node)| node.is_valkey())
+    }
+
+    /// Reads a CLUSTER SETSLOT from the replication stream. It opens or closes a slot. Owners only change by messages
+    /// of the bus, because the stream can lag behind.
+    pub fn read_slot_change_of_primary(&mut self, slot: SlotId, change: SlotChange) {
+        let Some(primary) = self.my_primary().map(|key| self.node(key)).filter(|node| !node.is_cairn) else { return };
+        let primary_id = primary.id;
+        // Keep a completed move until the bus confirms the new owner.
+        let is_completed =
+            |open: &OpenSlot| matches!(change, SlotChange::OwnedBy(owner) if open.is_import == (owner == primary_id));
+        self.open_slots_of_primary.retain(|open| open.slot != slot || is_completed(open));
+        if let SlotChange::ImportingFrom(peer) | SlotChange::MigratingTo(peer) = change {
+            let is_import = matches!(change, SlotChange::ImportingFrom(_));
+            self.open_slots_of_primary.push(OpenSlot { slot, is_import, peer });
+        }
     }
 
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
@@ -94,8 +122,4 @@ impl ClusterState {
         let is_successor = |node: &Node| node.is_voter() && !node.has(flag::MYSELF) && node.shard_id == old.shard_id;
         self.keys_of(is_successor).pop()
     }
-}
-
-fn inherits_open_slots(node: &Node, primary: NodeKey) -> bool {
-    node.is_cairn && node.primary == Some(primary)
 }

@@ -52,9 +52,12 @@ impl ClusterState {
         }
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
-        if taken_from_my_shard > 0 && shard_is_empty && may_follow {
+        let successor = my_shard.and_then(|key| self.successor_of(key));
+        // A replica discards its keys. So after a move, this node must first check that no keys are left.
+        let may_have_only_copy = successor.is_none() && lost.is_empty() && !exported.is_empty();
+        if taken_from_my_shard > 0 && shard_is_empty && may_follow && !may_have_only_copy {
             // If a failover and a move happened together, this node stays in its shard.
-            let primary = my_shard.and_then(|key| self.successor_of(key)).unwrap_or(claimant);
+            let primary = successor.unwrap_or(claimant);
             tracing::warn!("All slots have moved. This node becomes a replica of {}.", self.node(primary).id);
             self.follow(primary);
         } else {
@@ -65,6 +68,23 @@ impl ClusterState {
                 self.actions.push(Action::CheckExports(Box::new(exported)));
             }
             self.leave_replica_chain();
+        }
+    }
+
+    /// Completes [`Action::CheckExports`]. `used` are the `exported` slots in which keys are left.
+    pub fn finish_exports(&mut self, exported: &SlotSet, used: &SlotSet) {
+        self.claim_used_slots(used);
+        if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
+            self.follow_if_empty(owner);
+        }
+    }
+
+    /// Called after a slot has moved to `owner`. If this primary has no other slot, it becomes a replica of `owner`.
+    pub(super) fn follow_if_empty(&mut self, owner: NodeKey) {
+        let is_empty = self.myself().is_primary() && self.myself().slot_count == 0 && self.importing_from.is_empty();
+        if is_empty && self.settings.allow_replica_migration {
+            tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
+            self.follow(owner);
         }
     }
 

@@ -76,7 +76,7 @@ pub struct ClusterState {
     pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
     /// Slots of other nodes whose keys are moving to this node.
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
-    /// On a replica, the open slots from the last heartbeat of its primary.
+    /// On a replica, the open slots of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
@@ -232,7 +232,7 @@ impl ClusterState {
             [&node.address.ip, &node.hostname].iter().any(|known| known.as_bytes() == host)
                 && node.address.port.to_string().as_bytes() == port
         };
-        self.nodes.values().any(|node| node.has(flag::SHORT_HEADER) && is_at(node))
+        self.nodes.values().any(|node| node.is_valkey() && is_at(node))
     }
 
     pub(super) fn add_node(&mut self, node: Node) -> NodeKey {

@@ -79,9 +79,11 @@ pub enum Action {
     },
     /// Another node has taken over these slots of this primary. Remove their keys.
     DropKeys(Box<SlotSet>),
-    /// Another node has taken over these migrating slots. If keys are left here, they may be the only copy. Then the
-    /// caller must pass their slots to [`ClusterState::claim_used_slots`], so that an operator can finish the move.
+    /// Another node has taken over these migrating slots. If keys are left here, they may be the only copy. The
+    /// caller must look for keys, and then call [`ClusterState::finish_exports`].
     CheckExports(Box<SlotSet>),
+    /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
+    ReplicaAnswered,
     /// Become a replica of this primary, or follow it at its new address.
     Follow(NodeAddress),
     /// Stop being a replica. The data stays.

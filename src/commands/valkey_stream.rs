@@ -10,11 +10,17 @@ fn is_from_primary(cx: &Cx<'_>) -> bool {
     cx.session.relay_buffer.is_some()
 }
 
-/// CLUSTER SETSLOT. A replica ignores it, because it learns the owner of the slot from the cluster bus.
+/// CLUSTER SETSLOT. A replica remembers the open slots, so that it can continue their move after a failover.
 pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
         return cluster::setslot(cx, args);
     }
+    let without_timeout = match args {
+        [rest @ .., option, _] if rest.len() >= 4 && option.eq_ignore_ascii_case(b"timeout") => rest,
+        _ => args,
+    };
+    let (slot, change) = cluster::parse_slot_change(without_timeout)?;
+    cx.engine().administer_cluster(|state| state.read_slot_change_of_primary(slot, change));
     cx.reply.ok();
     Ok(())
 }

@@ -273,13 +273,9 @@ impl Engine {
         topology.is_ok && (topology.is_in_my_shard(slot) || topology.is_importing(slot))
     }
 
-    /// Reports to the cluster state which of these slots have keys on this node.
-    pub fn claim_slots_with_keys(&self, slots: &SlotSet) {
-        let has_keys = |slot: &SlotId| self.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty());
-        let used: SlotSet = slots.iter().filter(has_keys).collect();
-        if !used.is_empty() {
-            self.administer_cluster(|state| state.claim_used_slots(&used));
-        }
+    /// Returns those of `slots` that have keys on this node.
+    pub fn slots_with_keys(&self, slots: &SlotSet) -> SlotSet {
+        slots.iter().filter(|slot| self.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty())).collect()
     }
 
     /// Removes the keys of slots that another node has taken over.

@@ -27,6 +27,7 @@ pub mod replicas;
 pub mod script;
 pub mod session;
 pub mod shutdown;
+pub mod slot_change;
 pub mod slot_reservations;
 pub mod slots;
 pub mod state;

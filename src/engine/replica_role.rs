@@ -91,7 +91,7 @@ pub struct ReplicaStatus {
     pub link_state: LinkState,
     /// Unix time in milliseconds at which the link was lost or the primary was set. Only valid while there is no link.
     pub down_since_ms: u64,
-    /// Unix time in milliseconds when data last arrived from the primary. Only valid while there is a link.
+    /// Unix time in milliseconds when data last arrived from the primary. 0 before the first link.
     pub last_received_ms: u64,
     /// Bytes of the replication stream that have arrived, but whose commands have not run yet.
     pub unapplied_bytes: u64,
@@ -121,6 +121,8 @@ struct RoleState {
     generation: u64,
     link_state: LinkState,
     down_since_ms: u64,
+    /// Time of the last data on the previous link. A broken link can stay open for long after this time.
+    last_received_ms: u64,
     /// The connection on which the primary sends its stream.
     link: Option<Arc<ClientHandle>>,
     sync_progress: IncomingSyncProgress,
@@ -152,7 +154,7 @@ impl ReplicaRole {
             primary,
             link_state: state.link_state,
             down_since_ms: state.down_since_ms,
-            last_received_ms: link.map_or(0, |link| link.last_active_ms.load(Ordering::Relaxed)),
+            last_received_ms: link.map_or(state.last_received_ms, |link| link.last_active_ms.load(Ordering::Relaxed)),
             unapplied_bytes: link.map_or(0, |link| link.query_buffer_bytes.load(Ordering::Relaxed) as u64),
             sync_progress: state.sync_progress,
             has_primary_data: state.has_primary_data,
@@ -358,6 +360,7 @@ impl Engine {
         let mut state = self.replication.role.state.lock();
         if state.link.as_ref().is_some_and(|held| held.id == link.id) {
             (state.link_state, state.link, state.down_since_ms) = (LinkState::Connect, None, clock::unix_ms());
+            state.last_received_ms = link.last_active_ms.load(Ordering::Relaxed);
             self.persistence.set_restriction(restriction::PRIMARY_DOWN, true);
             drop(state);
             tracing::warn!("Connection with primary lost.");

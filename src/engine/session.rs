@@ -11,6 +11,7 @@ use super::pubsub::Subscriptions;
 use super::registration_cleanup::KeyRegistration;
 use super::replicas::Replica;
 use super::shutdown::FailureFlag;
+use super::slot_change::SlotChangeWait;
 use super::slot_reservations::SlotReservation;
 use super::state::Engine;
 use super::tracking::ClientTracking;
@@ -59,6 +60,8 @@ pub enum BlockedOn {
     /// MIGRATE: the other server must answer. The reply comes through the mailbox. The reply is dropped if `no_reply`
     /// is true.
     Migrate { no_reply: bool },
+    /// CLUSTER SETSLOT: the replicas must know the change.
+    SlotChange(SlotChangeWait),
 }
 
 /// The arguments of SYNC or PSYNC.

@@ -11,6 +11,7 @@ use super::spec::{
     RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
+use crate::config::is_fixed_while_loading;
 use crate::engine::blocking::BlockedCall;
 use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::persistence_state::restriction;
@@ -254,7 +255,7 @@ impl Admission<'_> {
         if restrictions & restriction::BUSY_SCRIPT != 0 && !scripts::is_allowed_while_busy(command, args) {
             return Err(scripts::busy_error(&self.worker.engine));
         }
-        if restrictions & restriction::LOADING != 0 && !command.has(LOADING) && !session.is_loading_file {
+        if restrictions & restriction::LOADING != 0 && needs_data_set(command, args) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
         if restrictions & restriction::IS_REPLICA != 0 && !session.must_obey() {
@@ -316,6 +317,12 @@ impl Admission<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns true if the call cannot run while a data set is loaded.
+fn needs_data_set(command: &Command, args: &[&[u8]]) -> bool {
+    let mut directives = args.iter().skip(2).step_by(2);
+    !command.has(LOADING) || command.full_name == "config|set" && directives.any(|name| is_fixed_while_loading(name))
 }
 
 /// Returns true if this replica has no link to its primary and must not serve stale data.

@@ -188,7 +188,8 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         },
     };
     if let Some(tasks) = bus {
-        engine.claim_slots_with_keys(&SlotSet::all());
+        let used = engine.slots_with_keys(&SlotSet::all());
+        engine.administer_cluster(|state| state.claim_used_slots(&used));
         bus::start(&engine, tasks)?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;

@@ -177,7 +177,21 @@ fn a_blocked_reader_follows_its_stream() {
 
 #[test]
 fn a_move_continues_after_failovers_of_both_sides() {
-    let nodes = start_cluster("cccc", 2);
+    fail_over_during_move("cccc");
+}
+
+#[test]
+fn cairn_continues_a_move_of_valkey() {
+    fail_over_during_move("vvcc");
+}
+
+#[test]
+fn valkey_continues_a_move_of_cairn() {
+    fail_over_during_move("ccvv");
+}
+
+fn fail_over_during_move(kinds: &str) {
+    let nodes = start_cluster(kinds, 2);
     assert_eq!(nodes[0].run("MSET {bar}1 a {bar}2 b"), Reply::ok());
     move_key(&nodes[0], &nodes[1], "{bar}1");
     for (replica, key) in [(2, "hello"), (3, "foo")] {
@@ -233,7 +247,21 @@ fn a_primary_with_an_endless_script_is_replaced() {
 
 #[test]
 fn keys_survive_if_the_target_claims_their_slot_too_early() {
+    claim_slot_early_and_fix(&start_cluster("cc", 2));
+}
+
+#[test]
+fn keys_of_the_last_slot_survive_if_the_target_claims_it_too_early() {
     let nodes = start_cluster("cc", 2);
+    for node in &nodes {
+        assert_eq!(node.run("CLUSTER DELSLOTSRANGE 0 5060 5062 8191"), Reply::ok());
+    }
+    assert_eq!(nodes[1].run("CLUSTER ADDSLOTSRANGE 0 5060 5062 8191"), Reply::ok());
+    wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
+    claim_slot_early_and_fix(&nodes);
+}
+
+fn claim_slot_early_and_fix(nodes: &[Node]) {
     assert_eq!(nodes[0].run("MSET {bar}1 a {bar}2 b"), Reply::ok());
     move_key(&nodes[0], &nodes[1], "{bar}1");
     assert_eq!(nodes[1].run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
@@ -241,5 +269,37 @@ fn keys_survive_if_the_target_claims_their_slot_too_early() {
     let address = format!("127.0.0.1:{}", nodes[0].server.port());
     let fixed = Command::new("redis-cli").args(["--cluster", "fix", &address]).output().expect("redis-cli");
     assert!(fixed.status.success(), "{}", String::from_utf8_lossy(&fixed.stdout));
-    wait_until("one node has both keys", || run_on_owner(&nodes, "EXISTS {bar}1 {bar}2") == Some(Reply::Integer(2)));
+    wait_until("one node has both keys", || run_on_owner(nodes, "EXISTS {bar}1 {bar}2") == Some(Reply::Integer(2)));
+}
+
+#[test]
+fn setslot_waits_for_a_silent_replica_but_not_for_an_ended_one() {
+    let mut nodes = start_cluster("cccc", 2);
+    let mut target = nodes[1].server.client();
+    nodes[3].server.signal("STOP");
+    target.send_line(&format!("CLUSTER SETSLOT 5061 IMPORTING {}", nodes[0].id()));
+    target.expect_no_reply(Duration::from_secs(3));
+    assert_eq!(nodes[1].run("SET foo 1"), Reply::ok());
+    nodes[3].server.signal("CONT");
+    assert_eq!(target.reply(), Reply::ok());
+    nodes[3].server.kill();
+    let started = Instant::now();
+    assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
+    assert!(started.elapsed() < Duration::from_secs(3));
+}
+
+#[test]
+fn a_target_that_was_replaced_by_force_takes_no_slot() {
+    let nodes = start_cluster("ccccc", 3);
+    assert_eq!(nodes[0].run("SET bar 1"), Reply::ok());
+    move_key(&nodes[0], &nodes[1], "bar");
+    let (mut target, id) = (nodes[1].server.client(), nodes[1].id());
+    nodes[1].server.signal("STOP");
+    assert_eq!(nodes[4].run("CLUSTER FAILOVER FORCE"), Reply::ok());
+    wait_until("the replica accepts writes", || nodes[4].run("SET c new") == Reply::ok());
+    target.send_line(&format!("CLUSTER SETSLOT 5061 NODE {id}"));
+    nodes[1].server.signal("CONT");
+    assert!(target.reply().is_error());
+    wait_until("the old target is a replica", || !nodes[1].is_primary());
+    assert_eq!(nodes[4].run("GET c"), Reply::bulk("new"));
 }

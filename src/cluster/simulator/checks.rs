@@ -56,6 +56,10 @@ impl World {
             if is_unchanged || !self.accepts_writes(one) || !self.accepts_writes(other) {
                 continue;
             }
+            let epoch = |id: MachineId| self.machines[id].state.as_ref().map(ClusterState::my_epoch);
+            if self.has_forced_failover && epoch(one) != epoch(other) {
+                continue;
+            }
             let slot = SlotId::all().find(|slot| {
                 self.accepts_writes_to(one, *slot) && self.accepts_writes_to(other, *slot) && !self.is_moving(*slot)
             });

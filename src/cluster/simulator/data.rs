@@ -73,7 +73,9 @@ impl World {
             return;
         };
         let source = &self.machines[primary];
-        let is_connected = source.state.is_some()
+        // As in the server, a replica refuses a new node at the address of its primary.
+        let primary_id = self.machines[id].state.as_ref().and_then(|state| Some(state.node(state.my_primary()?).id));
+        let is_connected = source.state.as_ref().is_some_and(|state| Some(state.myself().id) == primary_id)
             && source.data.has_shard_data()
             && !source.is_paused
             && !self.machines[id].is_paused

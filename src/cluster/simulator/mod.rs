@@ -13,7 +13,7 @@
 //! | `network` | connections, delays and interruptions |
 //! | `data` | replication, with full and partial syncs |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `scenarios`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `scenarios`, `slot_moves`, `single_node`, `large_clusters` | the tests |
 
 mod checks;
 mod data;
@@ -23,4 +23,5 @@ mod operator;
 mod random_failures;
 mod scenarios;
 mod single_node;
+mod slot_moves;
 mod world;

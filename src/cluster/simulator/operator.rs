@@ -1,14 +1,19 @@
 //! What operators do: create a cluster, move slots while failures happen, and replace nodes that have lost their disk.
 
+use std::task::Poll;
+
 use super::checks::sample_slots;
 use super::world::{Event, MachineId, PORT, World};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::cluster::admin::{AdminResult, FailoverMode, SlotChange};
+use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::node::{Node, NodeKey, flag};
+use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
 use crate::cluster::{ClusterState, NodeId, SlotSet};
 
 /// Maximum time between two steps of a move.
 const STEP_MS_MAX: u64 = 300;
+/// Time between two checks if CLUSTER SETSLOT has its reply.
+const POLL_MS: u64 = 5;
 
 /// A slot that moves to another primary, as `redis-cli --cluster reshard` does it.
 #[derive(Clone, Copy, Debug)]
@@ -17,6 +22,11 @@ pub struct SlotMove {
     source: MachineId,
     target: MachineId,
     step: MoveStep,
+    /// Set while the step waits for its reply.
+    pending: Option<PendingSlotChange>,
+    started_ms: u64,
+    source_id: NodeId,
+    target_id: NodeId,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,43 +87,66 @@ impl World {
     // ---- moving slots -------------------------------------------------------------------------------------------
 
     pub fn begin_move(&mut self, slot: SlotId, target: MachineId) {
-        if let Some(source) = self.writer(slot).filter(|source| *source != target) {
-            self.schedule(0, Event::MoveSlot(SlotMove { slot, source, target, step: MoveStep::Import }));
+        if let Some(source) = self.writer(slot).filter(|source| *source != target && self.responds(target)) {
+            let first = SlotMove {
+                slot,
+                source,
+                target,
+                step: MoveStep::Import,
+                pending: None,
+                started_ms: self.now_ms,
+                source_id: self.id_of(source),
+                target_id: self.id_of(target),
+            };
+            self.schedule(0, Event::MoveSlot(first));
         }
     }
 
     /// Does the next step of a move. If a step fails, the operator gives up, and the slot stays open.
-    pub fn continue_move(&mut self, current: SlotMove) {
-        let SlotMove { slot, source, target, step } = current;
-        if !self.responds(source) || !self.responds(target) {
-            return;
-        }
-        let (source_id, target_id) = (self.id_of(source), self.id_of(target));
-        let (result, next) = match step {
-            MoveStep::Import => {
-                (self.set_slot(target, slot, SlotChange::ImportingFrom(source_id)), Some(MoveStep::Export))
-            }
-            MoveStep::Export => {
-                (self.set_slot(source, slot, SlotChange::MigratingTo(target_id)), Some(MoveStep::MoveKeys))
-            }
-            MoveStep::MoveKeys => (self.move_keys(slot, source, target), Some(MoveStep::TellTarget)),
-            MoveStep::TellTarget => {
-                (self.set_slot(target, slot, SlotChange::OwnedBy(target_id)), Some(MoveStep::TellSource))
-            }
-            MoveStep::TellSource => (self.set_slot(source, slot, SlotChange::OwnedBy(target_id)), None),
+    pub fn continue_move(&mut self, mut current: SlotMove) {
+        let SlotMove { slot, source, target, source_id, target_id, .. } = current;
+        let (id, change, next) = match current.step {
+            MoveStep::Import => (target, Some(SlotChange::ImportingFrom(source_id)), Some(MoveStep::Export)),
+            MoveStep::Export => (source, Some(SlotChange::MigratingTo(target_id)), Some(MoveStep::MoveKeys)),
+            MoveStep::MoveKeys => (source, None, Some(MoveStep::TellTarget)),
+            MoveStep::TellTarget => (target, Some(SlotChange::OwnedBy(target_id)), Some(MoveStep::TellSource)),
+            MoveStep::TellSource => (source, Some(SlotChange::OwnedBy(target_id)), None),
         };
-        if let (Ok(()), Some(step)) = (result, next) {
-            let delay_ms = self.rng.below(STEP_MS_MAX);
-            self.schedule(delay_ms, Event::MoveSlot(SlotMove { step, ..current }));
+        let machine = &self.machines[id];
+        let reply = match change {
+            _ if machine.state.is_none() || machine.started_ms > current.started_ms => return,
+            // The command runs when the process continues.
+            _ if machine.is_paused => Poll::Pending,
+            Some(change) => self.poll_set_slot(id, slot, change, &mut current.pending),
+            None => Poll::Ready(self.move_keys(slot, source, target)),
+        };
+        match (reply, next) {
+            (Poll::Pending, _) => self.schedule(POLL_MS, Event::MoveSlot(current)),
+            (Poll::Ready(Ok(())), Some(step)) => {
+                let delay_ms = self.rng.below(STEP_MS_MAX);
+                self.schedule(delay_ms, Event::MoveSlot(SlotMove { step, pending: None, ..current }));
+            }
+            _ => {}
         }
     }
 
-    fn set_slot(&mut self, id: MachineId, slot: SlotId, change: SlotChange) -> AdminResult {
+    /// Starts CLUSTER SETSLOT, or continues it if `pending` is set.
+    fn poll_set_slot(
+        &mut self,
+        id: MachineId,
+        slot: SlotId,
+        change: SlotChange,
+        pending: &mut Option<PendingSlotChange>,
+    ) -> Poll<AdminResult> {
         if let SlotChange::OwnedBy(_) = change {
             self.moves.insert(slot, self.now_ms);
         }
-        let has_keys = !self.machines[id].moved_slots.contains(&slot);
-        self.administer(id, |state| state.set_slot(slot, change, has_keys))
+        if pending.is_none() {
+            let has_keys = !self.machines[id].moved_slots.contains(&slot);
+            *pending = self.administer(id, |state| state.begin_slot_change(slot, change, has_keys))?;
+        }
+        let Some(pending) = pending else { return Poll::Ready(Ok(())) };
+        self.administer(id, |state| state.poll_slot_change(pending))
     }
 
     fn move_keys(&mut self, slot: SlotId, source: MachineId, target: MachineId) -> AdminResult {
@@ -171,7 +204,7 @@ impl World {
         let state = self.machines[id].state.as_ref().expect("a running process");
         let is_open = |slot: &SlotId| state.migrating_to(*slot).or(state.importing_from(*slot)).is_some();
         for slot in sample_slots().filter(is_open).collect::<Vec<_>>() {
-            self.set_slot(id, slot, SlotChange::Stable).expect("a primary");
+            self.administer(id, |state| state.set_slot(slot, SlotChange::Stable, true)).expect("a primary");
         }
     }
 

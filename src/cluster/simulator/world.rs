@@ -10,7 +10,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::cluster::node::NodeAddress;
 use crate::cluster::step::{Action, Environment, Input};
-use crate::cluster::{ClusterState, NodeId, Settings};
+use crate::cluster::{ClusterState, NodeId, Settings, SlotSet};
 
 const TICK_MS: u64 = 100;
 pub const PORT: u16 = 7000;
@@ -46,7 +46,7 @@ pub struct Machine {
     pub is_paused: bool,
     missed_inputs: Vec<Input>,
     /// Time when the process started. Events of earlier processes are dropped.
-    started_ms: u64,
+    pub started_ms: u64,
     /// Clock drift in parts per million. Positive if the clock is too fast.
     pub clock_drift: i64,
     pub data: Data,
@@ -74,6 +74,8 @@ pub struct World {
     pub moves: BTreeMap<SlotId, u64>,
     /// The ids of nodes that have lost their disk.
     pub lost_nodes: Vec<NodeId>,
+    /// True after CLUSTER FAILOVER FORCE. It does not wait until the old primary has stopped writes.
+    pub has_forced_failover: bool,
 }
 
 impl World {
@@ -90,6 +92,7 @@ impl World {
             votes: BTreeSet::new(),
             moves: BTreeMap::new(),
             lost_nodes: Vec::new(),
+            has_forced_failover: false,
         };
         for id in 0..machine_count {
             let announced = NodeAddress { ip: String::new(), port: PORT, other_port: 0, bus_port: PORT + 10_000 };
@@ -228,7 +231,10 @@ impl World {
                 }
                 Action::ReplaceConfigFile => self.run_actions(id, vec![Action::SaveConfig { sync: true }]),
                 Action::UpdateTopology => self.find_rivals(id),
-                Action::DropKeys(_) | Action::CheckExports(_) | Action::Deliver { .. } => {}
+                Action::DropKeys(_) | Action::ReplicaAnswered | Action::Deliver { .. } => {}
+                Action::CheckExports(slots) => {
+                    self.administer(id, |state| state.finish_exports(&slots, &SlotSet::default()));
+                }
                 Action::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
                 Action::Disconnect(link) => self.close((id, link)),
                 Action::Send { links, message } => {

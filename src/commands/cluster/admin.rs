@@ -2,11 +2,14 @@
 
 use super::{error, parse_id, parse_slot, require_cluster, slot_from};
 use crate::base::key_slot::SlotId;
-use crate::cluster::admin::{AdminResult, FailoverMode, SlotChange};
+use crate::cluster::admin::{AdminResult, FailoverMode};
+use crate::cluster::slot_change::SlotChange;
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::generic::discard_data_set;
 use crate::engine::cluster::BUS_PORT_OFFSET;
+use crate::engine::session::BlockedOn;
+use crate::engine::slot_change::SlotChangeWait;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -221,28 +224,47 @@ pub fn flushslots(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     })
 }
 
+/// Parses the arguments of CLUSTER SETSLOT.
+pub fn parse_slot_change(args: &[&[u8]]) -> Result<(SlotId, SlotChange), ReplyError> {
+    let slot = parse_slot(args[2])?;
+    let change = match (args[3].to_ascii_lowercase().as_slice(), &args[4..]) {
+        (b"migrating", [id]) => SlotChange::MigratingTo(parse_id(id, "I don't know about node")?),
+        (b"importing", [id]) => SlotChange::ImportingFrom(parse_id(id, "I don't know about node")?),
+        (b"node", [id]) => SlotChange::OwnedBy(parse_id(id, "Unknown node")?),
+        (b"stable", []) => SlotChange::Stable,
+        _ => {
+            return Err(ReplyError::new("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP"));
+        }
+    };
+    Ok((slot, change))
+}
+
 /// CLUSTER SETSLOT slot (IMPORTING node-id | MIGRATING node-id | STABLE | NODE node-id)
 pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    require_cluster(cx)?;
-    let unknown_action =
-        || ReplyError::new("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP");
-    let id = |text| parse_id(args.get(4).copied().unwrap_or_default(), text);
-    if super::read(cx, |state| state.myself().is_replica())? {
+    let (is_replica, has_valkey_replica) =
+        super::read(cx, |state| (state.myself().is_replica(), state.has_valkey_replica()))?;
+    if is_replica {
         return Err(ReplyError::new("ERR Please use SETSLOT only with masters."));
     }
-    let slot = parse_slot(args[2])?;
-    let change = match (args[3].to_ascii_lowercase().as_slice(), args.len()) {
-        (b"migrating", 5) => SlotChange::MigratingTo(id("I don't know about node")?),
-        (b"importing", 5) => SlotChange::ImportingFrom(id("I don't know about node")?),
-        (b"node", 5) => SlotChange::OwnedBy(id("Unknown node")?),
-        (b"stable", 4) => SlotChange::Stable,
-        _ => return Err(unknown_action()),
-    };
+    let (slot, change) = parse_slot_change(args)?;
     let has_keys = cx.keyspace.slot_len_in_all_databases(slot) > 0;
     if cx.keyspace.slots.skipped_busy_slot {
         // A long command holds the slot lock, so the keys were not counted. Change nothing now: this command must run
         // again.
         return Ok(());
     }
-    administer(cx, |state| state.set_slot(slot, change, has_keys))
+    let engine = cx.engine();
+    let pending = engine.administer_cluster(|state| match cx.denies_blocking() {
+        true => state.set_slot(slot, change, has_keys).map(|()| None),
+        false => state.begin_slot_change(slot, change, has_keys),
+    });
+    let pending = pending.unwrap_or(Ok(None)).map_err(error)?;
+    if has_valkey_replica {
+        engine.feeds.replication_stream.append_control(args);
+    }
+    match pending {
+        Some(pending) => cx.session.blocked_on = Some(BlockedOn::SlotChange(SlotChangeWait::begin(engine, pending))),
+        None => cx.reply.ok(),
+    }
+    Ok(())
 }

@@ -123,7 +123,7 @@ pub static ROWS: &[CommandSpec] = &[
             admin_row("set-config-epoch", 3, cluster::set_config_epoch)
                 .doc("3.0.0", "Sets the configuration epoch of a new node.", "O(1)")
                 .args(&[integer("config-epoch")]),
-            row("setslot", -4, ADMIN | NO_ASYNC_LOADING | SCANS_SLOTS, valkey_stream::setslot)
+            row("setslot", -4, ADMIN | NO_ASYNC_LOADING | MAY_REPLICATE | SCANS_SLOTS, valkey_stream::setslot)
                 .doc("3.0.0", "Sets the owner or the migration of a slot.", "O(1)")
                 .args(&[
                     integer("slot"),

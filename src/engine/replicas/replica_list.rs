@@ -1,4 +1,4 @@
-//! The connected replicas, and the clients that wait for their acknowledgements (WAIT, WAITAOF).
+//! The connected replicas, and the clients that wait for their acknowledgements (WAIT, WAITAOF, CLUSTER SETSLOT).
 //!
 //! Only the connection of a replica changes its [`Replica`]. Other threads only read this value.
 
@@ -182,7 +182,7 @@ impl Replicas {
         self.no_replicas_since_ms.load(Ordering::Relaxed)
     }
 
-    fn count_online(&self, matches: impl Fn(&Replica) -> bool) -> usize {
+    pub fn count_online(&self, matches: impl Fn(&Replica) -> bool) -> usize {
         if self.count() == 0 {
             return 0;
         }

@@ -15,6 +15,7 @@ use crate::engine::Worker;
 use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::flag;
 use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
+use crate::engine::slot_change::SlotChangeWait;
 use crate::execution::redirect;
 use crate::net::worker::WorkerShared;
 use crate::resp::{ReplyError, ReplyWriter};
@@ -36,7 +37,7 @@ impl Connection {
             self.handle_psync(cx, shared);
             return false;
         }
-        let Some(waiting) = &self.session.blocked_on else { return false };
+        let Some(waiting) = &mut self.session.blocked_on else { return false };
         shared.executor.worker.refresh();
         let worker = &shared.executor.worker;
         let mut text = Vec::new();
@@ -65,6 +66,17 @@ impl Connection {
                     return true;
                 }
                 reply.integer(found as i64);
+            }
+            BlockedOn::SlotChange(ref mut wait) => {
+                worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
+                match wait.poll(&worker.engine) {
+                    Poll::Pending => {
+                        wake_at(&mut self.wait_timer, cx, Some(worker.now_ms + SlotChangeWait::POLL_MS), worker.now_ms);
+                        return true;
+                    }
+                    Poll::Ready(Ok(())) => reply.ok(),
+                    Poll::Ready(Err(reason)) => reply.error(&ReplyError::Text(format!("ERR {reason}").into())),
+                }
             }
             BlockedOn::Shutdown(ref failure) => {
                 if !failure.load(Ordering::Acquire) {
@@ -166,7 +178,7 @@ impl Connection {
     pub(super) fn read_ahead(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
         let is_blocked = matches!(
             self.session.blocked_on,
-            Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. })
+            Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. } | BlockedOn::SlotChange(_))
         );
         // The commands of a primary must run even if it disconnects.
         let is_paused = matches!(self.delay, Some(RequestDelay::Pause(_))) && !self.session.must_obey();

@@ -72,6 +72,10 @@ impl ClusterDriver for BusDriver {
                     };
                     continue;
                 }
+                Action::ReplicaAnswered => {
+                    self.engine.replication.replicas.wake_waiting_clients();
+                    continue;
+                }
                 Action::Connect { link, address, hostname } => {
                     self.links.send(LinkTask::Connect { link, address, hostname }).map_err(drop)
                 }

@@ -36,7 +36,10 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
         match task {
             RoleTask::ApplyTopology => engine.apply_topology(),
             RoleTask::DropKeys(slots) => engine.drop_lost_keys(&slots),
-            RoleTask::CheckExports(slots) => engine.claim_slots_with_keys(&slots),
+            RoleTask::CheckExports(slots) => {
+                let used = engine.slots_with_keys(&slots);
+                engine.administer_cluster(|state| state.finish_exports(&slots, &used));
+            }
             RoleTask::Follow(address) => follow(engine, address),
             RoleTask::BecomePrimary => {
                 let _exclusive_guard = engine.global_lock.lock_exclusive();

@@ -1,0 +1,206 @@
+//! Tests of slots that move while nodes fail. Machine 0 is the source, and machine 1 the target.
+
+use super::scenarios::{first_slot, is_replica, settings, small_cluster};
+use super::world::{MachineId, World};
+use crate::base::key_slot::SlotId;
+use crate::cluster::admin::FailoverMode;
+use crate::cluster::slot_change::SlotChange;
+
+/// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.
+fn cluster_with_open_slot(seed: u64) -> World {
+    let mut world = small_cluster(seed, &settings(15_000));
+    let (source, target) = (world.id_of(0), world.id_of(1));
+    world.administer(1, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
+    world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true)).unwrap();
+    world.machines[0].moved_slots.insert(first_slot());
+    world.run(1000);
+    world
+}
+
+fn take_first_slot(world: &mut World, id: MachineId) {
+    world.administer(id, |state| state.set_slot(first_slot(), SlotChange::OwnedBy(state.myself().id), true)).unwrap();
+}
+
+#[test]
+fn a_target_that_dies_during_a_move_returns_as_a_replica() {
+    for seed in 0..40 {
+        let mut world = cluster_with_open_slot(seed);
+        // Either the target takes the slot without telling anybody, or later its successor takes the slot.
+        let is_taken_early = seed % 2 == 0;
+        world.close_all(1);
+        if is_taken_early {
+            take_first_slot(&mut world, 1);
+        }
+        let old_epoch = world.machines[1].state.as_ref().unwrap().my_epoch();
+        world.kill(1);
+        world.run_until(2000, |world| world.accepts_writes(4));
+        assert!(world.machines[4].state.as_ref().unwrap().my_epoch() > old_epoch);
+        if !is_taken_early {
+            take_first_slot(&mut world, 4);
+        }
+        if seed % 3 == 0 {
+            world.run(100);
+            world.kill(4);
+            world.run(1);
+            world.start(4);
+        }
+        world.start(1);
+        world.run(3000);
+        assert!(is_replica(&world, 1) && world.writer(first_slot()) == Some(4), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_successor_gets_a_slot_that_the_target_has_announced_only_to_the_source() {
+    let mut world = cluster_with_open_slot(1);
+    // Otherwise the source would refuse its vote, because the successor does not know the new epoch.
+    world.administer(1, |state| state.raise_epoch());
+    world.run(10_000);
+    world.network.cut.extend((2..6).map(|other| (1, other)));
+    take_first_slot(&mut world, 1);
+    world.run(10);
+    world.network.cut.clear();
+    world.kill(1);
+    world.run_until(2000, |world| world.writer(first_slot()) == Some(4) && world.agreed_owners().is_ok());
+}
+
+#[test]
+fn the_target_of_a_move_learns_the_epoch_of_the_source() {
+    let mut world = small_cluster(1, &settings(15_000));
+    let target = world.id_of(1);
+    let epoch = world.administer(0, |state| {
+        assert!(state.raise_epoch());
+        state.set_slot(first_slot(), SlotChange::MigratingTo(target), true).unwrap();
+        state.my_epoch()
+    });
+    world.run(5);
+    assert_eq!(world.machines[1].state.as_ref().unwrap().current_epoch(), epoch);
+}
+
+#[test]
+fn a_target_that_was_replaced_during_a_pause_takes_no_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.machines[1].is_paused = true;
+    world.run_until(30_000, |world| world.accepts_writes(4));
+    world.resume(1);
+    let change = SlotChange::OwnedBy(world.id_of(1));
+    assert!(world.administer(1, |state| state.set_slot(first_slot(), change, true)).is_err());
+    world.run_until(2000, |world| is_replica(world, 1));
+}
+
+#[test]
+fn a_returning_source_does_not_change_the_owner_of_a_moved_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.kill(0);
+    world.run_until(2000, |world| world.accepts_writes(3));
+    world.run(100);
+    take_first_slot(&mut world, 1);
+    world.run(100);
+    // The successor of the source still has some keys.
+    world.administer(3, |state| state.claim_used_slots(&[first_slot()].into_iter().collect()));
+    world.start(0);
+    world.run(3000);
+    assert_eq!(world.writer(first_slot()), Some(1));
+}
+
+#[test]
+fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
+    let mut world = World::new(1, 41, &settings(2000));
+    world.create_cluster(32, 0);
+    let source = world.id_of(0);
+    for (id, slot) in (32..41).zip(SlotId::all()) {
+        world.run(3000);
+        world.administer(id, |state| {
+            state.set_slot(slot, SlotChange::ImportingFrom(source), false).unwrap();
+            state.set_slot(slot, SlotChange::OwnedBy(state.myself().id), false).unwrap();
+        });
+        world.moves.insert(slot, world.now_ms);
+        assert!(world.accepts_writes(id));
+    }
+}
+
+#[test]
+fn a_target_that_has_voted_for_its_replica_takes_no_slot() {
+    let mut world = cluster_with_open_slot(1);
+    world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
+    world.network.cut.insert((4, 1));
+    world.run(5);
+    assert!(!is_replica(&world, 1));
+    let change = SlotChange::OwnedBy(world.id_of(1));
+    assert!(world.administer(1, |state| state.set_slot(first_slot(), change, true)).is_err());
+}
+
+/// Returns the machine at which a client arrives if it asks the machine `id` for a new key of slot 0.
+fn follow_redirects(world: &World, mut id: MachineId) -> Option<MachineId> {
+    let mut is_asking = false;
+    for _ in 0..5 {
+        let state = world.machines[id].state.as_ref().filter(|_| world.accepts_writes(id))?;
+        let target = state.migrating_to(first_slot());
+        if is_asking && state.importing_from(first_slot()).is_some() || target.is_none() && state.is_mine(first_slot())
+        {
+            return Some(id);
+        }
+        is_asking = target.is_some();
+        id = world.machine_at(&state.node(target.or(state.owner(first_slot()))?).address.ip)?;
+    }
+    None
+}
+
+#[test]
+fn a_move_survives_a_failure_of_either_side_at_any_moment() {
+    for seed in 0..600 {
+        let mut world = small_cluster(seed, &settings(3000));
+        let (failed, successor) = [(0, 3), (1, 4)][seed as usize % 2];
+        for other in 0..6 {
+            let latency_ms = 1 + world.rng.below(200);
+            world.network.latencies_ms.insert((failed, other), latency_ms);
+        }
+        world.run(3000);
+        world.begin_move(first_slot(), 1);
+        let moment_ms = world.rng.below(1200);
+        world.run(moment_ms);
+        // The operator still reaches the node, but its messages are lost.
+        let reached = world.rng.below(6) as MachineId;
+        world.network.cut.extend((0..6).filter(|other| *other != reached).map(|other| (failed, other)));
+        world.run(300);
+        match seed % 3 {
+            0 => world.kill(failed),
+            1 => world.machines[failed].is_paused = true,
+            _ => world.network.cut.extend((0..6).flat_map(|other| [(failed, other), (other, failed)])),
+        }
+        let expect_served = |world: &World| {
+            let has_moved = world.machines[0].moved_slots.contains(&first_slot());
+            let servers = [1 - failed, 2, successor].map(|id| follow_redirects(world, id));
+            let is_right = |id: MachineId| !has_moved || [1, 4].contains(&id);
+            assert!(servers == [servers[0]; 3] && servers[0].is_some_and(is_right), "seed {seed}: {servers:?}");
+        };
+        world.run(15_000);
+        expect_served(&world);
+        world.repair_network();
+        if seed % 3 == 0 {
+            world.start(failed)
+        } else {
+            world.resume(failed)
+        }
+        world.run(10_000);
+        expect_served(&world);
+        assert!(is_replica(&world, failed), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_paused_target_does_not_take_back_its_shard_after_a_forced_failover() {
+    for seed in 0..20 {
+        let mut world = small_cluster(seed, &settings(15_000));
+        world.run(3000);
+        world.begin_move(first_slot(), 1);
+        world.run_until(2000, |world| !world.machines[0].moved_slots.is_empty());
+        world.machines[1].is_paused = true;
+        world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
+        world.has_forced_failover = true;
+        world.run(4000);
+        world.resume(1);
+        world.run(3000);
+        assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4), "seed {seed}");
+    }
+}

@@ -1,0 +1,166 @@
+//! CLUSTER SETSLOT: the steps with which an operator moves a slot to another primary.
+//!
+//! After each reply, the operator changes another node. A failover must not undo a step on which that node relies. So
+//! the reply waits until the replicas have answered a ping with the new state.
+//!
+//! ```text
+//! IMPORTING, MIGRATING:                               change -> ping -> all replicas answer -> reply
+//! NODE on the target:  ping -> all replicas answer -> change -> ping -> all replicas answer -> reply
+//! other changes:                                      change --------------------------------> reply
+//! ```
+//! The target takes the slot with a new epoch. If a replica had replaced the target, this epoch would take back the
+//! whole shard. So the target first asks its replicas if it is still their primary.
+//!
+//! A replica need not answer if it is suspected, or if its port refuses connections.
+
+use std::task::Poll;
+
+use super::admin::AdminResult;
+use super::message::HeartbeatKind;
+use super::node::{Node, NodeKey, flag};
+use super::node_id::NodeId;
+use super::state::{Changes, ClusterState};
+use crate::base::key_slot::SlotId;
+
+const MAY_BE_REPLACED: &str = "A replica may have replaced this node. Try again later.";
+
+/// The new state of a slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotChange {
+    MigratingTo(NodeId),
+    ImportingFrom(NodeId),
+    Stable,
+    OwnedBy(NodeId),
+}
+
+/// A CLUSTER SETSLOT that waits for the answers of the replicas.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingSlotChange {
+    /// The imported slot that this node takes after the answers. `None` if only the reply is missing.
+    slot_to_take: Option<SlotId>,
+    /// Ends the wait for a replica that sends other messages, but no answer.
+    deadline_ms: u64,
+}
+
+impl ClusterState {
+    /// Starts CLUSTER SETSLOT. If the result is pending, the caller must pass it to
+    /// [`ClusterState::poll_slot_change`].
+    pub fn begin_slot_change(
+        &mut self,
+        slot: SlotId,
+        change: SlotChange,
+        has_keys: bool,
+    ) -> Result<Option<PendingSlotChange>, String> {
+        let has_replicas = self.replicas_of(self.myself).next().is_some();
+        if has_replicas && self.completes_import(slot, change) {
+            self.ping_replicas();
+            return Ok(Some(self.pending_slot_change(Some(slot))));
+        }
+        self.set_slot(slot, change, has_keys)?;
+        let opens_slot = matches!(change, SlotChange::ImportingFrom(_) | SlotChange::MigratingTo(_));
+        Ok((has_replicas && opens_slot).then(|| self.pending_slot_change(None)))
+    }
+
+    /// Continues CLUSTER SETSLOT. Call this after [`Action::ReplicaAnswered`](super::Action::ReplicaAnswered), and
+    /// from time to time.
+    pub fn poll_slot_change(&mut self, pending: &mut PendingSlotChange) -> Poll<AdminResult> {
+        let replicas = || self.replicas_of(self.myself).map(|(_, node)| node);
+        let silent = || replicas().filter(|node| !node.is_connected || !node.unanswered_pings.is_empty());
+        let may_answer = |node: &Node| !node.has(flag::SUSPECTED | flag::FAILED) && node.refused_since_ms.is_none();
+        let must_wait = silent().any(may_answer) || self.manual_failover.is_running();
+        if must_wait && self.environment.now_ms < pending.deadline_ms {
+            return Poll::Pending;
+        }
+        if self.myself().is_replica() || silent().next().is_some() && self.may_be_replaced() {
+            return Poll::Ready(Err(MAY_BE_REPLACED.into()));
+        }
+        let Some(slot) = pending.slot_to_take else { return Poll::Ready(Ok(())) };
+        self.set_slot(slot, SlotChange::OwnedBy(self.myself().id), true)?;
+        *pending = self.pending_slot_change(None);
+        self.poll_slot_change(pending)
+    }
+
+    fn pending_slot_change(&self, slot_to_take: Option<SlotId>) -> PendingSlotChange {
+        PendingSlotChange { slot_to_take, deadline_ms: self.environment.now_ms + 2 * self.settings.node_timeout_ms }
+    }
+
+    fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
+        change == SlotChange::OwnedBy(self.myself().id) && self.importing_from.contains_key(&slot)
+    }
+
+    fn ping_replicas(&mut self) {
+        for link in self.connected_links(|_, node| node.primary == Some(self.myself)) {
+            self.send_heartbeat(link, HeartbeatKind::Ping);
+        }
+    }
+
+    /// Changes a slot without waiting for the replicas. `has_keys` is true if this server has keys in the slot.
+    pub fn set_slot(&mut self, slot: SlotId, change: SlotChange, has_keys: bool) -> AdminResult {
+        if self.myself().is_replica() {
+            return Err("Please use SETSLOT only with masters.".into());
+        }
+        match change {
+            SlotChange::MigratingTo(id) => {
+                if !self.is_mine(slot) {
+                    return Err(format!("I'm not the owner of hash slot {}", slot.number()));
+                }
+                let target = self.find_primary(&id, "I don't know about node")?;
+                // A replica may have replaced the target since the previous step.
+                let target = self.successor_of(target).filter(|_| self.node(target).is_failed()).unwrap_or(target);
+                self.migrating_to.insert(slot, target);
+                // The target must know the epoch of this node, because it needs a higher epoch to keep the slot.
+                self.broadcast_pong(|key, _| key == target);
+            }
+            SlotChange::ImportingFrom(id) => {
+                if self.is_mine(slot) {
+                    return Err(format!("I'm already the owner of hash slot {}", slot.number()));
+                }
+                let source = self.find_primary(&id, "I don't know about node")?;
+                self.importing_from.insert(slot, source);
+            }
+            SlotChange::Stable => {
+                self.importing_from.remove(&slot);
+                self.migrating_to.remove(&slot);
+            }
+            SlotChange::OwnedBy(id) => {
+                let owner = self.find_primary(&id, "Unknown node")?;
+                if self.is_mine(slot) && owner != self.myself && has_keys {
+                    return Err(format!(
+                        "Can't assign hashslot {} to a different node while I still hold keys for this hash slot.",
+                        slot.number()
+                    ));
+                }
+                if self.completes_import(slot, change) && self.may_be_replaced() {
+                    return Err(MAY_BE_REPLACED.into());
+                }
+                self.give_slot(slot, owner, has_keys);
+            }
+        }
+        self.ping_replicas();
+        self.changes.add(Changes::visible());
+        Ok(())
+    }
+
+    fn find_primary(&self, id: &NodeId, unknown: &str) -> Result<NodeKey, String> {
+        let key = self.find_known(id, unknown)?;
+        if self.node(key).is_replica() { Err("Target node is not a master".into()) } else { Ok(key) }
+    }
+
+    fn give_slot(&mut self, slot: SlotId, owner: NodeKey, has_keys: bool) {
+        let was_mine = self.is_mine(slot);
+        if !has_keys {
+            self.migrating_to.remove(&slot);
+        }
+        self.set_owner(slot, Some(owner));
+        if was_mine {
+            self.follow_if_empty(owner);
+        }
+        // Sync nodes.conf if this node gains the slot. Otherwise no node would claim the slot after a power failure.
+        self.changes.commitment |= owner == self.myself && !was_mine;
+        if owner == self.myself && self.importing_from.remove(&slot).is_some() {
+            // The other nodes accept the new owner only if it has a higher epoch.
+            self.bump_epoch();
+            self.broadcast_pong(|_, _| true);
+        }
+    }
+}

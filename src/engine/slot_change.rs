@@ -1,0 +1,47 @@
+//! A client that waits in CLUSTER SETSLOT. Its connection owns the wait and polls it.
+//!
+//! First the replicas must acknowledge the replication stream. Then they have the keys that have moved so far, and a
+//! move cannot run far ahead of them. After that, they must answer on the bus: see [`crate::cluster::slot_change`].
+
+use std::task::Poll;
+
+use super::state::Engine;
+use crate::base::clock;
+use crate::cluster::admin::AdminResult;
+use crate::cluster::slot_change::PendingSlotChange;
+
+/// Longest wait for acknowledgements. A slow replica slows a move down, but does not stop it. A replica that has been
+/// silent for this time is ignored.
+const ACK_TIMEOUT_MS: u64 = 2000;
+
+pub struct SlotChangeWait {
+    pending: PendingSlotChange,
+    /// The offset that the replicas must acknowledge.
+    offset: u64,
+    /// A value of [`clock::steady_ms`].
+    ack_deadline_ms: u64,
+}
+
+impl SlotChangeWait {
+    /// Time between two polls if no replica answers.
+    pub const POLL_MS: u64 = 100;
+
+    /// Starts the wait. The caller must hold the global lock.
+    pub fn begin(engine: &Engine, pending: PendingSlotChange) -> SlotChangeWait {
+        let offset = engine.feeds.replication_stream.end();
+        engine.feeds.replication_stream.request_acks();
+        SlotChangeWait { pending, offset, ack_deadline_ms: clock::steady_ms() + ACK_TIMEOUT_MS }
+    }
+
+    pub fn poll(&mut self, engine: &Engine) -> Poll<AdminResult> {
+        let lagging = engine.replication.replicas.count_online(|replica| {
+            replica.sends_acks()
+                && replica.acked_offset() < self.offset
+                && replica.idle_ms(clock::unix_ms()) < ACK_TIMEOUT_MS
+        });
+        if lagging > 0 && clock::steady_ms() < self.ack_deadline_ms {
+            return Poll::Pending;
+        }
+        engine.administer_cluster(|state| state.poll_slot_change(&mut self.pending)).unwrap_or(Poll::Ready(Ok(())))
+    }
+}
