@@ -214,6 +214,13 @@ EXPECTATIONS = (
             _lost("r SWAPDB 4 9", "key"),
         ),
     ),
+    Expectation(
+        "tests/cluster/tests/11-manual-takeover.tcl",
+        "after the first takeover there is a majority, and Cairn can elect the other replicas before the test asks them",
+        "cluster/11-manual-takeover",
+        ("Use takeover to bring slaves back",),
+        (("R $id cluster failover takeover", "if {[catch {R $id cluster failover takeover} e] && $id == 5} {fail $e}"),),
+    ),
 )
 
 

@@ -10,7 +10,7 @@ use super::state::{Changes, ClusterState};
 use super::step::{Action, Environment};
 use crate::base::key_slot::SlotId;
 
-/// Result of a CLUSTER command. After an error, the state is unchanged.
+/// Result of a CLUSTER command.
 pub type AdminResult = Result<(), String>;
 
 /// How a replica replaces its primary.
@@ -171,6 +171,7 @@ impl ClusterState {
                 }
             }
         }
+        self.ping_replicas();
         self.changes.add(Changes::visible());
     }
 

@@ -12,6 +12,7 @@
 //! has ended, its port refuses connections, and the connections that it had opened are closed. If both happen, other
 //! nodes suspect the node after a short time, and a replica can replace it within a second.
 
+use super::heartbeat::HANDSHAKE_MS_MIN;
 use super::message::{Body, HeartbeatKind};
 use super::node::{FailureReport, Node, NodeKey, flag};
 use super::node_id::NodeId;
@@ -30,15 +31,20 @@ pub(super) const VOTE_MS: u64 = 2000;
 impl ClusterState {
     /// Pings silent nodes, and suspects those that do not answer.
     pub(super) fn check_nodes(&mut self) {
-        let silent_before_ms = self.environment.now_ms.saturating_sub(self.settings.node_timeout_ms / 2);
-        let is_fine = |node: &Node| {
-            node.is_connected && node.ping_sent_ms == 0 && node.heard_ms() >= silent_before_ms && !node.is_failed()
-        };
         let needs_check = |(key, node): &(NodeKey, &Node)| {
-            !node.has(flag::MYSELF | flag::HANDSHAKE) && (!is_fine(node) || self.manual_failover.is_for(*key))
+            let may_be_lost = !node.is_connected || node.ping_sent_ms != 0;
+            !node.has(flag::MYSELF | flag::HANDSHAKE) && (may_be_lost || self.needs_ping(*key, node))
         };
         let keys: Vec<NodeKey> = self.nodes().filter(needs_check).map(|(key, _)| key).collect();
         keys.into_iter().for_each(|key| self.check_node(key));
+    }
+
+    fn needs_ping(&self, key: NodeKey, node: &Node) -> bool {
+        let now_ms = self.environment.now_ms;
+        let is_quiet = now_ms.saturating_sub(node.heard_ms()) > self.settings.node_timeout_ms / 2;
+        // A node that has just connected may have ignored earlier pings, because it did not know this node yet.
+        let is_new = (node.answered_ping_ms..now_ms).contains(&(node.inbound_created_ms + HANDSHAKE_MS_MIN));
+        node.ping_sent_ms == 0 && (is_quiet || is_new || node.is_failed()) || self.manual_failover.is_for(key)
     }
 
     fn check_node(&mut self, key: NodeKey) {
@@ -48,14 +54,12 @@ impl ClusterState {
         let is_waiting = node.ping_sent_ms != 0;
         // Any data proves that the node is alive.
         let silent_ms = since(node.ping_sent_ms).min(since(node.data_received_ms));
-        // A node needs no ping if there is recent proof that it is alive.
-        let heard_ms = since(node.heard_ms());
         let link = node.link.filter(|_| node.is_connected);
         if link.is_some() && is_waiting && since(node.link_created_ms) > timeout_ms && silent_ms > timeout_ms / 2 {
             // Perhaps only the connection is broken. The next tick opens another one.
             self.close_link(key);
         } else if let Some(link) = link
-            && (!is_waiting && (heard_ms > timeout_ms / 2 || node.is_failed()) || self.manual_failover.is_for(key))
+            && self.needs_ping(key, node)
         {
             self.send_heartbeat(link, HeartbeatKind::Ping);
             return;

@@ -100,14 +100,20 @@ impl ClusterState {
         if self.myself().is_voter() { self.confirmed_until_ms() } else { u64::MAX }
     }
 
-    /// Returns true if a replica may have replaced this node without its knowledge.
+    /// Returns true if this node was replaced, but still has a slot that it imported at that moment. The successor is
+    /// about to take this slot, too. Until then, this node must not get a higher epoch.
+    pub(super) fn was_just_replaced(&self) -> bool {
+        self.replaced_ms > 0 && self.environment.now_ms < self.replaced_ms + self.settings.node_timeout_ms
+    }
+
+    /// Returns true if a replica may have replaced this node.
     pub(super) fn may_be_replaced(&self) -> bool {
         let now_ms = self.environment.now_ms;
         let is_unconfirmed = self.write_permission_until_ms() <= now_ms && !self.is_confirming_ownership();
         // After CLUSTER FAILOVER FORCE, a replica can win while the permission of this node is still valid.
         let has_voted_for_replica =
             self.myself().voted_ms > self.claimed_ms && now_ms < self.myself().voted_ms + VOTE_MS;
-        (is_unconfirmed || has_voted_for_replica)
+        (is_unconfirmed || has_voted_for_replica || self.was_just_replaced())
             && self.nodes.values().any(|node| !node.has(flag::MYSELF) && node.shard_id == self.myself().shard_id)
     }
 
@@ -147,6 +153,7 @@ impl ClusterState {
             self.is_ok = false;
             self.changes.add(Changes::visible());
         }
+        // Skip voters with a recent answer. Otherwise a node without a majority would ping them at each tick.
         let recent_ms = self.claimed_ms.max(now_ms.saturating_sub(self.settings.node_timeout_ms / 4));
         let needs_ping = |node: &Node| node.is_voter() && node.ping_sent_ms == 0 && node.answered_ping_ms < recent_ms;
         let links = self.connected_links(|_, node| needs_ping(node));

@@ -14,7 +14,7 @@ use super::step::{Action, LinkId, PeerAddress};
 use crate::base::key_slot::SlotId;
 
 /// Minimum time limit for a handshake.
-const HANDSHAKE_MS_MIN: u64 = 1000;
+pub(super) const HANDSHAKE_MS_MIN: u64 = 1000;
 /// Number of random nodes that are drawn each second. The node that was silent for longest gets a ping.
 const PING_CANDIDATES: usize = 5;
 const TICKS_PER_SECOND: u64 = 10;
@@ -63,7 +63,7 @@ impl ClusterState {
         let (mut address, hostname) = (node.address.clone(), node.hostname.clone());
         // The node may have a new address. So every second attempt uses the hostname.
         let is_lost = node.has(flag::SUSPECTED | flag::FAILED) || node.data_received_ms == 0 && node.ping_sent_ms != 0;
-        node.tries_hostname = is_lost && !hostname.is_empty() && !node.tries_hostname;
+        node.tries_hostname = address.ip.is_empty() || is_lost && !hostname.is_empty() && !node.tries_hostname;
         if node.tries_hostname {
             address.ip.clear();
         }
@@ -75,7 +75,10 @@ impl ClusterState {
         let Some(key) = self.links.get(&link).copied() else { return };
         let node = self.node_mut(key);
         node.is_connected = true;
-        node.refused_since_ms = None;
+        // The hostname may lead to another node.
+        if !node.tries_hostname {
+            node.refused_since_ms = None;
+        }
         node.unanswered_pings.clear();
         let kind = if node.has(flag::MEET) { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         node.set(flag::MEET, false);
@@ -238,7 +241,7 @@ impl ClusterState {
         if let Some(answered_ms) = node.unanswered_pings.pop_front() {
             node.answered_ping_ms = node.answered_ping_ms.max(answered_ms);
         }
-        (node.pong_received_ms, node.ping_sent_ms) = (now_ms, 0);
+        (node.pong_received_ms, node.ping_sent_ms, node.refused_since_ms) = (now_ms, 0, None);
         self.clear_suspicion(sender);
         if self.node(sender).primary == Some(self.myself) {
             self.actions.push(Action::ReplicaAnswered);

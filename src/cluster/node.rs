@@ -105,7 +105,8 @@ pub struct Node {
     /// The connection that the other node has opened.
     pub inbound_link: Option<LinkId>,
     pub inbound_created_ms: u64,
-    /// Time from which the bus port of the node has refused connections. This happens if its process has ended.
+    /// Time from which the bus port of the node has refused connections, or another node has answered there. This
+    /// happens if its process has ended.
     pub refused_since_ms: Option<u64>,
     /// The last value of `refused_since_ms`, or 0. It stays when the node starts again.
     pub ended_ms: u64,

@@ -15,6 +15,13 @@ use super::state::ClusterState;
 use super::step::LinkId;
 use crate::base::key_slot::SlotId;
 
+impl OpenSlot {
+    /// Returns true if the primary owns the slot that it imports, or no longer owns the slot that it exports.
+    fn has_moved(&self, primary_is_owner: bool) -> bool {
+        self.is_import == primary_is_owner
+    }
+}
+
 impl ClusterState {
     /// Returns the open slots for a heartbeat to `receiver`.
     pub(super) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
@@ -26,14 +33,16 @@ impl ClusterState {
         entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id }).collect()
     }
 
-    /// Reads a heartbeat of the primary of this node.
-    pub(super) fn read_open_slots(&mut self, header: &Header, open_slots: &[OpenSlot]) {
-        if header.is_cairn {
-            open_slots.clone_into(&mut self.open_slots_of_primary);
-        } else {
-            // A move is complete when the owner has changed.
-            self.open_slots_of_primary.retain(|open| open.is_import != header.slots.contains(open.slot));
-        }
+    /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
+    pub(super) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
+        let mut open_slots = std::mem::take(&mut self.open_slots_of_primary);
+        open_slots.retain(|open| {
+            // After a move, keep the slot open until this node knows its new owner.
+            let is_unlisted = !header.is_cairn || open.has_moved(header.slots.contains(open.slot));
+            is_unlisted && !open.has_moved(self.owner(open.slot) == self.my_primary())
+        });
+        open_slots.extend_from_slice(listed);
+        self.open_slots_of_primary = open_slots;
     }
 
     /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
@@ -48,7 +57,7 @@ impl ClusterState {
         let primary_id = primary.id;
         // Keep a completed move until the bus confirms the new owner.
         let is_completed =
-            |open: &OpenSlot| matches!(change, SlotChange::OwnedBy(owner) if open.is_import == (owner == primary_id));
+            |open: &OpenSlot| matches!(change, SlotChange::OwnedBy(owner) if open.has_moved(owner == primary_id));
         self.open_slots_of_primary.retain(|open| open.slot != slot || is_completed(open));
         if let SlotChange::ImportingFrom(peer) | SlotChange::MigratingTo(peer) = change {
             let is_import = matches!(change, SlotChange::ImportingFrom(_));

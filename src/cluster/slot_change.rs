@@ -1,7 +1,7 @@
 //! CLUSTER SETSLOT: the steps with which an operator moves a slot to another primary.
 //!
-//! After each reply, the operator changes another node. A failover must not undo a step on which that node relies. So
-//! the reply waits until the replicas have answered a ping with the new state.
+//! Each step relies on the previous one, so a failover must not undo a step. Therefore the reply waits until the
+//! replicas have answered a ping with the new state. If the wait ends with an error, the change may be applied.
 //!
 //! ```text
 //! IMPORTING, MIGRATING:                               change -> ping -> all replicas answer -> reply
@@ -36,10 +36,18 @@ pub enum SlotChange {
 /// A CLUSTER SETSLOT that waits for the answers of the replicas.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSlotChange {
-    /// The imported slot that this node takes after the answers. `None` if only the reply is missing.
+    /// The imported slot that this node takes after the answers. `None` if the change is already applied.
     slot_to_take: Option<SlotId>,
+    /// The current epoch at the time of the ping.
+    epoch: u64,
     /// Ends the wait for a replica that sends other messages, but no answer.
     deadline_ms: u64,
+}
+
+impl PendingSlotChange {
+    pub fn is_applied(&self) -> bool {
+        self.slot_to_take.is_none()
+    }
 }
 
 impl ClusterState {
@@ -67,28 +75,43 @@ impl ClusterState {
         let replicas = || self.replicas_of(self.myself).map(|(_, node)| node);
         let silent = || replicas().filter(|node| !node.is_connected || !node.unanswered_pings.is_empty());
         let may_answer = |node: &Node| !node.has(flag::SUSPECTED | flag::FAILED) && node.refused_since_ms.is_none();
+        // During a manual failover, it is not known yet if this node stays the primary.
         let must_wait = silent().any(may_answer) || self.manual_failover.is_running();
         if must_wait && self.environment.now_ms < pending.deadline_ms {
             return Poll::Pending;
         }
-        if self.myself().is_replica() || silent().next().is_some() && self.may_be_replaced() {
+        if self.myself().is_replica() || self.was_just_replaced() || silent().next().is_some() && self.may_be_replaced()
+        {
             return Poll::Ready(Err(MAY_BE_REPLACED.into()));
         }
         let Some(slot) = pending.slot_to_take else { return Poll::Ready(Ok(())) };
-        self.set_slot(slot, SlotChange::OwnedBy(self.myself().id), true)?;
-        *pending = self.pending_slot_change(None);
+        if self.importing_from(slot).is_none() && !self.is_mine(slot) {
+            return Poll::Ready(Err(format!("Another client has ended the import of hash slot {}", slot.number())));
+        }
+        if pending.epoch == self.current_epoch {
+            self.set_slot(slot, SlotChange::OwnedBy(self.myself().id), true)?;
+            *pending = self.pending_slot_change(None);
+        } else {
+            // A replica may have won an election after its answer.
+            pending.epoch = self.current_epoch;
+            self.ping_replicas();
+        }
         self.poll_slot_change(pending)
     }
 
     fn pending_slot_change(&self, slot_to_take: Option<SlotId>) -> PendingSlotChange {
-        PendingSlotChange { slot_to_take, deadline_ms: self.environment.now_ms + 2 * self.settings.node_timeout_ms }
+        PendingSlotChange {
+            slot_to_take,
+            epoch: self.current_epoch,
+            deadline_ms: self.environment.now_ms + 2 * self.settings.node_timeout_ms,
+        }
     }
 
     fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
         change == SlotChange::OwnedBy(self.myself().id) && self.importing_from.contains_key(&slot)
     }
 
-    fn ping_replicas(&mut self) {
+    pub(super) fn ping_replicas(&mut self) {
         for link in self.connected_links(|_, node| node.primary == Some(self.myself)) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }
@@ -158,6 +181,7 @@ impl ClusterState {
         // Sync nodes.conf if this node gains the slot. Otherwise no node would claim the slot after a power failure.
         self.changes.commitment |= owner == self.myself && !was_mine;
         if owner == self.myself && self.importing_from.remove(&slot).is_some() {
+            self.imported_ms.insert(slot, self.environment.now_ms);
             // The other nodes accept the new owner only if it has a higher epoch.
             self.bump_epoch();
             self.broadcast_pong(|_, _| true);

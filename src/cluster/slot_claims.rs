@@ -7,6 +7,9 @@ use super::state::ClusterState;
 use super::step::Action;
 use crate::base::key_slot::SlotId;
 
+/// For this time after an import, the source may still claim the slot.
+const RECENT_IMPORT_MS: u64 = 60_000;
+
 impl ClusterState {
     /// Reads the slots that a primary claims with this epoch. If this node or its primary loses its last slot, this
     /// node becomes a replica of the new owner.
@@ -38,7 +41,7 @@ impl ClusterState {
                 // The keys of an importing slot come from its new owner now.
                 self.importing_from.entry(slot).and_modify(|source| *source = claimant);
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
-                if self.migrating_to.remove(&slot).is_some() {
+                if self.migrating_to.remove(&slot).is_some() || self.undoes_import(slot, claimant) {
                     exported.insert(slot);
                 } else if owner == Some(self.myself) {
                     lost.insert(slot);
@@ -62,18 +65,32 @@ impl ClusterState {
             self.follow(primary);
         } else {
             if !lost.is_empty() {
+                if self.node(claimant).shard_id == self.myself().shard_id {
+                    self.replaced_ms = self.environment.now_ms;
+                }
                 self.actions.push(Action::DropKeys(Box::new(lost)));
             }
             if !exported.is_empty() {
+                self.running_export_checks += 1;
                 self.actions.push(Action::CheckExports(Box::new(exported)));
             }
             self.leave_replica_chain();
         }
     }
 
-    /// Completes [`Action::CheckExports`]. `used` are the `exported` slots in which keys are left.
-    pub fn finish_exports(&mut self, exported: &SlotSet, used: &SlotSet) {
-        self.claim_used_slots(used);
+    /// Returns true if another shard takes a slot that this node has just imported. Then the source got a new epoch
+    /// before it learned of the move, for example in a failover. Only this node has the keys.
+    fn undoes_import(&self, slot: SlotId, claimant: NodeKey) -> bool {
+        let is_recent = |time_ms: &u64| self.environment.now_ms < time_ms + RECENT_IMPORT_MS;
+        self.is_mine(slot)
+            && self.imported_ms.get(&slot).is_some_and(is_recent)
+            && self.node(claimant).shard_id != self.myself().shard_id
+    }
+
+    /// Completes [`Action::CheckExports`] for the `exported` slots.
+    pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
+        self.running_export_checks -= 1;
+        self.claim_used_slots(slots_with_keys);
         if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
             self.follow_if_empty(owner);
         }
@@ -82,7 +99,7 @@ impl ClusterState {
     /// Called after a slot has moved to `owner`. If this primary has no other slot, it becomes a replica of `owner`.
     pub(super) fn follow_if_empty(&mut self, owner: NodeKey) {
         let is_empty = self.myself().is_primary() && self.myself().slot_count == 0 && self.importing_from.is_empty();
-        if is_empty && self.settings.allow_replica_migration {
+        if is_empty && self.running_export_checks == 0 && self.settings.allow_replica_migration {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
         }
@@ -102,6 +119,7 @@ impl ClusterState {
         if self.myself().is_primary() {
             self.migrating_to.clear();
             self.importing_from.clear();
+            self.replaced_ms = 0;
         }
         if self.my_primary() != Some(primary) {
             self.open_slots_of_primary.clear();

@@ -76,6 +76,10 @@ pub struct ClusterState {
     pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
     /// Slots of other nodes whose keys are moving to this node.
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
+    /// The time at which this node completed the import of each slot.
+    pub(super) imported_ms: BTreeMap<SlotId, u64>,
+    /// Number of [`Action::CheckExports`] that the caller has not finished yet.
+    pub(super) running_export_checks: usize,
     /// On a replica, the open slots of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
     /// True if this node has learned its IP address from a connection since it started.
@@ -100,6 +104,8 @@ pub struct ClusterState {
     pub(super) claimed_ms: u64,
     /// Time when this node last could not reach a majority.
     pub(super) minority_ms: u64,
+    /// Time when a replica of this node last took over its slots, or 0.
+    pub(super) replaced_ms: u64,
     pub(super) election: Election,
     pub(super) manual_failover: ManualFailover,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
@@ -137,6 +143,8 @@ impl ClusterState {
             unclaimed: SlotSet::default(),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
+            imported_ms: BTreeMap::new(),
+            running_export_checks: 0,
             open_slots_of_primary: Vec::new(),
             knows_own_address: false,
             current_epoch: 0,
@@ -150,6 +158,7 @@ impl ClusterState {
             started_ms: 0,
             claimed_ms: 0,
             minority_ms: 0,
+            replaced_ms: 0,
             election: Election::default(),
             manual_failover: ManualFailover::default(),
             forgotten: BTreeMap::new(),

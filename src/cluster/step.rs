@@ -79,7 +79,7 @@ pub enum Action {
     },
     /// Another node has taken over these slots of this primary. Remove their keys.
     DropKeys(Box<SlotSet>),
-    /// Another node has taken over these migrating slots. If keys are left here, they may be the only copy. The
+    /// Another node has taken over these moving slots. If keys are left here, they may be the only copy. The
     /// caller must look for keys, and then call [`ClusterState::finish_exports`].
     CheckExports(Box<SlotSet>),
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.

@@ -189,8 +189,8 @@ pub fn is_sensitive(name: &[u8]) -> bool {
         .is_ok_and(|name| find_directive(name).is_some_and(|(directive, _)| directive.is_sensitive()))
 }
 
-/// Returns true if CONFIG SET cannot change this directive while the data set is loaded.
-pub fn is_fixed_while_loading(name: &[u8]) -> bool {
+/// Returns true if CONFIG SET cannot change this directive while the data set is being loaded.
+pub fn is_read_only_while_loading(name: &[u8]) -> bool {
     find_directive(&String::from_utf8_lossy(name)).is_some_and(|(directive, _)| directive.has_flag(NOT_WHILE_LOADING))
 }
 

@@ -35,7 +35,7 @@ pub mod text;
 mod value;
 
 pub use command_line::{CommandLine, parse_command_line};
-pub use live::{ConfigSetContext, ConfigSetError, LiveConfig, get, is_fixed_while_loading, is_sensitive};
+pub use live::{ConfigSetContext, ConfigSetError, LiveConfig, get, is_read_only_while_loading, is_sensitive};
 pub use load::{ConfigSource, LoadError, LoadedConfig, directives_without_effect, load, load_text};
 pub use render::{render_default_conf, render_directives_page};
 pub use rewrite::{RewriteError, RewriteOptions, replace_file, rewrite_content, rewrite_file};

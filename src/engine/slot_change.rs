@@ -1,7 +1,7 @@
 //! A client that waits in CLUSTER SETSLOT. Its connection owns the wait and polls it.
 //!
-//! First the replicas must acknowledge the replication stream. Then they have the keys that have moved so far, and a
-//! move cannot run far ahead of them. After that, they must answer on the bus: see [`crate::cluster::slot_change`].
+//! First it waits a limited time until the replicas acknowledge the replication stream, which contains the moved keys.
+//! After that, the replicas must answer on the bus: see [`crate::cluster::slot_change`].
 
 use std::task::Poll;
 

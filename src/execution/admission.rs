@@ -11,7 +11,7 @@ use super::spec::{
     RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
-use crate::config::is_fixed_while_loading;
+use crate::config::is_read_only_while_loading;
 use crate::engine::blocking::BlockedCall;
 use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::persistence_state::restriction;
@@ -319,10 +319,11 @@ impl Admission<'_> {
     }
 }
 
-/// Returns true if the call cannot run while a data set is loaded.
+/// Returns true if the call cannot run while a data set is being loaded.
 fn needs_data_set(command: &Command, args: &[&[u8]]) -> bool {
     let mut directives = args.iter().skip(2).step_by(2);
-    !command.has(LOADING) || command.full_name == "config|set" && directives.any(|name| is_fixed_while_loading(name))
+    !command.has(LOADING)
+        || command.full_name == "config|set" && directives.any(|name| is_read_only_while_loading(name))
 }
 
 /// Returns true if this replica has no link to its primary and must not serve stale data.

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use crate::replication::wait_for_link;
 use crate::support::{
     Node, Reply, SILENT_TIMEOUT, Server, check, free_port, run_on_owner, start_cluster, start_cluster_with, wait_until,
     wait_within,
@@ -212,6 +213,14 @@ fn fail_over_during_move(kinds: &str) {
     assert_eq!(source.run("GET {bar}2"), Reply::bulk("b"));
     let mut client = target.server.client();
     assert_eq!((client.run("ASKING"), client.run("GET {bar}1")), (Reply::ok(), Reply::bulk("a")));
+    for node in &nodes[..2] {
+        wait_for_link(&mut node.server.client());
+    }
+    assert_eq!(source.run(&format!("MIGRATE 127.0.0.1 {} {{bar}}2 0 5000", target.server.port())), Reply::ok());
+    for node in [target, source] {
+        assert_eq!(node.run(&format!("CLUSTER SETSLOT 5061 NODE {}", target.id())), Reply::ok());
+    }
+    wait_until("no slot is open", || nodes.iter().all(|node| !node.run("CLUSTER NODES").text().contains('[')));
 }
 
 #[test]
@@ -302,4 +311,17 @@ fn a_target_that_was_replaced_by_force_takes_no_slot() {
     assert!(target.reply().is_error());
     wait_until("the old target is a replica", || !nodes[1].is_primary());
     assert_eq!(nodes[4].run("GET c"), Reply::bulk("new"));
+}
+
+#[test]
+fn a_target_keeps_the_keys_if_the_source_claims_their_slot_again() {
+    let nodes = start_cluster("cc", 2);
+    assert_eq!(nodes[0].run("SET bar 1"), Reply::ok());
+    move_key(&nodes[0], &nodes[1], "bar");
+    assert_eq!(nodes[1].run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
+    wait_until("the slot has moved", || nodes[0].run("GET bar").error().starts_with("MOVED"));
+    assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 5061 IMPORTING {}", nodes[1].id())), Reply::ok());
+    assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[0].id())), Reply::ok());
+    wait_until("the slot is open again", || nodes[1].run("CLUSTER NODES").text().contains("[5061-<-"));
+    assert_eq!(nodes[1].run("DBSIZE"), Reply::Integer(1));
 }

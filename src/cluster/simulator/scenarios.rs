@@ -238,10 +238,27 @@ fn a_voter_serves_clients_again_soon_after_a_failed_election() {
 
 #[test]
 fn a_primary_that_starts_again_without_its_disk_is_replaced_within_a_second() {
-    let mut world = small_cluster(1, &settings(15_000));
-    world.run(5000);
-    world.lose_disk(0);
-    world.run(50);
-    world.start(0);
-    assert!(failover_ms(&mut world) < 1000);
+    for hostname in ["", "machine-0"] {
+        let mut world = small_cluster(1, &settings(15_000));
+        world.machines[0].settings.hostname = hostname.into();
+        let settings = world.machines[0].settings.clone();
+        world.administer(0, |state| state.set_settings(settings));
+        world.run(10_000);
+        world.lose_disk(0);
+        world.run(50);
+        world.start(0);
+        assert!(failover_ms(&mut world) < 1000);
+    }
+}
+
+#[test]
+fn each_node_of_a_new_cluster_soon_knows_both_connections_to_each_other_node() {
+    for seed in 0..5 {
+        let mut world = World::new(seed, 20, &settings(15_000));
+        world.create_cluster(2, 0);
+        world.run(2000);
+        for (_, state) in world.running() {
+            assert_eq!(state.keys_of(|node| node.is_connected && node.inbound_link.is_some()).len(), 19);
+        }
+    }
 }

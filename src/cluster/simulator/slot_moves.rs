@@ -1,10 +1,12 @@
 //! Tests of slots that move while nodes fail. Machine 0 is the source, and machine 1 the target.
 
+use std::task::Poll;
+
 use super::scenarios::{first_slot, is_replica, settings, small_cluster};
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
-use crate::cluster::admin::FailoverMode;
-use crate::cluster::slot_change::SlotChange;
+use crate::cluster::admin::{AdminResult, FailoverMode};
+use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
 
 /// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.
 fn cluster_with_open_slot(seed: u64) -> World {
@@ -162,7 +164,7 @@ fn a_move_survives_a_failure_of_either_side_at_any_moment() {
         // The operator still reaches the node, but its messages are lost.
         let reached = world.rng.below(6) as MachineId;
         world.network.cut.extend((0..6).filter(|other| *other != reached).map(|other| (failed, other)));
-        world.run(300);
+        world.run(700);
         match seed % 3 {
             0 => world.kill(failed),
             1 => world.machines[failed].is_paused = true,
@@ -188,19 +190,59 @@ fn a_move_survives_a_failure_of_either_side_at_any_moment() {
     }
 }
 
+/// Sends CLUSTER SETSLOT NODE to the target.
+fn begin_to_take(world: &mut World) -> PendingSlotChange {
+    let change = SlotChange::OwnedBy(world.id_of(1));
+    world.administer(1, |state| state.begin_slot_change(first_slot(), change, true)).unwrap().unwrap()
+}
+
+fn poll(world: &mut World, pending: &mut PendingSlotChange) -> Poll<AdminResult> {
+    world.administer(1, |state| state.poll_slot_change(pending))
+}
+
+fn replace_target_by_force(world: &mut World) {
+    world.machines[1].is_paused = true;
+    world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
+    world.has_forced_failover = true;
+    world.run(1000);
+}
+
 #[test]
 fn a_paused_target_does_not_take_back_its_shard_after_a_forced_failover() {
-    for seed in 0..20 {
-        let mut world = small_cluster(seed, &settings(15_000));
-        world.run(3000);
-        world.begin_move(first_slot(), 1);
-        world.run_until(2000, |world| !world.machines[0].moved_slots.is_empty());
-        world.machines[1].is_paused = true;
-        world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
-        world.has_forced_failover = true;
-        world.run(4000);
-        world.resume(1);
-        world.run(3000);
-        assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4), "seed {seed}");
-    }
+    let mut world = cluster_with_open_slot(1);
+    replace_target_by_force(&mut world);
+    let mut pending = begin_to_take(&mut world);
+    assert!(poll(&mut world, &mut pending).is_pending());
+    world.resume(1);
+    world.run(100);
+    assert!(matches!(poll(&mut world, &mut pending), Poll::Ready(Err(_))));
+    assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4));
+}
+
+#[test]
+fn a_target_asks_its_replica_again_if_it_has_learned_of_a_new_epoch() {
+    let mut world = cluster_with_open_slot(1);
+    let mut pending = begin_to_take(&mut world);
+    world.run(20);
+    replace_target_by_force(&mut world);
+    let epoch = world.administer(4, |state| state.current_epoch);
+    world.administer(1, |state| state.current_epoch = epoch);
+    assert!(poll(&mut world, &mut pending).is_pending());
+    assert!(world.administer(1, |state| state.my_epoch()) < epoch);
+}
+
+#[test]
+fn a_target_that_was_replaced_while_it_took_a_slot_stops_the_operator() {
+    let mut world = cluster_with_open_slot(1);
+    let mut pending = begin_to_take(&mut world);
+    world.run(20);
+    replace_target_by_force(&mut world);
+    world.network.latencies_ms.extend((0..6).map(|other| ((1, other), 400)));
+    assert!(poll(&mut world, &mut pending).is_pending());
+    world.resume(1);
+    world.run(1);
+    assert_eq!(world.administer(1, |state| state.myself().slot_count), 1);
+    assert!(matches!(poll(&mut world, &mut pending), Poll::Ready(Err(_))));
+    world.run(3000);
+    assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4));
 }

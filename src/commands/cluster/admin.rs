@@ -259,7 +259,8 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         false => state.begin_slot_change(slot, change, has_keys),
     });
     let pending = pending.unwrap_or(Ok(None)).map_err(error)?;
-    if has_valkey_replica {
+    // A change that is not applied yet may still fail. The replica learns its result from the bus.
+    if has_valkey_replica && pending.is_none_or(|pending| pending.is_applied()) {
         engine.feeds.replication_stream.append_control(args);
     }
     match pending {
