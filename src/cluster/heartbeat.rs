@@ -168,6 +168,7 @@ impl ClusterState {
             shard_id: Some(myself.shard_id),
             has_no_log: !self.settings.has_log && receiver.is_some_and(|key| self.node(key).is_cairn),
             open_slots: self.open_slots_for(receiver),
+            ..Extensions::default()
         }
     }
 
@@ -265,6 +266,9 @@ impl ClusterState {
             changed |= node.hostname != hostname || node.human_name != human_name;
             (node.hostname, node.human_name) = (hostname, human_name);
         }
+        let client_ip = extensions.client_ips.iter().find(|ip| ip.is_ipv6() == node.address.ip.contains(':')).copied();
+        changed |= (node.client_ip, node.client_port) != (client_ip, extensions.client_port);
+        (node.client_ip, node.client_port) = (client_ip, extensions.client_port);
         if let Some(shard_id) = extensions.shard_id.filter(|id| *id != node.shard_id) {
             node.shard_id = shard_id;
             changed = true;

@@ -1,5 +1,6 @@
 //! The messages of the cluster bus. `wire` converts them to bytes.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::node::NodeAddress;
@@ -70,6 +71,9 @@ pub struct Extensions {
     pub open_slots: Vec<OpenSlot>,
     /// True if the sender has `appendonly no`. Only in heartbeats to Cairn nodes.
     pub has_no_log: bool,
+    /// The addresses and the port that a Valkey node announces only to clients.
+    pub client_ips: Vec<IpAddr>,
+    pub client_port: Option<u16>,
 }
 
 /// A slot whose keys are moving from the sender to `peer`, or from `peer` to the sender if `is_import` is true.

@@ -1,6 +1,7 @@
 //! One node of the cluster, as this node sees it.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::node_id::NodeId;
@@ -62,6 +63,9 @@ pub struct Node {
     pub id: NodeId,
     pub flags: u16,
     pub address: NodeAddress,
+    /// Set if clients must use another address or port than other nodes.
+    pub client_ip: Option<IpAddr>,
+    pub client_port: Option<u16>,
     pub hostname: String,
     pub human_name: String,
     /// A primary and its replicas have the same shard id.
@@ -118,6 +122,8 @@ impl Node {
             id,
             flags,
             address: NodeAddress::default(),
+            client_ip: None,
+            client_port: None,
             hostname: String::new(),
             human_name: String::new(),
             shard_id: id,
@@ -149,6 +155,12 @@ impl Node {
             refused_since_ms: None,
             ended_ms: 0,
         }
+    }
+
+    /// Returns the address that clients get.
+    pub fn client_address(&self) -> NodeAddress {
+        let ip = self.client_ip.map_or_else(|| self.address.ip.clone(), |ip| ip.to_string());
+        NodeAddress { ip, port: self.client_port.unwrap_or(self.address.port), ..self.address }
     }
 
     pub fn has(&self, flags: u16) -> bool {

@@ -56,7 +56,7 @@ impl ClusterState {
 
     fn write_node(&self, out: &mut String, key: NodeKey, is_file: bool) {
         let node = self.node(key);
-        let address = &node.address;
+        let address = if is_file { node.address.clone() } else { node.client_address() };
         let _ = write!(out, "{} {}:{}@{}", node.id, address.ip, address.port, address.bus_port);
         if is_file {
             let _ = write!(out, ",{},shard-id={}", node.hostname, node.shard_id);

@@ -238,8 +238,10 @@ impl ClusterState {
     /// Returns true if a node with Valkey has this address.
     pub fn is_valkey(&self, host: &[u8], port: &[u8]) -> bool {
         let is_at = |node: &Node| {
-            [&node.address.ip, &node.hostname].iter().any(|known| known.as_bytes() == host)
-                && node.address.port.to_string().as_bytes() == port
+            [&node.address, &node.client_address()].iter().any(|address| {
+                [&address.ip, &node.hostname].iter().any(|known| known.as_bytes() == host)
+                    && address.port.to_string().as_bytes() == port
+            })
         };
         self.nodes.values().any(|node| node.is_valkey() && is_at(node))
     }

@@ -88,7 +88,7 @@ impl ClusterState {
         let moving = |slots: &BTreeMap<SlotId, NodeKey>| slots.iter().map(|(slot, key)| (*slot, index(*key))).collect();
         let view = |key: &NodeKey| {
             let node = self.node(*key);
-            TopologyNode { address: node.address.clone(), hostname: node.hostname.clone() }
+            TopologyNode { address: node.client_address(), hostname: node.hostname.clone() }
         };
         Topology {
             nodes: known.iter().map(view).collect(),

@@ -25,6 +25,7 @@
 //!                                                            4  u16  type      8  data, padded with zeros
 //! ```
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
@@ -56,7 +57,11 @@ mod extension {
     pub const HUMAN_NAME: u16 = 1;
     pub const FORGOTTEN_NODE: u16 = 2;
     pub const SHARD_ID: u16 = 3;
-    // The extension types from 4 on have different meanings in Redis and Valkey. Both servers work without these types.
+    /// Cairn only reads the next three types, which Valkey sends. In Redis 8, type 4 is a secret for modules, which is
+    /// never a valid address. The types 7 (TLS port) and 8 (availability zone) are ignored.
+    pub const CLIENT_IPV4: u16 = 4;
+    pub const CLIENT_IPV6: u16 = 5;
+    pub const CLIENT_PORT: u16 = 6;
     /// Only between Cairn nodes: id[40] of the peer, u16 slot, u8 1 for an import or 0 for an export.
     pub const OPEN_SLOT: u16 = 0xCA01;
     /// Only between Cairn nodes. Has no data.
@@ -368,6 +373,12 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 extensions.forgotten.push((data.node_id()?, data.u64()?));
             }
             extension::SHARD_ID => extensions.shard_id = NodeId::parse(data),
+            extension::CLIENT_IPV4 | extension::CLIENT_IPV6 => {
+                extensions.client_ips.extend(text_until_zero(data).and_then(|text| text.parse::<IpAddr>().ok()));
+            }
+            extension::CLIENT_PORT => {
+                extensions.client_port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
+            }
             extension::NO_LOG => extensions.has_no_log = true,
             extension::OPEN_SLOT => {
                 let mut data = FieldReader { bytes: data };
@@ -417,6 +428,7 @@ mod tests {
             shard_id: Some(id),
             has_no_log: true,
             open_slots: vec![OpenSlot { slot: SlotId::new(300).unwrap(), is_import: true, peer: id }],
+            ..Extensions::default()
         };
         vec![
             Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Extensions::default() },

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{Client, DataDirectory, Reply, Server, free_port, wait_until};
+use crate::support::{Client, DataDirectory, Reply, Server, free_port, start_cluster, wait_until};
 
 fn run(arguments: &[&str]) -> Output {
     let output = Command::new(env!("CARGO_BIN_EXE_cairn")).arg("cluster").args(arguments).output();
@@ -162,4 +162,22 @@ fn nodes_are_added_and_removed() {
     }
     let added_again = run(&["add", &addresses[0], &seed]);
     assert!(added_again.status.success(), "{}", text(&added_again));
+}
+
+#[test]
+fn an_acl_user_adds_a_node_to_a_redis_cluster_with_functions() {
+    let nodes = start_cluster("r", 1);
+    let new = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+    let mut clients = [nodes[0].server.client(), new.client()];
+    let code = "#!lua name=library\nredis.register_function('answer', function() return 42 end)";
+    assert_eq!(clients[0].command(&["FUNCTION", "LOAD", code]), Reply::bulk("library"));
+    for client in &mut clients {
+        for line in ["ACL SETUSER admin on >secret +@all", "AUTH admin secret", "ACL SETUSER default off"] {
+            assert_eq!(client.run(line), Reply::ok());
+        }
+    }
+    let address = format!("127.0.0.1:{}", new.port());
+    let added = run(&["add", &address, &nodes[0].address(), "--user", "admin", "--password", "secret"]);
+    assert!(added.status.success(), "{}", text(&added));
+    assert_eq!(clients[1].run("FCALL answer 0"), Reply::Integer(42));
 }

@@ -4,6 +4,8 @@
 mod bitmaps;
 mod cluster;
 mod cluster_commands;
+mod cluster_directives;
+mod cluster_redis_cli;
 mod cluster_tool;
 mod cluster_valkey;
 mod configuration;

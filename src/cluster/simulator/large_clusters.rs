@@ -1,12 +1,15 @@
 //! Large clusters: the traffic and the CPU time that a node needs, and failovers.
 
 use super::network::ENCODING_MACHINES;
+use super::random_failures::break_and_heal;
 use super::world::{MachineId, PORT, World};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::Settings;
 
 const NODE_TIMEOUT_MS: u64 = 15_000;
 const NODE_COUNT: usize = 60;
+/// Random faults take too long to simulate with more nodes.
+const RANDOM_FAULTS_NODES_MAX: usize = 100;
 
 /// What one primary needs in a second.
 struct Load {
@@ -90,4 +93,7 @@ fn a_large_cluster_replaces_a_killed_and_an_isolated_primary() {
     world.repair_network();
     world.start(0);
     world.run_until(NODE_TIMEOUT_MS, |world| world.agreed_owners().is_ok());
+    if node_count <= RANDOM_FAULTS_NODES_MAX {
+        break_and_heal(&mut world);
+    }
 }

@@ -99,9 +99,15 @@ fn run_seed(seed: u64) {
     let mut world = World::new(seed, primaries * (replicas + 1), &settings);
     world.create_cluster(primaries, replicas);
     world.network.duplicates = seed.is_multiple_of(3);
+    break_and_heal(&mut world);
+}
+
+/// Causes random faults and ends them. Then all nodes must agree again.
+pub fn break_and_heal(world: &mut World) {
+    let timeout_ms = world.machines[0].settings.node_timeout_ms;
     for _ in 0..FAULTS {
-        let fault = random_fault(&mut world);
-        log_fault(&world, &fault);
+        let fault = random_fault(world);
+        log_fault(world, &fault);
         let pause_ms = world.rng.below(timeout_ms * 2);
         world.run(pause_ms);
     }
@@ -113,7 +119,7 @@ fn run_seed(seed: u64) {
         }
         world.resume(id);
     }
-    log_fault(&world, "all faults have ended");
+    log_fault(world, "all faults have ended");
     let healed_ms = world.now_ms;
     while let Err(reason) = world.agreed_owners() {
         let duration_ms = world.now_ms - healed_ms;

@@ -2,10 +2,10 @@
 
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
-use crate::cluster::Settings;
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::node::flag;
 use crate::cluster::slot_change::SlotChange;
+use crate::cluster::{ClusterState, Settings};
 
 pub fn settings(node_timeout_ms: u64) -> Settings {
     Settings { node_timeout_ms, ..Settings::default() }
@@ -260,5 +260,18 @@ fn each_node_of_a_new_cluster_soon_knows_both_connections_to_each_other_node() {
         for (_, state) in world.running() {
             assert_eq!(state.keys_of(|node| node.is_connected && node.inbound_link.is_some()).len(), 19);
         }
+    }
+}
+
+#[test]
+fn a_spare_replica_moves_to_a_primary_without_replicas_if_the_directives_allow_it() {
+    for (migration_barrier, allow_replica_migration, expected) in [(1, true, 1), (2, true, 0), (1, false, 0)] {
+        let mut world = World::new(1, 9, &Settings { migration_barrier, allow_replica_migration, ..settings(2000) });
+        world.create_cluster(3, 2);
+        world.kill(3);
+        world.kill(6);
+        world.run(20_000);
+        let follows_first = |state: &ClusterState| state.my_primary() == state.find(&world.id_of(0));
+        assert_eq!(world.running().filter(|(_, state)| follows_first(state)).count(), expected);
     }
 }

@@ -28,10 +28,10 @@ pub fn meet(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 5 {
         return Err(cx.unknown_subcommand(args));
     }
-    let port = parse_integer(args[3]).map_err(|_| error(format!("Invalid TCP base port specified: {}", text(3))))?;
+    let port = parse_integer(args[3]).map_err(|_| error(format!("Invalid base port specified: {}", text(3))))?;
     let bus_port = match args.get(4) {
         Some(bus_port) => {
-            parse_integer(bus_port).map_err(|_| error(format!("Invalid TCP bus port specified: {}", text(4))))?
+            parse_integer(bus_port).map_err(|_| error(format!("Invalid bus port specified: {}", text(4))))?
         }
         None => port.saturating_add(i64::from(BUS_PORT_OFFSET)),
     };
@@ -84,7 +84,8 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         [_, _] => FailoverMode::Default,
         [_, _, word] if word.eq_ignore_ascii_case(b"force") => FailoverMode::Force,
         [_, _, word] if word.eq_ignore_ascii_case(b"takeover") => FailoverMode::Takeover,
-        _ => return Err(ReplyError::Syntax),
+        [_, _, _] => return Err(ReplyError::Syntax),
+        _ => return Err(cx.unknown_subcommand(args)),
     };
     administer(cx, |state| state.fail_over(mode))
 }
@@ -96,9 +97,9 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         [_, _] => false,
         [_, _, word] if word.eq_ignore_ascii_case(b"soft") => false,
         [_, _, word] if word.eq_ignore_ascii_case(b"hard") => true,
-        _ => return Err(ReplyError::Syntax),
+        [_, _, _] => return Err(ReplyError::Syntax),
+        _ => return Err(cx.unknown_subcommand(args)),
     };
-    require_cluster(cx)?;
     let engine = cx.engine();
     if engine.is_replica() {
         discard_data_set(cx)?;

@@ -16,16 +16,17 @@ fn offset_of(cx: &Cx<'_>, state: &ClusterState, key: NodeKey) -> u64 {
 }
 
 fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node) {
+    let address = node.client_address();
     let preferred = config.cluster_preferred_endpoint_type;
     reply.array(4);
     match preferred {
         EndpointType::UnknownEndpoint => reply.null(),
-        _ => reply.bulk_text(endpoint(config, &node.address.ip, &node.hostname)),
+        _ => reply.bulk_text(endpoint(config, &address.ip, &node.hostname)),
     }
-    reply.integer(i64::from(node.address.port));
+    reply.integer(i64::from(address.port));
     reply.bulk(node.id.as_bytes());
     let others = [
-        ("ip", &node.address.ip, preferred != EndpointType::Ip),
+        ("ip", &address.ip, preferred != EndpointType::Ip),
         ("hostname", &node.hostname, preferred != EndpointType::Hostname && !node.hostname.is_empty()),
     ];
     reply.map(others.iter().filter(|(_, _, is_shown)| *is_shown).count());
@@ -62,6 +63,7 @@ pub fn slots(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 }
 
 fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node, offset: u64) {
+    let address = node.client_address();
     let health = match offset {
         _ if node.is_failed() => "fail",
         0 if node.is_replica() => "loading",
@@ -75,13 +77,13 @@ fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node, o
     };
     field("id", node.id.as_str());
     reply.bulk_text("port");
-    reply.integer(i64::from(node.address.port));
+    reply.integer(i64::from(address.port));
     let mut field = |name: &str, value: &str| {
         reply.bulk_text(name);
         reply.bulk_text(value);
     };
-    field("ip", &node.address.ip);
-    field("endpoint", endpoint(config, &node.address.ip, &node.hostname));
+    field("ip", &address.ip);
+    field("endpoint", endpoint(config, &address.ip, &node.hostname));
     if has_hostname {
         field("hostname", &node.hostname);
     }

@@ -15,7 +15,7 @@ struct Problem {
 pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
     let nodes = view::read(&mut client)?;
-    let problems = find_problems(&nodes, &view::read_reports(&nodes, node.password.as_deref()), &node.node);
+    let problems = find_problems(&nodes, &view::read_reports(&nodes, &node.credentials), &node.node);
     for problem in &problems {
         println!("{}\n    {}", problem.what, problem.remedy);
     }
@@ -30,6 +30,15 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
 fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any_node: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
     let mut report = |what: String, remedy: String| problems.push(Problem { what, remedy });
+    let voters = || nodes.iter().filter(|node| node.slot_count() > 0);
+    let (voter_count, silent_count) = (voters().count(), voters().filter(|node| node.is_silent()).count());
+    let has_majority = silent_count == 0 || 2 * silent_count < voter_count;
+    if !has_majority {
+        report(
+            format!("The cluster is down: {silent_count} of {voter_count} primaries do not answer {any_node}."),
+            "No replica can win an election. Check the network first: these primaries may still serve clients.".into(),
+        );
+    }
     let covered: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
     if covered < SLOT_COUNT {
         let lost = SLOT_COUNT - covered;
@@ -48,14 +57,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             report(format!("Another node has the address of {id}."), format!("cairn cluster remove {id} {any_node}"));
             continue;
         }
-        if node.has("fail") || node.has("fail?") {
+        if node.is_silent() {
             let replica = replicas_of(nodes, node).next();
             let remedy = match (node.slot_count(), replica) {
                 (0, _) => format!("Start it again, or remove it: cairn cluster remove {id} {any_node}"),
                 (_, Some(replica)) => format!(
                     "Start it again. If that is impossible and {0} does not take over, see the server log of {0}. \
-                     CLUSTER FAILOVER FORCE there replaces the primary, but loses the writes that {0} lacks.",
-                    replica.address
+                     CLUSTER FAILOVER {1} there replaces the primary, but loses the writes that {0} lacks.",
+                    replica.address,
+                    if has_majority { "FORCE" } else { "TAKEOVER" }
                 ),
                 _ => "Start it again. If that is impossible, start one of its replicas and check again.".into(),
             };
@@ -72,6 +82,23 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}"),
             );
         }
+        if let Some(replica) = replicas_of(nodes, node).next()
+            && replicas_of(nodes, node).all(|replica| replica.has("nofailover"))
+        {
+            report(
+                format!("No replica of {name} may take over."),
+                format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address),
+            );
+        }
+        let is_unknown = |other: &&NodeView| !other.has("handshake") && nodes.iter().all(|known| known.id != other.id);
+        for NodeView { id, .. } in own.iter().flat_map(|own| &own.view).filter(is_unknown) {
+            report(
+                format!("{name} knows the node {id}, but {any_node} does not."),
+                format!("If that node is new, wait some seconds. If it was removed: cairn cluster remove {id} {name}"),
+            );
+        }
+        let has_silent_primary =
+            nodes.iter().any(|other| node.primary.as_ref() == Some(&other.id) && other.is_silent());
         let owners = |view: &[NodeView]| {
             let mut owners: Vec<_> = view.iter().map(|node| (node.id.clone(), node.ranges.clone())).collect();
             owners.retain(|(_, ranges)| !ranges.is_empty());
@@ -88,7 +115,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 format!("{name} cannot write to its disk."),
                 "Check its free disk space and its server log.".into(),
             ),
-            Ok(own) if own.is_link_down() => report(
+            Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
                 "Wait for the end of its full sync. If there is none, check its masterauth and its server log.".into(),
             ),
@@ -99,7 +126,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
 }
 
 fn replicas_of<'n>(nodes: &'n [NodeView], primary: &'n NodeView) -> impl Iterator<Item = &'n NodeView> {
-    nodes.iter().filter(|other| other.primary.as_ref() == Some(&primary.id) && !other.has("fail"))
+    nodes.iter().filter(|other| other.primary.as_ref() == Some(&primary.id) && !other.is_silent())
 }
 
 #[cfg(test)]
@@ -135,6 +162,15 @@ mod tests {
     }
 
     #[test]
+    fn only_a_takeover_helps_without_a_majority() {
+        let nodes = [node("b", "master,fail?", None, &[(0, 16_383)]), node("a", "slave", Some("b"), &[])];
+        let report = NodeReport { view: nodes.to_vec(), info: "master_link_status:down".into() };
+        let problems = find_problems(&nodes, &[Err("refused".into()), Ok(report)], "a:1");
+        assert_eq!(problems[0].what, "The cluster is down: 1 of 1 primaries do not answer a:1.");
+        assert!(problems[1].remedy.contains("FAILOVER TAKEOVER") && problems.len() == 2);
+    }
+
+    #[test]
     fn each_problem_is_found() {
         let mut nodes = vec![node("a", "master", None, &[(0, 16_383)]), node("b", "slave", Some("a"), &[])];
         assert!(found(&nodes).is_empty());
@@ -144,6 +180,8 @@ mod tests {
             found(&nodes),
             ["a:1 has no replica. If it fails, its slots are unavailable.", "b:1 does not answer the other nodes."]
         );
+        nodes[1].flags = vec!["slave".into(), "nofailover".into()];
+        assert_eq!(found(&nodes), ["No replica of a:1 may take over."]);
         nodes[1].flags = vec!["slave".into()];
         nodes[0].ranges = vec![(0, 16_382)];
         nodes[0].moving = vec!["5->-b".into()];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::OwnedFrame;
 
-use super::NodeArguments;
+use super::{Credentials, NodeArguments};
 use crate::resp::write_command;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -20,12 +20,12 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn connect(address: &str, password: Option<&str>) -> Result<Client, String> {
-        Client::connect_within(address, password, REPLY_TIMEOUT)
+    pub fn connect(address: &str, credentials: &Credentials) -> Result<Client, String> {
+        Client::connect_within(address, credentials, REPLY_TIMEOUT)
     }
 
     /// Like [`Client::connect`], with another time limit for each reply.
-    pub fn connect_within(address: &str, password: Option<&str>, timeout: Duration) -> Result<Client, String> {
+    pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
         let failed = |error: std::io::Error| format!("{address}: {error}");
         let resolved =
             address.to_socket_addrs().map_err(failed)?.next().ok_or(format!("{address}: no such address"))?;
@@ -33,9 +33,11 @@ impl Client {
         stream.set_read_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut client = Client { address: address.to_owned(), stream, received: Vec::new() };
-        if let Some(password) = password {
-            client.run(&["AUTH", password])?;
-        }
+        match (&credentials.user, &credentials.password) {
+            (Some(user), Some(password)) => client.run(&["AUTH", user, password])?,
+            (None, Some(password)) => client.run(&["AUTH", password])?,
+            (_, None) => return Ok(client),
+        };
         Ok(client)
     }
 
@@ -49,11 +51,11 @@ impl Client {
     }
 
     pub fn to_node(node: &NodeArguments) -> Result<Client, String> {
-        Client::connect(&node.node, node.password.as_deref())
+        Client::connect(&node.node, &node.credentials)
     }
 
     /// Sends a command and returns its reply. An error reply is an `Err`.
-    pub fn run(&mut self, command: &[&str]) -> Result<OwnedFrame, String> {
+    pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
         let address = &self.address;
         let mut bytes = Vec::new();
         write_command(&mut bytes, command);

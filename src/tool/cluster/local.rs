@@ -9,10 +9,10 @@ use std::process::{Command, Stdio};
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::UpArguments;
 use super::client::Client;
 use super::members::wait;
 use super::view;
+use super::{NO_CREDENTIALS, UpArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
@@ -40,7 +40,7 @@ fn server_path() -> Result<PathBuf, String> {
 /// Connects to the node with this port and data directory. Returns `None` if nothing uses the port. Fails if another
 /// program uses it.
 fn connect(port: u16, node_dir: &Path) -> Result<Option<Client>, String> {
-    let Ok(mut client) = Client::connect(&address(port), None) else { return Ok(None) };
+    let Ok(mut client) = Client::connect(&address(port), NO_CREDENTIALS) else { return Ok(None) };
     let used_dir = match client.run(&["CONFIG", "GET", "dir"]) {
         Ok(OwnedFrame::Array(reply)) => reply.get(1).and_then(|dir| dir.to_string()).map(PathBuf::from),
         _ => None,
@@ -94,7 +94,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     }
     let mut members = Vec::new();
     for port in &ports {
-        let mut node = Client::connect(&address(*port), None)?;
+        let mut node = Client::connect(&address(*port), NO_CREDENTIALS)?;
         if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
             println!("The node on port {port} is not part of the cluster. `cairn cluster add` adds it.");
             continue;
@@ -141,7 +141,8 @@ fn accepts_commands(node: &mut Client) -> bool {
 
 /// Connects new nodes to a cluster. The first nodes become the primaries.
 fn create(ports: &[u16], primaries: usize) -> Result<(), String> {
-    let mut clients = ports.iter().map(|port| Client::connect(&address(*port), None)).collect::<Result<Vec<_>, _>>()?;
+    let mut clients =
+        ports.iter().map(|port| Client::connect(&address(*port), NO_CREDENTIALS)).collect::<Result<Vec<_>, _>>()?;
     for (at, client) in clients.iter_mut().take(primaries).enumerate() {
         let (first, end) = (SLOT_COUNT * at / primaries, SLOT_COUNT * (at + 1) / primaries);
         client.run(&["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &(end - 1).to_string()])?;
@@ -182,7 +183,7 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
     }
     let count = stop_all(dir, &ports);
     println!("{count} nodes were stopped. `cairn cluster up --dir {}` starts them again.", dir.display());
-    match ports.iter().find(|port| Client::connect(&address(**port), None).is_ok()) {
+    match ports.iter().find(|port| Client::connect(&address(**port), NO_CREDENTIALS).is_ok()) {
         Some(port) => Err(format!("the port {port} is still in use: by another program, or by a node with a password")),
         None => Ok(ToolStatus::Intact),
     }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+
 use super::NodeArguments;
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
@@ -25,7 +27,7 @@ pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>
 
 pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
-    let mut new = Client::connect(new_node, node.password.as_deref())?;
+    let mut new = Client::connect(new_node, &node.credentials)?;
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
     let mut members = view::read(&mut client)?;
     members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
@@ -33,6 +35,12 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
         && !members.iter().any(|member| member.id == primary && member.has("master"))
     {
         return Err(format!("{primary} is not the id of a working primary. See: cairn cluster status {}", node.node));
+    }
+    // A replica gets the functions from its primary.
+    if replica_of.is_none()
+        && let Some(primary) = members.iter().find(|member| member.slot_count() > 0)
+    {
+        copy_functions(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
     }
     let address = new.peer()?;
     client.run(&["CLUSTER", "MEET", &address.ip().to_string(), &address.port().to_string(), &bus_port])?;
@@ -46,7 +54,7 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     // Wait until all nodes know the new node. Before that, moving slots to it would fail.
     let is_known = |node: &NodeView| node.id == id && node.primary.as_deref() == replica_of;
     wait("telling the other nodes", || {
-        let reports = view::read_reports(&members, node.password.as_deref());
+        let reports = view::read_reports(&members, &node.credentials);
         Ok(reports.iter().flatten().all(|report| report.view.iter().any(is_known)))
     })?;
     println!("{new_node} is part of the cluster, with the id {id}.");
@@ -54,6 +62,24 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
         println!("To give it slots: redis-cli --cluster rebalance {} --cluster-use-empty-masters", node.node);
     }
     Ok(ToolStatus::Intact)
+}
+
+fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), String> {
+    match from.run(&["FUNCTION", "LIST", "WITHCODE"]) {
+        // The code is copied as text, because the servers may have different formats of FUNCTION DUMP.
+        Ok(OwnedFrame::Array(libraries)) => libraries
+            .iter()
+            .filter_map(library_code)
+            .try_for_each(|code| to.run(&[&b"FUNCTION"[..], b"LOAD", b"REPLACE", code]).map(drop)),
+        // Redis 6 has no functions.
+        Err(error) if !error.contains("unknown command") => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn library_code(library: &OwnedFrame) -> Option<&[u8]> {
+    let OwnedFrame::Array(fields) = library else { return None };
+    fields.chunks_exact(2).find(|field| field[0].as_str() == Some("library_code"))?[1].as_bytes()
 }
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,
@@ -94,7 +120,7 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     }
     // Connect to all nodes first, so that an error changes nothing.
     let others = nodes.iter().filter(|known| known.id != id && !known.has("fail") && !known.has("noaddr"));
-    let connect = |known: &NodeView| Client::connect(&known.address, node.password.as_deref());
+    let connect = |known: &NodeView| Client::connect(&known.address, &node.credentials);
     let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
     // Reset the removed node if it answers. Check its id first, because another node may now use the address. The hard
     // reset gives the node a new id, so it can join again at once.

@@ -27,10 +27,21 @@ pub struct NodeArguments {
     /// Address of any node, for example 127.0.0.1:7001
     #[arg(default_value = "127.0.0.1:7001")]
     node: String,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+#[derive(Args)]
+pub struct Credentials {
+    /// ACL user, if it is not the default user
+    #[arg(long, requires = "password")]
+    user: Option<String>,
     /// Password of the nodes. The environment variable REDISCLI_AUTH also sets it
     #[arg(long, env = "REDISCLI_AUTH", hide_env_values = true)]
     password: Option<String>,
 }
+
+const NO_CREDENTIALS: &Credentials = &Credentials { user: None, password: None };
 
 #[derive(Subcommand)]
 enum ClusterCommand {

@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::time::Duration;
 
-use super::NodeArguments;
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
+use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
@@ -15,12 +15,12 @@ const REFRESH: Duration = Duration::from_secs(1);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
-    let (mut addresses, password) = (vec![node.node.clone()], node.password.as_deref());
+    let (mut addresses, credentials) = (vec![node.node.clone()], &node.credentials);
     loop {
-        let (info, nodes) = read_from_any(&addresses, password)
+        let (info, nodes) = read_from_any(&addresses, credentials)
             .map_err(|error| format!("{error}\nName a working node as HOST:PORT."))?;
         addresses.splice(1.., nodes.iter().map(|node| node.address.clone()));
-        let (table, status) = table(&info, nodes, password);
+        let (table, status) = table(&info, nodes, credentials);
         let mut out = std::io::stdout();
         let before = if watch { CLEAR_SCREEN } else { "" };
         if write!(out, "{before}{table}").and_then(|()| out.flush()).is_err() || !watch {
@@ -31,9 +31,9 @@ pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
 }
 
 /// Returns CLUSTER INFO and the view of the first node that answers.
-fn read_from_any(addresses: &[String], password: Option<&str>) -> Result<(String, Vec<NodeView>), String> {
+fn read_from_any(addresses: &[String], credentials: &Credentials) -> Result<(String, Vec<NodeView>), String> {
     let read = |address: &String| {
-        let mut client = Client::connect(address, password)?;
+        let mut client = Client::connect(address, credentials)?;
         Ok((client.text(&["CLUSTER", "INFO"])?, view::read(&mut client)?))
     };
     read(&addresses[0]).or_else(|error: String| addresses[1..].iter().find_map(|other| read(other).ok()).ok_or(error))
@@ -48,13 +48,13 @@ fn lag_text(replica: &NodeReport, primary: Option<&NodeReport>) -> String {
     }
 }
 
-fn table(info: &str, mut nodes: Vec<NodeView>, password: Option<&str>) -> (String, ToolStatus) {
+fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (String, ToolStatus) {
     // Sort the nodes, so that each primary is followed by its replicas.
     let addresses: HashMap<String, String> = nodes.iter().map(|node| (node.id.clone(), node.address.clone())).collect();
     nodes.sort_by_key(|node| {
         (addresses.get(node.primary.as_ref().unwrap_or(&node.id)), node.primary.is_some(), node.address.clone())
     });
-    let reports = view::read_reports(&nodes, password);
+    let reports = view::read_reports(&nodes, credentials);
     let working = nodes.iter().zip(&reports).filter(|(node, report)| !node.has("fail") && report.is_ok());
     let served: usize = working.map(|(node, _)| node.slot_count()).sum();
     let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Credentials;
 use super::client::Client;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,6 +51,11 @@ impl NodeView {
 
     pub fn has(&self, flag: &str) -> bool {
         self.flags.iter().any(|name| name == flag)
+    }
+
+    /// Returns true if the node is suspected or has failed.
+    pub fn is_silent(&self) -> bool {
+        self.has("fail") || self.has("fail?")
     }
 
     pub fn slot_count(&self) -> usize {
@@ -103,9 +109,9 @@ impl NodeReport {
 }
 
 /// Returns the report of each node. Asks all nodes at the same time, because some may not answer.
-pub fn read_reports(nodes: &[NodeView], password: Option<&str>) -> Vec<Result<NodeReport, String>> {
+pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result<NodeReport, String>> {
     let read_report =
-        |node: &NodeView| NodeReport::read(&mut Client::connect_within(&node.address, password, REPORT_TIMEOUT)?);
+        |node: &NodeView| NodeReport::read(&mut Client::connect_within(&node.address, credentials, REPORT_TIMEOUT)?);
     std::thread::scope(|scope| {
         let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(move || read_report(node))).collect();
         threads.into_iter().map(|thread| thread.join().expect("reading a report does not panic")).collect()

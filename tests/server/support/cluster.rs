@@ -44,6 +44,10 @@ impl Node {
         self.server.client().run(line)
     }
 
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.server.port())
+    }
+
     pub fn id(&self) -> String {
         self.run("CLUSTER MYID").text().to_owned()
     }
