@@ -221,6 +221,16 @@ EXPECTATIONS = (
         ("Use takeover to bring slaves back",),
         (("R $id cluster failover takeover", "if {[catch {R $id cluster failover takeover} e] && $id == 5} {fail $e}"),),
     ),
+    Expectation(
+        "tests/cluster/tests/27-endpoints.tcl",
+        "the test restarts a primary and expects that it keeps its slots, so its replica must not take over meanwhile",
+        "cluster/27-endpoints",
+        ("Test restart will keep hostname information",),
+        (
+            ("    kill_instance redis 0\n", "    R 3 config set cluster-replica-no-failover yes; kill_instance redis 0\n"),
+            ('test "Test hostname validation" {', 'test "Test hostname validation" {R 3 config set cluster-replica-no-failover no'),
+        ),
+    ),
 )
 
 

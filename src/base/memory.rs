@@ -121,6 +121,13 @@ pub fn count_as_background<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
+/// Counts all present background memory as used memory. Call this while no background work runs, after a normal
+/// thread has freed memory of background threads. Otherwise [`used_bytes`] would stay too low by this amount.
+pub fn reset_background_counter() {
+    let bytes = THREAD_COUNTERS[BACKGROUND_COUNTER].0.swap(0, Ordering::Relaxed);
+    THREAD_COUNTERS[SHARED_COUNTER].0.fetch_add(bytes, Ordering::Relaxed);
+}
+
 /// Returns the bytes that this thread has allocated minus those that it has freed. Only differences are meaningful.
 #[inline]
 pub fn thread_bytes() -> i64 {
@@ -288,10 +295,14 @@ mod tests {
         assert_eq!(freed_elsewhere.join().unwrap(), -1280);
         let background = std::thread::spawn(|| {
             use_background_counter();
-            let kept = Vec::<u8>::with_capacity(1 << 20);
-            (background_bytes(), kept.capacity())
+            // Other tests change and reset this counter at the same time.
+            (0..100).any(|_| {
+                let before = counter_bytes(BACKGROUND_COUNTER);
+                let _kept = std::hint::black_box(Vec::<u8>::with_capacity(1 << 20));
+                counter_bytes(BACKGROUND_COUNTER) - before >= 1 << 20
+            })
         });
-        assert!(background.join().unwrap().0 >= 1 << 20);
+        assert!(background.join().unwrap());
         let before = thread_bytes();
         let kept = count_as_background(|| Vec::<u8>::with_capacity(1 << 20));
         assert_eq!(thread_bytes(), before);

@@ -25,6 +25,9 @@ const RANK_DELAY_MS_MAX: u64 = 500;
 /// Initial time to wait for enough votes before a new election starts. It doubles after each attempt, up to twice the
 /// node timeout.
 const RETRY_MS_MIN: u64 = 1000;
+/// Minimum time between two votes against the same failed primary. In this time, the winner of the first election
+/// announces itself. Otherwise a second replica could win in the next epoch, and both would accept writes for a moment.
+const VOTE_INTERVAL_MS: u64 = RETRY_MS_MIN * 9 / 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Election {
@@ -53,7 +56,7 @@ impl ClusterState {
     /// Starts or continues the election, if this node is a replica that may replace its primary.
     pub(super) fn advance_election(&mut self) {
         let is_manual = self.manual_failover.can_start();
-        let primary = self.my_primary().filter(|key| self.node(*key).slot_count > 0);
+        let primary = self.my_primary().filter(|key| self.node(*key).slot_count > 0 || self.is_primary_importing());
         let Some(primary) = primary.filter(|key| is_manual || self.node(*key).is_failed()) else {
             self.election = Election::default();
             return;
@@ -134,8 +137,7 @@ impl ClusterState {
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
         // A primary that imports a slot may have taken the next epoch just before it failed. Its successor must have a
         // higher epoch.
-        let is_importing = self.open_slots_of_primary.iter().any(|open| open.is_import);
-        self.current_epoch = self.current_epoch.saturating_add(if is_importing { 2 } else { 1 });
+        self.current_epoch = self.current_epoch.saturating_add(if self.is_primary_importing() { 2 } else { 1 });
         self.changes.commitment = true;
         let epoch = self.current_epoch;
         let longest_ms = (self.settings.node_timeout_ms * 2).max(RETRY_MS_MIN);
@@ -202,6 +204,9 @@ impl ClusterState {
         if !is_forced && (!self.node(primary).is_failed() || self.may_accept_writes(primary)) {
             return Err("its primary works");
         }
+        if is_lost && self.environment.now_ms < self.node(primary).voted_ms + VOTE_INTERVAL_MS {
+            return Err("this node has just voted for a replica of the same primary");
+        }
         if !is_forced && self.must_wait_for_restart(primary, header.offset) {
             return Err("it lacks data of its primary, which may start again within the node timeout");
         }
@@ -233,6 +238,7 @@ impl ClusterState {
         let slots = self.node(primary).slots.clone();
         slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));
         self.inherit_open_slots();
+        self.check_inherited_keys();
         self.election = Election::default();
         self.reset_manual_failover();
         self.changes.commitment = true;
@@ -268,12 +274,20 @@ mod tests {
     fn gets_vote(voter: &mut ClusterState, id: &str, body: Body, now_ms: u64) -> bool {
         let mut header = state_of(id).header();
         header.message_flags |= message_flag::FORCE_VOTE;
-        header.current_epoch = 9;
+        header.current_epoch = voter.current_epoch + 1;
         let link = LinkId { number: now_ms, is_inbound: true };
         let message = Box::new(Message { header, body });
         let input = Input::Received { link, message, peer: PeerAddress::default() };
         let actions = voter.step(Environment { now_ms, ..Environment::default() }, input);
         actions.iter().any(|action| matches!(action, Action::Send { message, .. } if message.body == Body::Vote))
+    }
+
+    #[test]
+    fn a_second_vote_against_a_primary_waits_for_the_winner_of_the_first() {
+        let mut voter = state_of(VOTER);
+        voter.step(Environment { now_ms: 1, ..Environment::default() }, Input::Tick);
+        let votes = [0, 5, RETRY_MS_MIN].map(|ms| gets_vote(&mut voter, REPLICA, Body::VoteRequest, 60_000 + ms));
+        assert_eq!(votes, [true, false, true]);
     }
 
     #[test]

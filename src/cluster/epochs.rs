@@ -32,7 +32,7 @@ impl ClusterState {
         let collides = myself.is_primary() && other.is_primary() && myself.config_epoch == other.config_epoch;
         // A primary that has just started may meet its successor, which has newer data. The successor must win.
         let may_be_replaced = self.claimed_ms == 0 && myself.is_voter() && myself.shard_id == other.shard_id;
-        if collides && myself.id < other.id && !may_be_replaced {
+        if collides && myself.id < other.id && !may_be_replaced && !self.was_just_replaced() {
             self.take_next_epoch();
         }
     }

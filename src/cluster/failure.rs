@@ -42,8 +42,9 @@ impl ClusterState {
     fn needs_ping(&self, key: NodeKey, node: &Node) -> bool {
         let now_ms = self.environment.now_ms;
         let is_quiet = now_ms.saturating_sub(node.heard_ms()) > self.settings.node_timeout_ms / 2;
-        // A node that has just connected may have ignored earlier pings, because it did not know this node yet.
-        let is_new = (node.answered_ping_ms..now_ms).contains(&(node.inbound_created_ms + HANDSHAKE_MS_MIN));
+        // A new node ignores the content of pings until its handshake ends. So ping it again after that time.
+        let handshake_end_ms = node.inbound_created_ms + HANDSHAKE_MS_MIN;
+        let is_new = handshake_end_ms < now_ms && node.answered_ping_ms <= handshake_end_ms;
         node.ping_sent_ms == 0 && (is_quiet || is_new || node.is_failed()) || self.manual_failover.is_for(key)
     }
 
@@ -76,7 +77,7 @@ impl ClusterState {
     /// Returns true if a replica can take over the slots of this node.
     fn has_successor(&self, key: NodeKey) -> bool {
         let can_replace = |node: &Node| !node.has(flag::FAILED | flag::SUSPECTED | flag::NO_FAILOVER);
-        self.node(key).is_voter() && self.replicas_of(key).any(|(_, node)| can_replace(node))
+        self.node(key).is_primary() && self.replicas_of(key).any(|(_, node)| can_replace(node))
     }
 
     fn suspect(&mut self, key: NodeKey) {

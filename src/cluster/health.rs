@@ -8,6 +8,8 @@
 //!   ([`ClusterState::write_permission_until_ms`]).
 //! - Each election needs a majority, too. None of its voters has answered a ping of the old primary within the node
 //!   timeout. So the permission of the old primary has expired.
+//!
+//! This needs all nodes to count the same primaries. A node that has missed a failover still counts the old primary.
 
 use super::failure::{VOTE_MS, has_ended};
 use super::message::HeartbeatKind;
@@ -97,11 +99,11 @@ impl ClusterState {
     /// Returns the time at which this node's permission to write expires, unless new pongs extend it. Before this time,
     /// a majority cannot declare this node failed for being silent.
     pub fn write_permission_until_ms(&self) -> u64 {
-        if self.myself().is_voter() { self.confirmed_until_ms() } else { u64::MAX }
+        if self.has_slots_or_imports() { self.confirmed_until_ms() } else { u64::MAX }
     }
 
-    /// Returns true if this node was replaced, but still has a slot that it imported at that moment. The successor is
-    /// about to take this slot, too. Until then, this node must not get a higher epoch.
+    /// Returns true if a replica has replaced this primary within the node timeout. This node may still own a slot
+    /// that it has just imported. It must not get a higher epoch before the successor takes that slot.
     pub(super) fn was_just_replaced(&self) -> bool {
         self.replaced_ms > 0 && self.environment.now_ms < self.replaced_ms + self.settings.node_timeout_ms
     }

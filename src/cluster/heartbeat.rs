@@ -103,10 +103,10 @@ impl ClusterState {
             node.ping_sent_ms = now_ms;
         }
         // A hostname may lead to another machine, so only the IP address shows if the process has ended.
-        match refused {
-            _ if node.tries_hostname => {}
-            true => node.set_refused(now_ms),
-            false => node.refused_since_ms = None,
+        match (node.tries_hostname, refused) {
+            (true, _) => {}
+            (false, true) => node.set_refused(now_ms),
+            (false, false) => node.refused_since_ms = None,
         }
         if has_answered {
             // Reconnect at once. If the port refuses the connection, the process has ended.
@@ -224,6 +224,11 @@ impl ClusterState {
         if !self.is_from_before_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_slots(link, sender, header);
+            if header.primary.is_none()
+                && let Some(shard_id) = extensions.shard_id
+            {
+                self.read_shard_of_primary(sender, shard_id, header.config_epoch);
+            }
             self.report_slots_of_predecessor(link, sender);
         }
         // Read the open slots only from the connection that the primary has opened, because it announces changes there.

@@ -112,7 +112,7 @@ pub struct Node {
     /// Time from which the bus port of the node has refused connections, or another node has answered there. This
     /// happens if its process has ended.
     pub refused_since_ms: Option<u64>,
-    /// The last value of `refused_since_ms`, or 0. It stays when the node starts again.
+    /// The last value of `refused_since_ms` before the node had failed, or 0. It stays when the node starts again.
     pub ended_ms: u64,
 }
 
@@ -196,7 +196,10 @@ impl Node {
 
     /// Records that the process of the node does not listen at its address.
     pub fn set_refused(&mut self, now_ms: u64) {
-        self.ended_ms = *self.refused_since_ms.get_or_insert(now_ms);
+        let since_ms = *self.refused_since_ms.get_or_insert(now_ms);
+        if !self.is_failed() {
+            self.ended_ms = since_ms;
+        }
     }
 
     pub fn set_offset(&mut self, offset: u64, now_ms: u64) {

@@ -9,10 +9,11 @@
 
 use super::message::{Header, OpenSlot};
 use super::node::{Node, NodeKey, flag};
+use super::node_id::NodeId;
 use super::slot_change::SlotChange;
 use super::slot_set::SlotSet;
-use super::state::ClusterState;
-use super::step::LinkId;
+use super::state::{Changes, ClusterState};
+use super::step::{Action, LinkId};
 use crate::base::key_slot::SlotId;
 
 impl OpenSlot {
@@ -36,13 +37,27 @@ impl ClusterState {
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
     pub(super) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
         let mut open_slots = std::mem::take(&mut self.open_slots_of_primary);
+        for open in open_slots.iter().filter(|open| header.is_cairn && !open.is_import) {
+            if !header.slots.contains(open.slot) {
+                self.exported_by_primary.insert(open.slot);
+            }
+        }
+        // If keys were left, the primary lists the slot as importing.
+        for open in listed {
+            self.exported_by_primary.remove(open.slot);
+        }
         open_slots.retain(|open| {
-            // After a move, keep the slot open until this node knows its new owner.
-            let is_unlisted = !header.is_cairn || open.has_moved(header.slots.contains(open.slot));
-            is_unlisted && !open.has_moved(self.owner(open.slot) == self.my_primary())
+            // Only Cairn lists open slots, and only until their move is complete.
+            let cannot_be_listed = !header.is_cairn || open.has_moved(header.slots.contains(open.slot));
+            let knows_new_owner = open.has_moved(self.owner(open.slot) == self.my_primary());
+            cannot_be_listed && !knows_new_owner
         });
         open_slots.extend_from_slice(listed);
         self.open_slots_of_primary = open_slots;
+    }
+
+    pub(super) fn is_primary_importing(&self) -> bool {
+        self.open_slots_of_primary.iter().any(|open| open.is_import)
     }
 
     /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
@@ -84,6 +99,30 @@ impl ClusterState {
         }
     }
 
+    /// Handles the keys that this new primary has in slots of other shards. If the old primary had moved them, this
+    /// node has only missed their deletion. Otherwise they may be the only copy.
+    pub(super) fn check_inherited_keys(&mut self) {
+        self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.exported_by_primary))));
+        if self.environment.has_shard_data && self.has_slots_or_imports() {
+            self.check_exports(SlotId::all().filter(|slot| !self.is_mine(*slot)).collect());
+        }
+    }
+
+    /// Reads the shard id that a primary announces. If a shard only imports its first slot, no claim to a slot shows
+    /// its failover. Then the successor is the primary with the same shard id and a higher epoch.
+    pub(super) fn read_shard_of_primary(&mut self, sender: NodeKey, shard_id: NodeId, epoch: u64) {
+        let primary = self.my_primary().unwrap_or(self.myself);
+        let is_my_shard = shard_id == self.myself().shard_id;
+        if sender == primary && !is_my_shard {
+            self.node_mut(self.myself).shard_id = shard_id;
+            self.changes.config = true;
+        } else if is_my_shard && self.node(primary).config_epoch < epoch && self.successor_of(primary) == Some(sender) {
+            tracing::warn!("The shard has the new primary {}. This node becomes its replica.", self.node(sender).id);
+            self.follow(sender);
+        }
+        self.follow_replaced_targets();
+    }
+
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
     /// just before it failed. Clients have written to this node since, so only this node has the current keys.
     pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
@@ -99,6 +138,7 @@ impl ClusterState {
         let complete: SlotSet = self.importing_from.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
         if !complete.is_empty() {
             self.add_slots(&complete);
+            self.imported_ms.extend(complete.iter().map(|slot| (slot, self.environment.now_ms)));
             self.take_next_epoch();
             self.broadcast_pong(|_, _| true);
         }
@@ -108,7 +148,7 @@ impl ClusterState {
     /// its last slot only to this node.
     pub(super) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
         let node = self.node(successor);
-        if !self.has_failed_voters || !node.is_cairn || !node.is_voter() {
+        if !self.has_failed_voters || !node.is_cairn || !node.is_primary() {
             return;
         }
         let is_predecessor =
@@ -118,8 +158,12 @@ impl ClusterState {
 
     /// Updates the targets of all moves after a failover.
     pub(super) fn follow_replaced_targets(&mut self) {
-        self.migrating_to =
+        let targets =
             self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_of(*key).unwrap_or(*key))).collect();
+        if self.migrating_to != targets {
+            self.migrating_to = targets;
+            self.changes.add(Changes::visible());
+        }
     }
 
     /// Returns the node that has replaced the primary `key`, if there is one.
@@ -128,7 +172,13 @@ impl ClusterState {
         if old.is_voter() {
             return None;
         }
-        let is_successor = |node: &Node| node.is_voter() && !node.has(flag::MYSELF) && node.shard_id == old.shard_id;
-        self.keys_of(is_successor).pop()
+        // Redis has no failover without slots.
+        let is_elected = |key: NodeKey, node: &Node| {
+            (node.is_cairn || node.is_valkey()) && (node.config_epoch > old.config_epoch || old.primary == Some(key))
+        };
+        let primaries = self.nodes().filter(|(_, node)| node.is_primary() && !node.has(flag::MYSELF));
+        let successors = primaries
+            .filter(|(key, node)| node.shard_id == old.shard_id && (node.is_voter() || is_elected(*key, node)));
+        successors.max_by_key(|(_, node)| node.config_epoch).map(|(key, _)| key)
     }
 }

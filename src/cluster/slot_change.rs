@@ -80,8 +80,9 @@ impl ClusterState {
         if must_wait && self.environment.now_ms < pending.deadline_ms {
             return Poll::Pending;
         }
-        if self.myself().is_replica() || self.was_just_replaced() || silent().next().is_some() && self.may_be_replaced()
-        {
+        let is_replaced = self.myself().is_replica() || self.was_just_replaced();
+        let is_unconfirmed = silent().next().is_some() && self.may_be_replaced();
+        if is_replaced || is_unconfirmed || self.manual_failover.is_running() {
             return Poll::Ready(Err(MAY_BE_REPLACED.into()));
         }
         let Some(slot) = pending.slot_to_take else { return Poll::Ready(Ok(())) };

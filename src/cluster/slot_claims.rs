@@ -65,14 +65,10 @@ impl ClusterState {
             self.follow(primary);
         } else {
             if !lost.is_empty() {
-                if self.node(claimant).shard_id == self.myself().shard_id {
-                    self.replaced_ms = self.environment.now_ms;
-                }
                 self.actions.push(Action::DropKeys(Box::new(lost)));
             }
             if !exported.is_empty() {
-                self.running_export_checks += 1;
-                self.actions.push(Action::CheckExports(Box::new(exported)));
+                self.check_exports(exported);
             }
             self.leave_replica_chain();
         }
@@ -87,6 +83,11 @@ impl ClusterState {
             && self.node(claimant).shard_id != self.myself().shard_id
     }
 
+    pub(super) fn check_exports(&mut self, slots: SlotSet) {
+        self.running_export_checks += 1;
+        self.actions.push(Action::CheckExports(Box::new(slots)));
+    }
+
     /// Completes [`Action::CheckExports`] for the `exported` slots.
     pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
         self.running_export_checks -= 1;
@@ -96,9 +97,10 @@ impl ClusterState {
         }
     }
 
-    /// Called after a slot has moved to `owner`. If this primary has no other slot, it becomes a replica of `owner`.
+    /// Makes this primary a replica of `owner` if it has no slots, no imports and no running export checks. Does
+    /// nothing if `cluster-allow-replica-migration` is off.
     pub(super) fn follow_if_empty(&mut self, owner: NodeKey) {
-        let is_empty = self.myself().is_primary() && self.myself().slot_count == 0 && self.importing_from.is_empty();
+        let is_empty = self.myself().is_primary() && !self.has_slots_or_imports();
         if is_empty && self.running_export_checks == 0 && self.settings.allow_replica_migration {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
@@ -123,6 +125,7 @@ impl ClusterState {
         }
         if self.my_primary() != Some(primary) {
             self.open_slots_of_primary.clear();
+            self.exported_by_primary = SlotSet::default();
             // `environment` was computed before this change. This node has no data of its new primary yet.
             self.environment.has_shard_data = false;
         }
@@ -142,8 +145,8 @@ impl ClusterState {
         if self.node(key).config_epoch >= epoch {
             return self.complete_inherited_imports(key, epoch, slots);
         }
-        self.set_primary(key);
         self.node_mut(key).config_epoch = epoch;
+        self.set_primary(key);
         self.changes.commitment = true;
         self.read_claims(key, epoch, slots);
     }

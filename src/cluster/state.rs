@@ -82,6 +82,8 @@ pub struct ClusterState {
     pub(super) running_export_checks: usize,
     /// On a replica, the open slots of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
+    /// On a replica, the slots of which its primary has moved all keys to another shard.
+    pub(super) exported_by_primary: SlotSet,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -104,7 +106,7 @@ pub struct ClusterState {
     pub(super) claimed_ms: u64,
     /// Time when this node last could not reach a majority.
     pub(super) minority_ms: u64,
-    /// Time when a replica of this node last took over its slots, or 0.
+    /// Time when a replica of this node last replaced it, or 0.
     pub(super) replaced_ms: u64,
     pub(super) election: Election,
     pub(super) manual_failover: ManualFailover,
@@ -146,6 +148,7 @@ impl ClusterState {
             imported_ms: BTreeMap::new(),
             running_export_checks: 0,
             open_slots_of_primary: Vec::new(),
+            exported_by_primary: SlotSet::default(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
@@ -320,6 +323,11 @@ impl ClusterState {
         self.importing_from.get(&slot).copied()
     }
 
+    /// Returns true if this node is a primary that serves keys. A new primary does so before it owns its first slot.
+    pub fn has_slots_or_imports(&self) -> bool {
+        self.myself().is_voter() || self.myself().is_primary() && !self.importing_from.is_empty()
+    }
+
     /// Sets the owner of a slot. `None` means that the slot has no owner.
     pub(super) fn set_owner(&mut self, slot: SlotId, owner: Option<NodeKey>) {
         let before = std::mem::replace(&mut self.slots[slot.index()], owner);
@@ -374,6 +382,10 @@ impl ClusterState {
         node.set(flag::REPLICA, false);
         node.set(flag::PRIMARY, true);
         let before = node.primary.take();
+        let (node, myself) = (self.node(key), self.myself());
+        if before == Some(self.myself) && node.shard_id == myself.shard_id && node.config_epoch > myself.config_epoch {
+            self.replaced_ms = self.environment.now_ms;
+        }
         if before.is_some() && is_other {
             self.node_mut(key).set(flag::MIGRATE_TO, true);
         }

@@ -483,8 +483,12 @@ mod tests {
     }
 
     #[test]
-    fn unknown_extensions_are_skipped() {
-        let extensions = Extensions { hostname: Some("host".into()), ..Extensions::default() };
+    fn the_secret_of_redis_and_unknown_extensions_are_skipped() {
+        let extensions = Extensions {
+            hostname: Some("host".into()),
+            client_ips: vec![[10, 0, 0, 1].into()],
+            ..Extensions::default()
+        };
         let message = message(Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions });
         let mut bytes = encode(&message);
         bytes[2214..2216].copy_from_slice(&4u16.to_be_bytes());

@@ -191,10 +191,10 @@ pub fn save(
         }
     }
     found.finish();
-    if found.count > 0 || !found.gaps.is_empty() {
-        warn(history, &found.describe(history.since_ms));
-    } else if history.since_ms == u64::MAX {
+    if history.since_ms == u64::MAX {
         warn(history, "Later changes are discarded. They are not saved, because this was more than a minute ago");
+    } else if found.count > 0 || !found.gaps.is_empty() {
+        warn(history, &found.describe(history.since_ms));
     } else if !history.is_complete {
         warn(history, "The log has no later changes");
     }

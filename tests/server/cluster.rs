@@ -325,3 +325,21 @@ fn a_target_keeps_the_keys_if_the_source_claims_their_slot_again() {
     wait_until("the slot is open again", || nodes[1].run("CLUSTER NODES").text().contains("[5061-<-"));
     assert_eq!(nodes[1].run("DBSIZE"), Reply::Integer(1));
 }
+
+#[test]
+fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
+    let mut nodes = start_cluster("ccc", 2);
+    check(&mut nodes[0].server.client(), "SET bar 1\nSET hello 1\nWAIT 1 5000 => :1");
+    check(&mut nodes[2].server.client(), "CONFIG SET masterauth wrong\nCLIENT KILL TYPE master => :1");
+    move_key(&nodes[0], &nodes[1], "bar");
+    for node in [&nodes[1], &nodes[0]] {
+        assert_eq!(node.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
+    }
+    // The first step of the next move waits until the replica knows the state of its primary.
+    assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes[1].id())), Reply::ok());
+    wait_until("the replica knows the new owner", || nodes[2].run("GET bar").error().ends_with(&nodes[1].address()));
+    nodes[0].server.kill();
+    let mut successor = nodes[2].server.client();
+    check(&mut successor, "DBSIZE => :2\nCLUSTER FAILOVER TAKEOVER");
+    successor.wait_for("KEYS *", &Reply::Array(vec![Reply::bulk("hello")]));
+}

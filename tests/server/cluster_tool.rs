@@ -5,7 +5,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::support::{Client, DataDirectory, Reply, Server, free_port, start_cluster, wait_until};
+use crate::damage::damage;
+use crate::support::{
+    Client, DataDirectory, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
+};
 
 fn run(arguments: &[&str]) -> Output {
     let output = Command::new(env!("CARGO_BIN_EXE_cairn")).arg("cluster").args(arguments).output();
@@ -180,4 +183,39 @@ fn an_acl_user_adds_a_node_to_a_redis_cluster_with_functions() {
     let added = run(&["add", &address, &nodes[0].address(), "--user", "admin", "--password", "secret"]);
     assert!(added.status.success(), "{}", text(&added));
     assert_eq!(clients[1].run("FCALL answer 0"), Reply::Integer(42));
+}
+
+#[test]
+fn finish_moves_keeps_the_values_that_clients_see() {
+    for (has_target_claimed, expected) in [(false, "source"), (true, "target")] {
+        let nodes = start_cluster_with("cc", 2, &["--cluster-databases", "2"]);
+        let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+        check(&mut source, "SET bar source\nSELECT 1\nSET bar other");
+        check(&mut target, &format!("CLUSTER SETSLOT 5061 IMPORTING {}\nASKING\nSET bar target", nodes[0].id()));
+        check(&mut source, &format!("CLUSTER SETSLOT 5061 MIGRATING {}", nodes[1].id()));
+        if has_target_claimed {
+            check(&mut target, &format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id()));
+            wait_until("the slot stays open", || source.run("CLUSTER NODES").text().contains("[5061-<-"));
+        }
+        assert!(text(&run(&["check", &nodes[0].address()])).contains("cairn cluster finish-moves"));
+        let finished = run(&["finish-moves", &nodes[0].address()]);
+        assert!(finished.status.success(), "{}", text(&finished));
+        check(&mut target, &format!("GET bar => \"{expected}\"\nSELECT 1\nGET bar => \"other\""));
+        assert!(!source.run("INFO keyspace").text().contains("keys="));
+        assert!(nodes.iter().all(|node| !node.run("CLUSTER NODES").text().contains('[')));
+    }
+}
+
+#[test]
+fn a_damaged_slot_is_reported_and_does_not_move() {
+    let mut nodes = start_cluster("cc", 2);
+    check(&mut nodes[0].server.client(), "SET bar \"a unique value\"\nSET hello 1");
+    nodes[0].server.signal("TERM");
+    nodes[0].server.wait_exit();
+    damage(&nodes[0].directory, "journal-", b"a unique value");
+    nodes[0].restart();
+    for line in ["CLUSTER GETKEYSINSLOT 5061 10", &format!("CLUSTER SETSLOT 5061 MIGRATING {}", nodes[1].id())] {
+        assert!(nodes[0].run(line).error().starts_with("MISCONF"), "{line}");
+    }
+    assert!(text(&run(&["check", &nodes[0].address()])).contains("has damaged slots"));
 }

@@ -41,7 +41,7 @@ fn flip(path: &Path, at: u64) {
 
 /// Flips a bit in every occurrence of the bytes in the log files whose names start with `prefix`. Returns the changed
 /// files and offsets, for [`repair`].
-fn damage(directory: &DataDirectory, prefix: &str, bytes: &[u8]) -> Vec<(PathBuf, u64)> {
+pub fn damage(directory: &DataDirectory, prefix: &str, bytes: &[u8]) -> Vec<(PathBuf, u64)> {
     let files = directory.log_files(prefix);
     let changed = files.iter().flat_map(|path| {
         offsets_of(path, bytes).into_iter().map(|at| (path.clone(), at + bytes.len() as u64 / 2)).collect::<Vec<_>>()

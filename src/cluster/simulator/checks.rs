@@ -17,7 +17,7 @@ impl World {
         machine.state.as_ref().is_some_and(|state| {
             !machine.is_paused
                 && state.is_ok()
-                && state.myself().is_voter()
+                && state.has_slots_or_imports()
                 && now_ms >= machine.writes_paused_until_ms
                 && now_ms < state.write_permission_until_ms()
         })
@@ -56,8 +56,10 @@ impl World {
             if is_unchanged || !self.accepts_writes(one) || !self.accepts_writes(other) {
                 continue;
             }
-            let epoch = |id: MachineId| self.machines[id].state.as_ref().map(ClusterState::my_epoch);
-            if self.has_forced_failover && epoch(one) != epoch(other) {
+            let may_overlap = self.has_forced_failover
+                || self.counts_replaced_voter(one, other)
+                || self.counts_replaced_voter(other, one);
+            if may_overlap && self.with_older_epoch(one, other).is_some() {
                 continue;
             }
             let slot = SlotId::all().find(|slot| {
@@ -65,6 +67,23 @@ impl World {
             });
             assert!(slot.is_none(), "{one} and {other} accept writes for {slot:?} at {}", self.now_ms);
         }
+    }
+
+    /// Returns the machine with the lower epoch. Returns `None` if the epochs are equal, or a process is down.
+    fn with_older_epoch(&self, one: MachineId, other: MachineId) -> Option<MachineId> {
+        let epoch = |id: MachineId| self.machines[id].state.as_ref().map(ClusterState::my_epoch);
+        let (one_epoch, other_epoch) = (epoch(one)?, epoch(other)?);
+        (one_epoch != other_epoch).then_some(if one_epoch < other_epoch { one } else { other })
+    }
+
+    /// Returns true if the majority of this machine may include a third primary that was replaced and does not know it.
+    /// Then the old and the new primaries can each form a majority.
+    fn counts_replaced_voter(&self, id: MachineId, rival: MachineId) -> bool {
+        let Some(state) = &self.machines[id].state else { return false };
+        let mut replaced = self.rivals.iter().filter_map(|(one, other)| self.with_older_epoch(*one, *other));
+        replaced.any(|old| {
+            old != id && old != rival && state.find(&self.id_of(old)).is_some_and(|key| state.node(key).is_voter())
+        })
     }
 
     /// Returns true if an operator has just moved the slot. CLUSTER SETSLOT asks no majority. So if the old owner fails

@@ -1,7 +1,8 @@
 //! Runs whole clusters in one thread and in virtual time, with random failures. The same seed repeats the same run.
 //!
 //! After each event, these rules are checked (`checks`):
-//! - Two nodes never accept writes for one slot at the same time.
+//! - Two nodes never accept writes for one slot at the same time. The exceptions are a slot that has just moved, and
+//!   two cases with different epochs: a forced failover, and a majority that includes a replaced primary.
 //! - A replica without the data of its shard never becomes the primary, unless an operator forces this.
 //! - A node votes at most once in an epoch, also after a restart.
 //!

@@ -12,7 +12,7 @@ use crate::cluster::{ClusterState, NodeId, SlotSet};
 
 /// Maximum time between two steps of a move.
 const STEP_MS_MAX: u64 = 300;
-/// Time between two checks if CLUSTER SETSLOT has its reply.
+/// Time between two polls of a pending CLUSTER SETSLOT.
 const POLL_MS: u64 = 5;
 
 /// A slot that moves to another primary, as `redis-cli --cluster reshard` does it.

@@ -5,6 +5,7 @@ use std::task::Poll;
 use super::scenarios::{first_slot, is_replica, settings, small_cluster};
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
+use crate::cluster::Settings;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
 
@@ -151,43 +152,63 @@ fn follow_redirects(world: &World, mut id: MachineId) -> Option<MachineId> {
 #[test]
 fn a_move_survives_a_failure_of_either_side_at_any_moment() {
     for seed in 0..600 {
-        let mut world = small_cluster(seed, &settings(3000));
-        let (failed, successor) = [(0, 3), (1, 4)][seed as usize % 2];
-        for other in 0..6 {
-            let latency_ms = 1 + world.rng.below(200);
-            world.network.latencies_ms.insert((failed, other), latency_ms);
-        }
-        world.run(3000);
-        world.begin_move(first_slot(), 1);
-        let moment_ms = world.rng.below(1200);
-        world.run(moment_ms);
-        // The operator still reaches the node, but its messages are lost.
-        let reached = world.rng.below(6) as MachineId;
-        world.network.cut.extend((0..6).filter(|other| *other != reached).map(|other| (failed, other)));
-        world.run(700);
-        match seed % 3 {
-            0 => world.kill(failed),
-            1 => world.machines[failed].is_paused = true,
-            _ => world.network.cut.extend((0..6).flat_map(|other| [(failed, other), (other, failed)])),
-        }
-        let expect_served = |world: &World| {
-            let has_moved = world.machines[0].moved_slots.contains(&first_slot());
-            let servers = [1 - failed, 2, successor].map(|id| follow_redirects(world, id));
-            let is_right = |id: MachineId| !has_moved || [1, 4].contains(&id);
-            assert!(servers == [servers[0]; 3] && servers[0].is_some_and(is_right), "seed {seed}: {servers:?}");
-        };
-        world.run(15_000);
-        expect_served(&world);
-        world.repair_network();
-        if seed % 3 == 0 {
-            world.start(failed)
-        } else {
-            world.resume(failed)
-        }
-        world.run(10_000);
-        expect_served(&world);
-        assert!(is_replica(&world, failed), "seed {seed}");
+        fail_during_move(seed, small_cluster(seed, &settings(3000)));
     }
+}
+
+#[test]
+fn the_first_slot_of_a_shard_survives_a_failure_of_its_primary_at_any_moment() {
+    for seed in (1..600).step_by(2) {
+        let mut world = World::new(seed, 6, &Settings { allow_replica_migration: false, ..settings(3000) });
+        world.create_cluster(3, 1);
+        let slots = world.administer(1, |state| state.myself().slots.clone());
+        (0..6).for_each(|id| world.administer(id, |state| state.remove_slots(&slots)));
+        world.run(10);
+        world.administer(2, |state| state.add_slots(&slots));
+        world.run(5000);
+        fail_during_move(seed, world);
+    }
+}
+
+/// Lets the source fail if `seed` is even, and otherwise the target.
+fn fail_during_move(seed: u64, mut world: World) {
+    let (failed, successor) = [(0, 3), (1, 4)][seed as usize % 2];
+    for other in 0..6 {
+        let latency_ms = 1 + world.rng.below(200);
+        world.network.latencies_ms.insert((failed, other), latency_ms);
+    }
+    world.run(3000);
+    world.begin_move(first_slot(), 1);
+    let moment_ms = world.rng.below(1200);
+    world.run(moment_ms);
+    // The operator still reaches the node, but its messages are lost.
+    let reached = world.rng.below(6) as MachineId;
+    world.network.cut.extend((0..6).filter(|other| *other != reached).map(|other| (failed, other)));
+    world.run(700);
+    match seed % 3 {
+        0 => world.kill(failed),
+        1 => world.machines[failed].is_paused = true,
+        _ => world.network.cut.extend((0..6).flat_map(|other| [(failed, other), (other, failed)])),
+    }
+    let expect_served = |world: &World| {
+        let has_moved = world.machines[0].moved_slots.contains(&first_slot());
+        let servers = [1 - failed, 2, successor].map(|id| follow_redirects(world, id));
+        let is_right = |id: MachineId| !has_moved || [1, 4].contains(&id);
+        assert!(servers == [servers[0]; 3] && servers[0].is_some_and(is_right), "seed {seed}: {servers:?}");
+    };
+    world.run(15_000);
+    expect_served(&world);
+    let is_replaced = !is_replica(&world, successor);
+    world.repair_network();
+    if seed.is_multiple_of(3) {
+        world.start(failed)
+    } else {
+        world.resume(failed)
+    }
+    world.run(10_000);
+    expect_served(&world);
+    assert!(is_replica(&world, failed) != is_replica(&world, successor), "seed {seed}");
+    assert_eq!(is_replica(&world, failed), is_replaced, "seed {seed}");
 }
 
 /// Sends CLUSTER SETSLOT NODE to the target.

@@ -1,6 +1,6 @@
 //! The CLUSTER commands that change the cluster.
 
-use super::{error, parse_id, parse_slot, require_cluster, slot_from};
+use super::{error, parse_id, parse_slot, require_cluster, require_intact, slot_from};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::slot_change::SlotChange;
@@ -248,6 +248,9 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::new("ERR Please use SETSLOT only with masters."));
     }
     let (slot, change) = parse_slot_change(args)?;
+    if change != SlotChange::Stable {
+        require_intact(cx, slot)?;
+    }
     let has_keys = cx.keyspace.slot_len_in_all_databases(slot) > 0;
     if cx.keyspace.slots.skipped_busy_slot {
         // A long command holds the slot lock, so the keys were not counted. Change nothing now: this command must run

@@ -19,10 +19,16 @@ fn keys_in_slot(keyspace: &mut CommandKeyspace<'_>, slot: SlotId, count: usize) 
     keys
 }
 
+/// Returns an error if the slot is refused. It would seem to be empty, and tools would move it without its keys.
+pub(super) fn require_intact(cx: &Cx<'_>, slot: SlotId) -> CommandResult {
+    cx.engine().slots.refusal(slot).map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
+}
+
 /// CLUSTER COUNTKEYSINSLOT slot: counts the keys in the selected database.
 pub fn countkeysinslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
     let slot = slot_from(Some(parse_integer(args[2])?)).ok_or(ReplyError::new("ERR Invalid slot"))?;
+    require_intact(cx, slot)?;
     let count = cx.keyspace.slot_len(slot);
     cx.reply.integer(count as i64);
     Ok(())
@@ -35,6 +41,7 @@ pub fn getkeysinslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let slot = slot_from(Some(parse_integer(args[2])?));
     parse_integer(args[3])?;
     let (slot, count) = slot.zip(parse_count(args[3]).ok()).ok_or(invalid)?;
+    require_intact(cx, slot)?;
     let keys = keys_in_slot(&mut cx.keyspace, slot, count);
     cx.reply.array(keys.len());
     keys.iter().for_each(|key| cx.reply.bulk(key));

@@ -74,7 +74,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         }
         // Use the node's own report, because other nodes do not list its migrating and importing slots.
         for slot in own.iter().filter_map(NodeReport::myself).flat_map(|myself| &myself.moving) {
-            report(format!("{name} has an unfinished move: {slot}."), format!("redis-cli --cluster fix {any_node}"));
+            report(format!("{name} has an unfinished move: {slot}."), format!("cairn cluster finish-moves {any_node}"));
         }
         if node.slot_count() > 0 && replicas_of(nodes, node).next().is_none() {
             report(
@@ -114,6 +114,12 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
                 format!("{name} cannot write to its disk."),
                 "Check its free disk space and its server log.".into(),
+            ),
+            Ok(own) if !matches!(Client::field(&own.info, "log_refused_slots").as_str(), "" | "0") => report(
+                format!("{name} has damaged slots and does not serve them. Full syncs from this node fail."),
+                "If a replica has their keys, send CLUSTER FAILOVER FORCE to it. This loses the writes since its link \
+                 went down. See \"A slot is damaged\" in docs/cluster.md."
+                    .into(),
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),

@@ -5,6 +5,7 @@ mod check;
 mod client;
 mod local;
 mod members;
+mod moves;
 mod status;
 mod view;
 
@@ -66,6 +67,11 @@ enum ClusterCommand {
         #[command(flatten)]
         node: NodeArguments,
     },
+    /// Complete the moves of slots that a reshard has left open. Do not run this during a reshard
+    FinishMoves {
+        #[command(flatten)]
+        node: NodeArguments,
+    },
     /// Add a new, empty node
     Add {
         /// Address of the new node
@@ -107,6 +113,7 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, String> {
         ClusterCommand::Down { dir } => local::down(dir),
         ClusterCommand::Status { node, watch } => status::run(node, *watch),
         ClusterCommand::Check { node } => check::run(node),
+        ClusterCommand::FinishMoves { node } => moves::finish(node),
         ClusterCommand::Add { new_node, node, replica_of } => members::add(node, new_node, replica_of.as_deref()),
         ClusterCommand::Remove { id, node } => members::remove(node, id),
     }

@@ -58,6 +58,10 @@ impl NodeView {
         self.has("fail") || self.has("fail?")
     }
 
+    pub fn owns(&self, slot: u16) -> bool {
+        self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
+    }
+
     pub fn slot_count(&self) -> usize {
         self.ranges.iter().map(|(first, last)| usize::from(last - first) + 1).sum()
     }

@@ -9,7 +9,7 @@ pub const SILENT_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub struct Node {
     pub server: Server,
-    directory: DataDirectory,
+    pub directory: DataDirectory,
     bus_port: String,
     /// A letter as for [`start_cluster`].
     kind: char,

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(10);
 /// Returns at once if there is no working replica.
 pub async fn hand_over(engine: &Engine) {
     let replica = engine.cluster.read(|state| {
-        let replica = state.best_replica().filter(|_| state.myself().is_voter())?;
+        let replica = state.best_replica().filter(|_| state.has_slots_or_imports())?;
         Some(state.node(replica).address.clone())
     });
     let Some(replica) = replica.flatten() else { return };

@@ -85,7 +85,7 @@ fn listen(config: &Config) -> Result<Vec<std::net::TcpListener>, String> {
 /// with old or no data, and a full sync would overwrite the replica's newer data.
 fn wait_for_takeover(state: &ClusterState, config: &Config) {
     let has_log = config.appendonly && LogDirectory::in_data_directory(Path::new(".")).exists();
-    if !has_log && state.myself().is_voter() && state.replicas_of(state.my_key()).next().is_some() {
+    if !has_log && state.has_slots_or_imports() && state.replicas_of(state.my_key()).next().is_some() {
         tracing::warn!("This primary has no log. It waits {TAKEOVER_TIME:?}, so that a replica can take over.");
         std::thread::sleep(TAKEOVER_TIME);
     }
