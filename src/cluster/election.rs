@@ -14,6 +14,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::failure::has_ended;
 use super::message::{Body, Header, Message, message_flag};
 use super::node::{NodeKey, flag};
 use super::state::ClusterState;
@@ -206,6 +207,10 @@ impl ClusterState {
         }
         if is_lost && self.environment.now_ms < self.node(primary).voted_ms + VOTE_INTERVAL_MS {
             return Err("this node has just voted for a replica of the same primary");
+        }
+        // The connections return one by one. A failover would discard the writes of a primary that returns next.
+        if !is_forced && self.is_rejoining() && !has_ended(self.node(primary), self.environment.now_ms) {
+            return Err("the network has just returned, so its primary may answer soon");
         }
         if !is_forced && self.must_wait_for_restart(primary, header.offset) {
             return Err("it lacks data of its primary, which may start again within the node timeout");

@@ -62,8 +62,7 @@ impl ClusterState {
             self.minority_ms = now_ms;
         }
         let is_ok = is_covered && has_majority;
-        let delay_ms = self.settings.node_timeout_ms.clamp(*REJOIN_DELAY_MS.start(), *REJOIN_DELAY_MS.end());
-        let must_wait = is_ok && is_primary && now_ms.saturating_sub(self.minority_ms) < delay_ms;
+        let must_wait = is_ok && is_primary && self.is_rejoining();
         if is_ok != self.is_ok && !must_wait {
             self.is_ok = is_ok;
             self.changes.topology = true;
@@ -73,6 +72,12 @@ impl ClusterState {
                 self.confirm_ownership();
             }
         }
+    }
+
+    /// Returns true if this node could not reach a majority a short time ago.
+    pub(super) fn is_rejoining(&self) -> bool {
+        let delay_ms = self.settings.node_timeout_ms.clamp(*REJOIN_DELAY_MS.start(), *REJOIN_DELAY_MS.end());
+        self.minority_ms > 0 && self.environment.now_ms < self.minority_ms + delay_ms
     }
 
     /// Sends a ping with the slots of this node to all nodes. This node accepts writes after a majority has answered.
@@ -148,7 +153,7 @@ impl ClusterState {
         if until_ms > now_ms + self.settings.node_timeout_ms / 2 {
             return;
         }
-        if until_ms > 0 && until_ms <= now_ms && self.is_ok && self.myself().is_voter() {
+        if until_ms > 0 && until_ms <= now_ms && self.is_ok && self.has_slots_or_imports() {
             // Another node may have taken over the slots. `minority_ms` starts a delay in which this node can learn of
             // that.
             self.minority_ms = now_ms;

@@ -224,11 +224,8 @@ impl ClusterState {
         if !self.is_from_before_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_slots(link, sender, header);
-            if header.primary.is_none()
-                && let Some(shard_id) = extensions.shard_id
-            {
-                self.read_shard_of_primary(sender, shard_id, header.config_epoch);
-            }
+            self.follow_successors();
+            self.report_successor(link, sender, header);
             self.report_slots_of_predecessor(link, sender);
         }
         // Read the open slots only from the connection that the primary has opened, because it announces changes there.
@@ -276,6 +273,10 @@ impl ClusterState {
         (node.client_ip, node.client_port) = (client_ip, extensions.client_port);
         if let Some(shard_id) = extensions.shard_id.filter(|id| *id != node.shard_id) {
             node.shard_id = shard_id;
+            // This node may have become a replica before it knew the shard id of its primary.
+            if self.my_primary() == Some(sender) {
+                self.node_mut(self.myself).shard_id = shard_id;
+            }
             changed = true;
         }
         self.changes.config |= changed;

@@ -72,6 +72,8 @@ pub struct Node {
     pub shard_id: NodeId,
     /// The primary of a replica. `None` if it is unknown.
     pub primary: Option<NodeKey>,
+    /// The replica that has replaced this primary. `None` again when the old primary has become a replica.
+    pub replaced_by: Option<NodeKey>,
     pub config_epoch: u64,
     pub slots: Arc<SlotSet>,
     pub slot_count: usize,
@@ -128,6 +130,7 @@ impl Node {
             human_name: String::new(),
             shard_id: id,
             primary: None,
+            replaced_by: None,
             config_epoch: 0,
             slots: Arc::default(),
             slot_count: 0,
@@ -188,6 +191,11 @@ impl Node {
 
     pub fn is_suspected(&self) -> bool {
         self.has(flag::SUSPECTED)
+    }
+
+    /// Returns true if this node is in the shard of `other` and has a higher epoch.
+    pub fn is_newer_in_shard_of(&self, other: &Node) -> bool {
+        self.shard_id == other.shard_id && self.config_epoch > other.config_epoch
     }
 
     pub fn is_valkey(&self) -> bool {

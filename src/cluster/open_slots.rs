@@ -8,8 +8,7 @@
 //! CLUSTER SETSLOT in this stream.
 
 use super::message::{Header, OpenSlot};
-use super::node::{Node, NodeKey, flag};
-use super::node_id::NodeId;
+use super::node::{Node, NodeKey};
 use super::slot_change::SlotChange;
 use super::slot_set::SlotSet;
 use super::state::{Changes, ClusterState};
@@ -31,7 +30,9 @@ impl ClusterState {
         }
         let exports = self.migrating_to.iter().map(|entry| (entry, false));
         let entries = exports.chain(self.importing_from.iter().map(|entry| (entry, true)));
-        entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id }).collect()
+        let open_slots =
+            entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id });
+        open_slots.chain(self.unchecked_exports.iter().copied()).collect()
     }
 
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
@@ -108,19 +109,25 @@ impl ClusterState {
         }
     }
 
-    /// Reads the shard id that a primary announces. If a shard only imports its first slot, no claim to a slot shows
-    /// its failover. Then the successor is the primary with the same shard id and a higher epoch.
-    pub(super) fn read_shard_of_primary(&mut self, sender: NodeKey, shard_id: NodeId, epoch: u64) {
-        let primary = self.my_primary().unwrap_or(self.myself);
-        let is_my_shard = shard_id == self.myself().shard_id;
-        if sender == primary && !is_my_shard {
-            self.node_mut(self.myself).shard_id = shard_id;
-            self.changes.config = true;
-        } else if is_my_shard && self.node(primary).config_epoch < epoch && self.successor_of(primary) == Some(sender) {
-            tracing::warn!("The shard has the new primary {}. This node becomes its replica.", self.node(sender).id);
-            self.follow(sender);
+    /// Follows the successor of this node or its primary, and of each target. If a shard only imports its first slot,
+    /// no claim to a slot shows its failover.
+    pub(super) fn follow_successors(&mut self) {
+        if let Some(successor) = self.successor_of(self.my_primary().unwrap_or(self.myself)) {
+            tracing::warn!("The shard has the new primary {}. This node becomes its replica.", self.node(successor).id);
+            self.follow(successor);
         }
         self.follow_replaced_targets();
+    }
+
+    /// Tells a primary without slots that it was replaced.
+    pub(super) fn report_successor(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
+        if header.is_cairn
+            && header.primary.is_none()
+            && let Some(successor) = self.successor_of(sender)
+            && header.slots.is_empty()
+        {
+            self.send_update(link, successor);
+        }
     }
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
@@ -157,7 +164,7 @@ impl ClusterState {
     }
 
     /// Updates the targets of all moves after a failover.
-    pub(super) fn follow_replaced_targets(&mut self) {
+    fn follow_replaced_targets(&mut self) {
         let targets =
             self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_of(*key).unwrap_or(*key))).collect();
         if self.migrating_to != targets {
@@ -166,19 +173,16 @@ impl ClusterState {
         }
     }
 
-    /// Returns the node that has replaced the primary `key`, if there is one.
+    /// Returns the other node that has replaced the primary `key`, also after several failovers.
     pub(super) fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
-        let old = self.node(key);
-        if old.is_voter() {
-            return None;
-        }
-        // Redis has no failover without slots.
-        let is_elected = |key: NodeKey, node: &Node| {
-            (node.is_cairn || node.is_valkey()) && (node.config_epoch > old.config_epoch || old.primary == Some(key))
+        let next = |key: &NodeKey| {
+            let old = self.node(*key);
+            let replaced_by =
+                old.replaced_by.filter(|new| !old.is_voter() && self.node(*new).is_newer_in_shard_of(old));
+            old.primary.or(replaced_by)
         };
-        let primaries = self.nodes().filter(|(_, node)| node.is_primary() && !node.has(flag::MYSELF));
-        let successors = primaries
-            .filter(|(key, node)| node.shard_id == old.shard_id && (node.is_voter() || is_elected(*key, node)));
-        successors.max_by_key(|(_, node)| node.config_epoch).map(|(key, _)| key)
+        // The limit ends loops, which outdated messages can cause.
+        let last = std::iter::successors(next(&key), next).take(self.nodes.len()).last();
+        last.filter(|last| next(last).is_none() && *last != self.myself && self.node(*last).is_primary())
     }
 }

@@ -130,7 +130,7 @@ impl ClusterState {
                 }
                 let target = self.find_primary(&id, "I don't know about node")?;
                 // A replica may have replaced the target since the previous step.
-                let target = self.successor_of(target).filter(|_| self.node(target).is_failed()).unwrap_or(target);
+                let target = self.successor_of(target).unwrap_or(target);
                 self.migrating_to.insert(slot, target);
                 // The target must know the epoch of this node, because it needs a higher epoch to keep the slot.
                 self.broadcast_pong(|key, _| key == target);

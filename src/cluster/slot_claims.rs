@@ -1,5 +1,6 @@
 //! Handles the claims of other nodes to slots. If two nodes claim a slot, the higher epoch wins.
 
+use super::message::OpenSlot;
 use super::node::NodeKey;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
@@ -20,7 +21,7 @@ impl ClusterState {
         self.complete_inherited_imports(claimant, epoch, slots);
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
-        let (mut has_new_slots, mut exported) = (false, SlotSet::default());
+        let mut exported = SlotSet::default();
         for slot in SlotId::all() {
             let owner = self.owner(slot);
             if !slots.contains(slot) {
@@ -46,12 +47,8 @@ impl ClusterState {
                 } else if owner == Some(self.myself) {
                     lost.insert(slot);
                 }
-                has_new_slots = true;
                 self.set_owner(slot, Some(claimant));
             }
-        }
-        if has_new_slots {
-            self.follow_replaced_targets();
         }
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
@@ -68,9 +65,10 @@ impl ClusterState {
                 self.actions.push(Action::DropKeys(Box::new(lost)));
             }
             if !exported.is_empty() {
+                let peer = self.node(claimant).id;
+                self.unchecked_exports.extend(exported.iter().map(|slot| OpenSlot { slot, is_import: false, peer }));
                 self.check_exports(exported);
             }
-            self.leave_replica_chain();
         }
     }
 
@@ -91,6 +89,7 @@ impl ClusterState {
     /// Completes [`Action::CheckExports`] for the `exported` slots.
     pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
         self.running_export_checks -= 1;
+        self.unchecked_exports.retain(|open| !exported.contains(open.slot));
         self.claim_used_slots(slots_with_keys);
         if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
             self.follow_if_empty(owner);
@@ -104,15 +103,6 @@ impl ClusterState {
         if is_empty && self.running_export_checks == 0 && self.settings.allow_replica_migration {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
-        }
-    }
-
-    /// If the primary of this node has itself become a replica, follows the new primary directly.
-    fn leave_replica_chain(&mut self) {
-        let next = self.my_primary().and_then(|primary| self.node(primary).primary);
-        if let Some(next) = next.filter(|next| *next != self.myself) {
-            tracing::warn!("The primary has become a replica. This node follows {} now.", self.node(next).id);
-            self.follow(next);
         }
     }
 
@@ -149,5 +139,6 @@ impl ClusterState {
         self.set_primary(key);
         self.changes.commitment = true;
         self.read_claims(key, epoch, slots);
+        self.follow_successors();
     }
 }

@@ -80,6 +80,8 @@ pub struct ClusterState {
     pub(super) imported_ms: BTreeMap<SlotId, u64>,
     /// Number of [`Action::CheckExports`] that the caller has not finished yet.
     pub(super) running_export_checks: usize,
+    /// The moves for which such a check is running. Replicas must still treat their slots as open.
+    pub(super) unchecked_exports: Vec<OpenSlot>,
     /// On a replica, the open slots of its primary.
     pub(super) open_slots_of_primary: Vec<OpenSlot>,
     /// On a replica, the slots of which its primary has moved all keys to another shard.
@@ -147,6 +149,7 @@ impl ClusterState {
             importing_from: BTreeMap::new(),
             imported_ms: BTreeMap::new(),
             running_export_checks: 0,
+            unchecked_exports: Vec::new(),
             open_slots_of_primary: Vec::new(),
             exported_by_primary: SlotSet::default(),
             knows_own_address: false,
@@ -271,6 +274,7 @@ impl ClusterState {
         self.keys_by_id.remove(&node.id);
         for other in self.nodes.values_mut() {
             other.failure_reports.retain(|report| report.reporter != key);
+            other.replaced_by.take_if(|successor| *successor == key);
             if other.primary == Some(key) {
                 other.primary = None;
             }
@@ -362,6 +366,7 @@ impl ClusterState {
         let node = self.node_mut(key);
         node.set(flag::PRIMARY | flag::MIGRATE_TO, false);
         node.set(flag::REPLICA, true);
+        node.replaced_by = None;
         let before = std::mem::replace(&mut node.primary, primary);
         if let Some(primary) = primary {
             let shard_id = self.node(primary).shard_id;
@@ -382,9 +387,12 @@ impl ClusterState {
         node.set(flag::REPLICA, false);
         node.set(flag::PRIMARY, true);
         let before = node.primary.take();
-        let (node, myself) = (self.node(key), self.myself());
-        if before == Some(self.myself) && node.shard_id == myself.shard_id && node.config_epoch > myself.config_epoch {
-            self.replaced_ms = self.environment.now_ms;
+        // A replica also becomes a primary by CLUSTER RESET, but then it gets no higher epoch.
+        if let Some(old) = before.filter(|old| self.node(key).is_newer_in_shard_of(self.node(*old))) {
+            self.node_mut(old).replaced_by = Some(key);
+            if old == self.myself {
+                self.replaced_ms = self.environment.now_ms;
+            }
         }
         if before.is_some() && is_other {
             self.node_mut(key).set(flag::MIGRATE_TO, true);

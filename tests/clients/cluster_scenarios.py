@@ -190,7 +190,8 @@ SCENARIOS = {
 
 # The kinds of errors, in the words of the client libraries. The first match counts.
 ERRORS = {
-    "down": r"(?i)cluster ?down",
+    # go-redis reports a failed primary in its own words.
+    "down": r"(?i)cluster ?down|not online: slot \d+ master .* is fail",
     "moved": r"MOVED|ASK|TTL exhausted|redirections|No more cluster attempts",
     "timeout": r"(?i)timed? ?out|deadline",
     "connection": r"(?i)refused|reset|closed|broken pipe|EOF|connect",

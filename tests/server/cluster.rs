@@ -335,7 +335,8 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
     for node in [&nodes[1], &nodes[0]] {
         assert_eq!(node.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
     }
-    // The first step of the next move waits until the replica knows the state of its primary.
+    // The source first checks in the background that no keys are left. The next step then tells the replica.
+    std::thread::sleep(Duration::from_secs(1));
     assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes[1].id())), Reply::ok());
     wait_until("the replica knows the new owner", || nodes[2].run("GET bar").error().ends_with(&nodes[1].address()));
     nodes[0].server.kill();

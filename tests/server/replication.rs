@@ -348,12 +348,13 @@ fn a_full_sync_during_a_save() {
 fn full_syncs_do_not_lower_the_counted_memory() {
     let (primary, replica) = (Server::start_with(&["--repl-diskless-sync-delay", "0"]), Server::start());
     let mut client = replica.client();
-    let used_bytes = [(); 4].map(|()| {
-        check(&mut client, "REPLICAOF NO ONE\nDEBUG POPULATE 500 {tag} 10000\nSETRANGE large 5000000 x\nBGREWRITEAOF");
+    for _ in 0..5 {
+        check(&mut client, "REPLICAOF NO ONE\nDEBUG POPULATE 500 {tag} 10000\nBGREWRITEAOF");
         wait_until("the rewrite has ended", || client.info("persistence", "aof_rewrite_in_progress") == "0");
         check(&mut client, &format!("FLUSHALL SYNC\nREPLICAOF 127.0.0.1 {}", primary.port()));
         wait_for_link(&mut client);
-        client.info("memory", "used_memory").parse::<u64>().expect("a number")
-    });
-    assert!(used_bytes[3] > used_bytes[0] / 2, "{used_bytes:?}");
+    }
+    // The sum of both counters is exact. So `used_memory` lacks all freed bytes that are still counted here.
+    let background_bytes: u64 = client.info("memory", "mem_background").parse().expect("a number");
+    assert!(background_bytes < 60_000, "{background_bytes}");
 }

@@ -275,3 +275,18 @@ fn a_spare_replica_moves_to_a_primary_without_replicas_if_the_directives_allow_i
         assert_eq!(world.running().filter(|(_, state)| follows_first(state)).count(), expected);
     }
 }
+
+#[test]
+fn primaries_keep_their_slots_if_a_broken_network_returns_step_by_step() {
+    for seed in 0..10 {
+        let mut world = small_cluster(seed, &settings(15_000));
+        let links_of = |id: MachineId| (0..6).flat_map(move |other| [(id, other), (other, id)]);
+        world.network.cut.extend(links_of(0).chain(links_of(1)));
+        world.run(25_000);
+        world.network.cut = links_of(0).collect();
+        world.run(3000);
+        world.repair_network();
+        world.run(10_000);
+        assert!((0..3).all(|id| world.accepts_writes(id)), "seed {seed}");
+    }
+}

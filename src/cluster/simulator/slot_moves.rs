@@ -267,3 +267,22 @@ fn a_target_that_was_replaced_while_it_took_a_slot_stops_the_operator() {
     world.run(3000);
     assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4));
 }
+
+/// Redis 7.2 keeps the shard id in CLUSTER RESET SOFT.
+#[test]
+fn a_former_replica_with_its_old_shard_id_can_be_a_target() {
+    let mut world = small_cluster(1, &settings(3000));
+    world.administer(4, |state| {
+        let shard_id = state.myself().shard_id;
+        state.replicate_no_one();
+        state.node_mut(state.myself).shard_id = shard_id;
+    });
+    world.run(5000);
+    let (source, target) = (world.id_of(0), world.id_of(4));
+    world.administer(5, |state| state.replicate(&target, false)).unwrap();
+    world.administer(4, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
+    world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true)).unwrap();
+    world.run(5000);
+    assert_eq!(follow_redirects(&world, 0), Some(4));
+    assert!(world.administer(5, |state| state.my_primary() == state.find(&target)));
+}

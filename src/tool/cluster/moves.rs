@@ -1,7 +1,7 @@
 //! `cairn cluster finish-moves`: completes the moves of slots that a reshard has left open.
 //!
-//! After a failover, two nodes can have the same key. Clients ask the owner of the slot first, so the owner has the
-//! current value. `redis-cli --cluster fix` chooses a new owner before it compares keys, and so loses this information.
+//! After a failover, two nodes can have the same key. Clients ask the owner of the slot first, so they use the owner's
+//! copy. `redis-cli --cluster fix` chooses a new owner before it compares keys, and so loses this information.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -105,20 +105,27 @@ impl<'c> Primary<'c> {
     }
 
     fn move_key(&mut self, db: &str, key: &[u8], to: &NodeView, is_owner: bool) -> Result<(), String> {
+        match self.migrate(db, key, to, false) {
+            Err(error) if error.contains("BUSYKEY") => {}
+            moved => return moved,
+        }
+        let owner = if is_owner { &self.view } else { to };
+        println!("Two nodes have the key \"{}\". The value from {} stays.", key.escape_ascii(), owner.address);
+        if is_owner {
+            return self.migrate(db, key, to, true);
+        }
+        self.client.run(&["ASKING"])?;
+        self.client.run(&[&b"DEL"[..], key]).map(drop)
+    }
+
+    fn migrate(&mut self, db: &str, key: &[u8], to: &NodeView, replaces: bool) -> Result<(), String> {
         let (host, port) = to.address.rsplit_once(':').unwrap_or_default();
         let mut words = vec!["MIGRATE", host, port, "", db, MIGRATE_TIMEOUT_MS];
-        words.extend(is_owner.then_some("REPLACE"));
+        words.extend(replaces.then_some("REPLACE"));
         if let Some(password) = &self.credentials.password {
             words.extend(["AUTH2", self.credentials.user.as_deref().unwrap_or("default"), password]);
         }
         let command: Vec<&[u8]> = words.into_iter().map(str::as_bytes).chain([&b"KEYS"[..], key]).collect();
-        match self.client.run(&command) {
-            Err(error) if !is_owner && error.contains("BUSYKEY") => {
-                println!("Removing an old copy of \"{}\" from {}.", key.escape_ascii(), self.view.address);
-                self.client.run(&["ASKING"])?;
-                self.client.run(&[&b"DEL"[..], key]).map(drop)
-            }
-            moved => moved.map(drop),
-        }
+        self.client.run(&command).map(drop)
     }
 }
