@@ -26,13 +26,12 @@ impl ClusterState {
         tracing::info!("This node has the new configuration epoch {epoch}.");
     }
 
-    /// If two primaries have the same epoch, the primary with the lower id takes a new epoch.
+    /// If two primaries have the same epoch, the primary with the lower id takes a new epoch. A replaced primary
+    /// must not do this, because it would take back its slots.
     pub(super) fn resolve_epoch_collision(&mut self, sender: NodeKey) {
         let (myself, other) = (self.myself(), self.node(sender));
         let collides = myself.is_primary() && other.is_primary() && myself.config_epoch == other.config_epoch;
-        // A primary that has just started may meet its successor, which has newer data. The successor must win.
-        let may_be_replaced = self.claimed_ms == 0 && myself.is_voter() && myself.shard_id == other.shard_id;
-        if collides && myself.id < other.id && !may_be_replaced && !self.was_just_replaced() {
+        if collides && myself.id < other.id && self.is_certainly_current() {
             self.take_next_epoch();
         }
     }

@@ -120,8 +120,18 @@ impl ClusterState {
         // After CLUSTER FAILOVER FORCE, a replica can win while the permission of this node is still valid.
         let has_voted_for_replica =
             self.myself().voted_ms > self.claimed_ms && now_ms < self.myself().voted_ms + VOTE_MS;
-        (is_unconfirmed || has_voted_for_replica || self.was_just_replaced())
-            && self.nodes.values().any(|node| !node.has(flag::MYSELF) && node.shard_id == self.myself().shard_id)
+        (is_unconfirmed || has_voted_for_replica || self.was_just_replaced()) && !self.is_alone_in_shard()
+    }
+
+    /// Returns true if no replica has replaced this node. Unlike [`ClusterState::may_be_replaced`], this also needs
+    /// the answers of a majority directly after a start or a failover.
+    pub(super) fn is_certainly_current(&self) -> bool {
+        let is_confirmed = self.write_permission_until_ms() > self.environment.now_ms;
+        self.is_alone_in_shard() || is_confirmed && !self.may_be_replaced() && self.myself().replaced_by.is_none()
+    }
+
+    fn is_alone_in_shard(&self) -> bool {
+        self.nodes.values().all(|node| node.has(flag::MYSELF) || node.shard_id != self.myself().shard_id)
     }
 
     /// Returns the time until which the last answers of a majority are valid.

@@ -98,6 +98,7 @@ impl ClusterState {
                 _ => None,
             };
         }
+        self.inherited_imports = self.importing_from.keys().copied().collect();
     }
 
     /// Handles the keys that this new primary has in slots of other shards. If the old primary had moved them, this
@@ -138,9 +139,11 @@ impl ClusterState {
         if myself.shard_id != self.node(claimant).shard_id || myself.config_epoch <= epoch {
             return;
         }
-        // A claim without a higher epoch than the source is from the time before the slot left this shard.
+        // The claim could also be from the time before the slot left this shard. Then the old primary was not importing
+        // the slot, and its epoch is not higher than that of the source.
         let is_complete = |(slot, source): &(&SlotId, &NodeKey)| {
-            claimed.contains(**slot) && **source != claimant && self.node(**source).config_epoch < epoch
+            let is_new_claim = self.inherited_imports.contains(**slot) || self.node(**source).config_epoch < epoch;
+            claimed.contains(**slot) && **source != claimant && is_new_claim
         };
         let complete: SlotSet = self.importing_from.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
         if !complete.is_empty() {

@@ -160,6 +160,7 @@ impl ClusterState {
                 self.give_slot(slot, owner, has_keys);
             }
         }
+        self.inherited_imports.remove(slot);
         self.ping_replicas();
         self.changes.add(Changes::visible());
         Ok(())

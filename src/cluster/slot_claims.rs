@@ -42,7 +42,11 @@ impl ClusterState {
                 // The keys of an importing slot come from its new owner now.
                 self.importing_from.entry(slot).and_modify(|source| *source = claimant);
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
-                if self.migrating_to.remove(&slot).is_some() || self.undoes_import(slot, claimant) {
+                if self.migrating_to.remove(&slot).is_some() {
+                    exported.insert(slot);
+                } else if self.undoes_import(slot, claimant) {
+                    // The source still sends clients here with ASK.
+                    self.importing_from.insert(slot, claimant);
                     exported.insert(slot);
                 } else if owner == Some(self.myself) {
                     lost.insert(slot);

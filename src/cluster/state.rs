@@ -76,6 +76,8 @@ pub struct ClusterState {
     pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
     /// Slots of other nodes whose keys are moving to this node.
     pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
+    /// The slots that the old primary was importing when this node replaced it, until an operator changes them.
+    pub(super) inherited_imports: SlotSet,
     /// The time at which this node completed the import of each slot.
     pub(super) imported_ms: BTreeMap<SlotId, u64>,
     /// Number of [`Action::CheckExports`] that the caller has not finished yet.
@@ -147,6 +149,7 @@ impl ClusterState {
             unclaimed: SlotSet::default(),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
+            inherited_imports: SlotSet::default(),
             imported_ms: BTreeMap::new(),
             running_export_checks: 0,
             unchecked_exports: Vec::new(),
@@ -349,6 +352,9 @@ impl ClusterState {
             Arc::make_mut(&mut node.slots).insert(slot);
             node.slot_count += 1;
             node.set(flag::MIGRATE_TO, node.has(flag::MIGRATE_TO) || attracts_replicas);
+        }
+        if owner == Some(self.myself) {
+            self.inherited_imports.remove(slot);
         }
         self.unclaimed.remove(slot);
         self.changes.add(Changes::visible());

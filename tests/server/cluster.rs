@@ -159,7 +159,7 @@ fn nodes_of_redis_and_cairn_share_a_cluster() {
 }
 
 /// Opens the slot of "bar" on both nodes, and moves one key.
-fn move_key(source: &Node, target: &Node, key: &str) {
+pub fn move_key(source: &Node, target: &Node, key: &str) {
     assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 IMPORTING {}", source.id())), Reply::ok());
     assert_eq!(source.run(&format!("CLUSTER SETSLOT 5061 MIGRATING {}", target.id())), Reply::ok());
     assert_eq!(source.run(&format!("MIGRATE 127.0.0.1 {} {key} 0 5000", target.server.port())), Reply::ok());

@@ -5,13 +5,19 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::cluster::move_key;
 use crate::damage::damage;
 use crate::support::{
     Client, DataDirectory, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
 };
 
 fn run(arguments: &[&str]) -> Output {
-    let output = Command::new(env!("CARGO_BIN_EXE_cairn")).arg("cluster").args(arguments).output();
+    run_in(Path::new("."), arguments)
+}
+
+fn run_in(directory: &Path, arguments: &[&str]) -> Output {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_cairn")).current_dir(directory).arg("cluster").args(arguments).output();
     output.expect("start the tool")
 }
 
@@ -187,7 +193,7 @@ fn an_acl_user_adds_a_node_to_a_redis_cluster_with_functions() {
 
 #[test]
 fn finish_moves_keeps_the_values_that_clients_see() {
-    for (has_target_claimed, expected) in [(false, "source"), (true, "target")] {
+    for (has_target_claimed, expected, saved) in [(false, "source", "target"), (true, "target", "source")] {
         let nodes = start_cluster_with("cc", 2, &["--cluster-databases", "2"]);
         let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
         check(&mut source, "SET bar source\nSELECT 1\nSET bar other");
@@ -198,11 +204,17 @@ fn finish_moves_keeps_the_values_that_clients_see() {
             wait_until("the slot stays open", || source.run("CLUSTER NODES").text().contains("[5061-<-"));
         }
         assert!(text(&run(&["check", &nodes[0].address()])).contains("cairn cluster finish-moves"));
-        let finished = run(&["finish-moves", &nodes[0].address()]);
+        let directory = DataDirectory::new();
+        let finished = run_in(&directory.path(""), &["finish-moves", &nodes[0].address()]);
         assert!(finished.status.success(), "{}", text(&finished));
         check(&mut target, &format!("GET bar => \"{expected}\"\nSELECT 1\nGET bar => \"other\""));
         assert!(!source.run("INFO keyspace").text().contains("keys="));
         assert!(nodes.iter().all(|node| !node.run("CLUSTER NODES").text().contains('[')));
+        target.send(&std::fs::read(directory.path("discarded-copies.aof")).expect("the saved copy"));
+        assert_eq!(
+            [target.reply(), target.reply(), target.run("GET bar")],
+            [Reply::ok(), Reply::ok(), Reply::bulk(saved)]
+        );
     }
 }
 
@@ -218,4 +230,21 @@ fn a_damaged_slot_is_reported_and_does_not_move() {
         assert!(nodes[0].run(line).error().starts_with("MISCONF"), "{line}");
     }
     assert!(text(&run(&["check", &nodes[0].address()])).contains("has damaged slots"));
+}
+
+#[test]
+fn finish_moves_works_after_a_failover_of_the_peer_of_redis() {
+    for (kinds, replica, target) in [("crcc", 2, 1), ("rccc", 3, 3)] {
+        let nodes = start_cluster(kinds, 2);
+        assert_eq!(nodes[0].run("MSET {bar}1 a {bar}2 b"), Reply::ok());
+        move_key(&nodes[0], &nodes[1], "{bar}1");
+        assert_eq!(nodes[replica].run("CLUSTER FAILOVER"), Reply::ok());
+        let follows = format!("slave {}", nodes[replica].id());
+        wait_until("all know the failover", || {
+            nodes.iter().all(|node| node.run("CLUSTER NODES").text().contains(&follows))
+        });
+        let finished = run(&["finish-moves", &nodes[0].address()]);
+        assert!(finished.status.success(), "{}", text(&finished));
+        assert_eq!(nodes[target].run("EXISTS {bar}1 {bar}2"), Reply::Integer(2));
+    }
 }

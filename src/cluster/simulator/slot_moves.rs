@@ -286,3 +286,23 @@ fn a_former_replica_with_its_old_shard_id_can_be_a_target() {
     assert_eq!(follow_redirects(&world, 0), Some(4));
     assert!(world.administer(5, |state| state.my_primary() == state.find(&target)));
 }
+
+#[test]
+fn a_replaced_target_does_not_win_by_an_epoch_collision_with_the_successor_of_the_source() {
+    for seed in 0..60 {
+        let mut world = cluster_with_open_slot(seed);
+        world.machines[3].moved_slots.insert(first_slot());
+        world.network.cut.extend((0..6).flat_map(|other| [(1, other), (other, 1)]));
+        take_first_slot(&mut world, 1);
+        world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        world.run_until(30_000, |world| world.accepts_writes(3) && world.accepts_writes(4));
+        if seed % 2 == 0 {
+            world.kill(1);
+            world.run(1);
+            world.start(1);
+        }
+        world.repair_network();
+        world.run(20_000);
+        assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4), "seed {seed}");
+    }
+}

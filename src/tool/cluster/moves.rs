@@ -1,25 +1,34 @@
 //! `cairn cluster finish-moves`: completes the moves of slots that a reshard has left open.
 //!
-//! After a failover, two nodes can have the same key. Clients ask the owner of the slot first, so they use the owner's
-//! copy. `redis-cli --cluster fix` chooses a new owner before it compares keys, and so loses this information.
+//! After a failover, two nodes can have different copies of a key, and either can be newer. Clients use the copy on the
+//! owner of the slot, so this copy stays. The other copy is first saved to a file.
 
 use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::Client;
-use super::view::{self, NodeReport, NodeView};
+use super::members::wait;
+use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
+use crate::resp::write_command;
 use crate::tool::ToolStatus;
 
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS_PER_REQUEST: &str = "100";
+/// In the working directory. Has a SELECT and a RESTORE for each discarded copy.
+const COPIES_FILE: &str = "discarded-copies.aof";
 
 struct Primary<'c> {
     /// What the node says about itself.
     view: NodeView,
+    /// What the node says about all nodes.
+    known: Vec<NodeView>,
     client: Client,
     credentials: &'c Credentials,
 }
@@ -32,50 +41,89 @@ pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
     let mut primaries: Vec<Primary<'_>> = nodes.iter().map(connect).collect::<Result<_, _>>()?;
     let marks = primaries.iter().flat_map(|primary| &primary.view.moving);
     let slots: BTreeSet<u16> = marks.filter_map(|mark| mark.split('-').next()?.parse().ok()).collect();
+    slots.iter().try_for_each(|slot| announce_owner(&mut primaries, *slot))?;
+    for Primary { client, view, .. } in &mut primaries {
+        let what = format!("waiting until the cluster works on {}", view.address);
+        wait(&what, || Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok"))?;
+    }
     for slot in slots {
-        let owner = finish_slot(&mut primaries, slot).map_err(|reason| format!("slot {slot}: {reason}"))?;
-        println!("All keys of the slot {slot} are on {}.", owner.address);
+        let failed = |reason| format!("slot {slot}: {reason}\nWhen all primaries work, run this command again.");
+        let owner = finish_slot(&mut primaries, slot).map_err(failed)?;
+        println!("All keys of the slot {slot} are on {}.", primaries[owner].view.address);
     }
     println!("No slot is moving.");
     Ok(ToolStatus::Intact)
 }
 
-/// Brings all keys of a slot to one node, and returns this node.
-fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<NodeView, String> {
+fn find_owner(primaries: &[Primary<'_>], slot: u16) -> Result<usize, String> {
     let owners: Vec<usize> = (0..primaries.len()).filter(|at| primaries[*at].view.owns(slot)).collect();
-    let [source] = owners[..] else {
-        return Err(format!("it has {} owners. If that stays so, use redis-cli --cluster fix", owners.len()));
+    let [owner] = owners[..] else {
+        return Err(format!(
+            "the slot {slot} has {} owners. If that stays so, use redis-cli --cluster fix",
+            owners.len()
+        ));
     };
-    let target = match primaries[source].peer(slot, "->-") {
-        None => source,
-        Some(id) => primaries.iter().position(|primary| primary.view.id == id).ok_or(format!(
-            "its target {id} is not a working primary. Start it again, because it may have some of the keys"
-        ))?,
-    };
-    let (source_id, owner) = (primaries[source].view.id.clone(), primaries[target].view.clone());
-    if source != target {
-        primaries[target].set_slot(slot, &["IMPORTING", &source_id])?;
-        primaries[source].move_keys(slot, &owner, true)?;
-        primaries[target].set_slot(slot, &["NODE", &owner.id])?;
+    Ok(owner)
+}
+
+/// Tells the owner of a slot to the primaries that do not know it. While Redis imports a slot, it ignores a failover
+/// of the source.
+fn announce_owner(primaries: &mut [Primary<'_>], slot: u16) -> Result<(), String> {
+    let id = primaries[find_owner(primaries, slot)?].view.id.clone();
+    let is_outdated = |primary: &&mut Primary<'_>| !primary.known.iter().any(|node| node.id == id && node.owns(slot));
+    primaries.iter_mut().filter(is_outdated).try_for_each(|primary| primary.set_slot(slot, &["NODE", &id]))
+}
+
+/// Returns the primary to which `source` moves the slot, or `source` if there is none.
+fn find_target(primaries: &[Primary<'_>], source: usize, slot: u16) -> Result<usize, String> {
+    let Some(id) = primaries[source].peer(slot, "->-") else { return Ok(source) };
+    // After a failover of the target, Redis still names the old target.
+    let successor = primaries[source].known.iter().find(|node| node.id == id).and_then(|node| node.primary.as_deref());
+    let target = primaries.iter().position(|primary| primary.view.id == successor.unwrap_or(id));
+    target.ok_or(format!("its target {id} does not answer. Start it again, because it may have some of the keys"))
+}
+
+/// Brings all keys of a slot to one primary, and returns its index.
+fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String> {
+    let old_owner = find_owner(primaries, slot)?;
+    let new_owner = find_target(primaries, old_owner, slot)?;
+    if let Ok([source, target]) = primaries.get_disjoint_mut([old_owner, new_owner]) {
+        let target_id = target.view.id.clone();
+        target.set_slot(slot, &["IMPORTING", &source.view.id])?;
+        source.set_slot(slot, &["MIGRATING", &target_id])?;
+        source.move_keys(slot, target)?;
+        target.set_slot(slot, &["NODE", &target_id])?;
         // After its last slot, the source may already be a replica.
-        let told = primaries[source].set_slot(slot, &["NODE", &owner.id]);
+        let told = source.set_slot(slot, &["NODE", &target_id]);
         told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })?;
     }
-    for other in primaries.iter_mut().filter(|other| other.view.id != owner.id && other.view.id != source_id) {
-        if other.peer(slot, "-<-").or(other.peer(slot, "->-")).is_some() {
-            other.move_keys(slot, &owner, false)?;
+    for at in (0..primaries.len()).filter(|at| *at != old_owner) {
+        if let Ok([other, owner]) = primaries.get_disjoint_mut([at, new_owner])
+            && other.peer(slot, "-<-").or(other.peer(slot, "->-")).is_some()
+        {
+            other.move_keys(slot, owner)?;
             other.set_slot(slot, &["STABLE"])?;
         }
     }
-    primaries[target].set_slot(slot, &["STABLE"])?;
-    Ok(owner)
+    primaries[new_owner].set_slot(slot, &["STABLE"])?;
+    Ok(new_owner)
+}
+
+fn save_copy(db: &str, key: &[u8], payload: &[u8]) -> std::io::Result<()> {
+    let mut commands = Vec::new();
+    write_command(&mut commands, &["SELECT", db]);
+    write_command(&mut commands, &[b"RESTORE", key, b"0", payload, b"REPLACE"]);
+    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(COPIES_FILE)?;
+    file.write_all(&commands)?;
+    file.sync_data()
 }
 
 impl<'c> Primary<'c> {
     fn connect(node: &NodeView, credentials: &'c Credentials) -> Result<Primary<'c>, String> {
         let mut client = Client::connect_within(&node.address, credentials, REPLY_TIMEOUT)?;
-        let view = NodeReport::read(&mut client)?.myself().filter(|own| own.id == node.id).cloned();
-        Ok(Primary { view: view.ok_or(format!("{} has another id now", node.address))?, client, credentials })
+        let known = view::read(&mut client)?;
+        let view = known.iter().find(|own| own.has("myself") && own.id == node.id).cloned();
+        Ok(Primary { view: view.ok_or(format!("{} has another id now", node.address))?, known, client, credentials })
     }
 
     /// Returns the id of the node to which (`->-`) or from which (`-<-`) the slot moves.
@@ -88,10 +136,12 @@ impl<'c> Primary<'c> {
     }
 
     /// Moves the keys of a slot in all databases. If both nodes have a key, the value of the owner stays.
-    fn move_keys(&mut self, slot: u16, to: &NodeView, is_owner: bool) -> Result<(), String> {
+    fn move_keys(&mut self, slot: u16, to: &mut Self) -> Result<(), String> {
+        let is_owner = self.view.owns(slot);
         let info = self.client.text(&["INFO", "keyspace"])?;
         for db in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
             self.client.run(&["SELECT", db])?;
+            to.client.run(&["SELECT", db])?;
             while let OwnedFrame::Array(keys) =
                 self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?
                 && !keys.is_empty()
@@ -104,18 +154,25 @@ impl<'c> Primary<'c> {
         Ok(())
     }
 
-    fn move_key(&mut self, db: &str, key: &[u8], to: &NodeView, is_owner: bool) -> Result<(), String> {
-        match self.migrate(db, key, to, false) {
+    fn move_key(&mut self, db: &str, key: &[u8], to: &mut Self, is_owner: bool) -> Result<(), String> {
+        match self.migrate(db, key, &to.view, false) {
             Err(error) if error.contains("BUSYKEY") => {}
             moved => return moved,
         }
-        let owner = if is_owner { &self.view } else { to };
-        println!("Two nodes have the key \"{}\". The value from {} stays.", key.escape_ascii(), owner.address);
-        if is_owner {
-            return self.migrate(db, key, to, true);
+        let (owner, other) = if is_owner { (&mut *self, &mut *to) } else { (&mut *to, &mut *self) };
+        let (kept, discarded) = (owner.ask("DUMP", key)?, other.ask("DUMP", key)?);
+        if let Some(payload) = discarded.as_bytes().filter(|_| kept != discarded) {
+            save_copy(db, key, payload).map_err(|error| format!("{COPIES_FILE}: {error}"))?;
+            let (key, address) = (key.escape_ascii(), &owner.view.address);
+            println!("\"{key}\" has two values. That of {address} stays. The other is saved in {COPIES_FILE}.");
         }
+        if is_owner { self.migrate(db, key, &to.view, true) } else { self.ask("DEL", key).map(drop) }
+    }
+
+    /// Runs a command on a key, even if this node only imports its slot.
+    fn ask(&mut self, command: &str, key: &[u8]) -> Result<OwnedFrame, String> {
         self.client.run(&["ASKING"])?;
-        self.client.run(&[&b"DEL"[..], key]).map(drop)
+        self.client.run(&[command.as_bytes(), key])
     }
 
     fn migrate(&mut self, db: &str, key: &[u8], to: &NodeView, replaces: bool) -> Result<(), String> {
