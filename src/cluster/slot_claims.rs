@@ -117,7 +117,8 @@ impl ClusterState {
             self.importing_from.clear();
             self.replaced_ms = 0;
         }
-        if self.my_primary() != Some(primary) {
+        let is_same_shard = [self.my_primary(), self.promoted_sibling].contains(&Some(primary));
+        if !is_same_shard {
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
             // `environment` was computed before this change. This node has no data of its new primary yet.
@@ -127,7 +128,7 @@ impl ClusterState {
         self.changes.commitment = true;
         self.reset_manual_failover();
         let address = self.node(primary).address.clone();
-        self.actions.push(Action::Follow(address));
+        self.actions.push(Action::Follow { address, is_same_shard });
         // Announce the new role now. Otherwise other nodes would learn only seconds later that the primary has this
         // replica.
         self.broadcast_pong(|_, _| true);

@@ -112,6 +112,8 @@ pub struct ClusterState {
     pub(super) minority_ms: u64,
     /// Time when a replica of this node last replaced it, or 0.
     pub(super) replaced_ms: u64,
+    /// Another replica of the same primary, if the current step has found that it is a primary now.
+    pub(super) promoted_sibling: Option<NodeKey>,
     pub(super) election: Election,
     pub(super) manual_failover: ManualFailover,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
@@ -168,6 +170,7 @@ impl ClusterState {
             claimed_ms: 0,
             minority_ms: 0,
             replaced_ms: 0,
+            promoted_sibling: None,
             election: Election::default(),
             manual_failover: ManualFailover::default(),
             forgotten: BTreeMap::new(),
@@ -399,6 +402,9 @@ impl ClusterState {
             if old == self.myself {
                 self.replaced_ms = self.environment.now_ms;
             }
+        }
+        if before.is_some() && before == self.my_primary() {
+            self.promoted_sibling = Some(key);
         }
         if before.is_some() && is_other {
             self.node_mut(key).set(flag::MIGRATE_TO, true);

@@ -84,8 +84,12 @@ pub enum Action {
     CheckExports(Box<SlotSet>),
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
-    /// Become a replica of this primary, or follow it at its new address.
-    Follow(NodeAddress),
+    /// Become a replica of this primary, or follow it at its new address. If `is_same_shard` is true, this node
+    /// was already a replica in the shard of this primary. Then its data is good for a failover before the next sync.
+    Follow {
+        address: NodeAddress,
+        is_same_shard: bool,
+    },
     /// Stop being a replica. The data stays.
     BecomePrimary,
     /// Delay writes of clients until this time, for a manual failover.
@@ -119,6 +123,7 @@ impl ClusterState {
     /// Completes a step and returns its actions. Advances failovers, updates the cluster health, and decides if
     /// nodes.conf must be written. If `saves_now` is false, a write without fsync waits for the next tick.
     pub(super) fn finish(&mut self, saves_now: bool) -> Vec<Action> {
+        self.promoted_sibling = None;
         self.advance_manual_failover();
         self.advance_election();
         if self.changes.health {

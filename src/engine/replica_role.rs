@@ -127,7 +127,7 @@ struct RoleState {
     link: Option<Arc<ClientHandle>>,
     sync_progress: IncomingSyncProgress,
     /// True if the data set is a copy of the primary's data set, up to some point of its stream. False until the first
-    /// sync with this primary is complete.
+    /// sync with this primary, or with its predecessor in a cluster, is complete.
     has_primary_data: bool,
 }
 
@@ -159,6 +159,13 @@ impl ReplicaRole {
             sync_progress: state.sync_progress,
             has_primary_data: state.has_primary_data,
         })
+    }
+
+    /// Records that the data from the previous primary is also a copy of the new primary's data. The caller must have
+    /// held the global lock exclusively since it changed the primary.
+    pub fn keep_primary_data(&self, last_received_ms: u64) {
+        let mut state = self.state.lock();
+        (state.has_primary_data, state.last_received_ms) = (true, last_received_ms);
     }
 
     // ---- the link's thread --------------------------------------------------------------------------------------
@@ -301,8 +308,8 @@ impl Engine {
             return false;
         }
         self.persistence.begin_loading(bytes);
-        drop(exclusive_guard);
         self.replication.role.state.lock().has_primary_data = false;
+        drop(exclusive_guard);
         *self.replication.ids.lock() = ReplicationIds::default();
         self.disconnect_replicas();
         true

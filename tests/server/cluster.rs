@@ -344,3 +344,20 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
     check(&mut successor, "DBSIZE => :2\nCLUSTER FAILOVER TAKEOVER");
     successor.wait_for("KEYS *", &Reply::Array(vec![Reply::bulk("hello")]));
 }
+
+#[test]
+fn a_replica_replaces_a_successor_to_which_it_was_never_linked() {
+    // The nodes 3 and 6 are the replicas of node 0.
+    let mut nodes = start_cluster("ccccccc", 3);
+    check(&mut nodes[0].server.client(), "SET bar 1\nWAIT 2 5000 => :2");
+    for replica in [0, 6] {
+        assert_eq!(nodes[replica].run("CONFIG SET masterauth wrong"), Reply::ok());
+    }
+    assert_eq!(nodes[3].run("CLUSTER FAILOVER"), Reply::ok());
+    let mut survivor = nodes[6].server.client();
+    let port = nodes[3].server.port().to_string();
+    wait_until("the replica follows the successor", || survivor.info("replication", "master_port") == port);
+    nodes[0].server.kill();
+    nodes[3].server.kill();
+    wait_within(SILENT_TIMEOUT, "the last replica has taken over", || survivor.run("GET bar") == Reply::bulk("1"));
+}

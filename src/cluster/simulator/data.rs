@@ -1,5 +1,5 @@
-//! The data sets of the simulated machines, and replication between them. As in the server, a replica that gets a new
-//! primary has no data of its shard until a sync with this primary is complete. A partial sync is immediate. A full
+//! The data sets of the simulated machines, and replication between them. As in the server, a replica that changes its
+//! shard has no data of this shard until a sync with its primary is complete. A partial sync is immediate. A full
 //! sync takes some seconds, and removes the old data when it begins.
 
 use super::world::{MachineId, World};
@@ -51,8 +51,11 @@ impl World {
         (data.replicates, data.is_synced, data.sync_end_ms, data.received_ms) = (primary, false, None, self.now_ms);
     }
 
-    pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>) {
-        if self.machines[id].data.replicates != primary {
+    pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>, is_same_shard: bool) {
+        let data = &mut self.machines[id].data;
+        if is_same_shard && data.is_synced {
+            data.replicates = primary;
+        } else if data.replicates != primary {
             self.replicate_from(id, primary);
         }
     }

@@ -241,9 +241,9 @@ impl World {
                     self.check_vote(&message);
                     self.send(id, &links, &message);
                 }
-                Action::Follow(address) => {
+                Action::Follow { address, is_same_shard } => {
                     let primary = self.machine_at(&address.ip);
-                    self.follow(id, primary);
+                    self.follow(id, primary, is_same_shard);
                 }
                 Action::BecomePrimary => {
                     self.check_new_primary(id);

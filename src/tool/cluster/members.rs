@@ -56,7 +56,8 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     wait("telling the other nodes", || {
         let reports = view::read_reports(&members, &node.credentials);
         Ok(reports.iter().flatten().all(|report| report.view.iter().any(is_known)))
-    })?;
+    })
+    .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
     println!("{new_node} is part of the cluster, with the id {id}.");
     if replica_of.is_none() {
         println!("To give it slots: redis-cli --cluster rebalance {} --cluster-use-empty-masters", node.node);

@@ -61,7 +61,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<mpsc::UnboundedR
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks)?));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
-        engine.run_cluster_actions(vec![Action::Follow(address)]);
+        engine.run_cluster_actions(vec![Action::Follow { address, is_same_shard: false }]);
     }
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
     Ok(received)

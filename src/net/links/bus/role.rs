@@ -16,7 +16,7 @@ pub enum RoleTask {
     ApplyTopology,
     DropKeys(Box<SlotSet>),
     CheckExports(Box<SlotSet>),
-    Follow(NodeAddress),
+    Follow { address: NodeAddress, is_same_shard: bool },
     BecomePrimary,
     PauseWrites { until_ms: u64 },
     ResumeWrites,
@@ -40,7 +40,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
                 let used = engine.slots_with_keys(&slots);
                 engine.administer_cluster(|state| state.finish_exports(&slots, &used));
             }
-            RoleTask::Follow(address) => follow(engine, address),
+            RoleTask::Follow { address, is_same_shard } => follow(engine, address, is_same_shard),
             RoleTask::BecomePrimary => {
                 let _exclusive_guard = engine.global_lock.lock_exclusive();
                 if engine.is_replica() {
@@ -53,12 +53,16 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
     }
 }
 
-fn follow(engine: &Engine, address: NodeAddress) {
+fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool) {
     let primary = PrimaryAddress { host: address.ip, port: address.port };
     let _exclusive_guard = engine.global_lock.lock_exclusive();
-    if engine.replication.role.status().is_none_or(|status| status.primary != primary) {
+    let before = engine.replication.role.status();
+    if before.as_ref().is_none_or(|status| status.primary != primary) {
         tracing::warn!("This node is a replica of {}:{} from now on.", primary.host, primary.port);
         engine.become_replica_of(primary);
+        if let Some(before) = before.filter(|before| is_same_shard && before.has_primary_data) {
+            engine.replication.role.keep_primary_data(before.last_received_ms);
+        }
     }
 }
 
