@@ -208,11 +208,9 @@ fn log_prints_the_changes_of_a_running_server() {
     client.run("EXEC");
     client.run("FLUSHDB");
     let data = directory.text("data");
-    let before = contents(&directory.path("data/cairn-log"));
     let of_key = cairn(&["log", &data, "--key", "{a}key"]);
     let slot_text = SlotId::of_key(b"a").number().to_string();
     let of_slot = cairn(&["log", &data, "--slot", &slot_text]);
-    assert!(before.keys().eq(contents(&directory.path("data/cairn-log")).keys()), "a file was created or removed");
     assert_eq!(
         commands(&of_key),
         [
@@ -236,7 +234,10 @@ fn log_prints_the_changes_of_a_running_server() {
     assert!(tomorrow.code == 0 && tomorrow.out.is_empty(), "{tomorrow:?}");
     // The output is the same after the server has ended.
     drop(server);
+    // The files are compared only now, because a running server renames some of them in the background.
+    let before = contents(&directory.path("data/cairn-log"));
     assert_eq!(cairn(&["log", &data, "--slot", &slot_text]).out, of_slot.out);
+    assert!(before == contents(&directory.path("data/cairn-log")), "the tool has changed a file");
 }
 
 /// A running `cairn log --follow`, which is killed when it is dropped.
