@@ -62,7 +62,7 @@ impl ClusterState {
             self.election = Election::default();
             return;
         };
-        if !is_manual && (self.settings.no_failover || self.has_old_data()) {
+        if !is_manual && (self.settings.no_failover || self.has_old_data(primary)) {
             return;
         }
         let now_ms = self.environment.now_ms;
@@ -92,12 +92,16 @@ impl ClusterState {
 
     /// Returns true if the data is too old for a failover, according to `cluster-replica-validity-factor`, or if it may
     /// belong to another shard.
-    fn has_old_data(&mut self) -> bool {
+    fn has_old_data(&mut self, primary: NodeKey) -> bool {
         let settings = &self.settings;
         let allowed_ms =
             settings.replication_ping_ms + settings.node_timeout_ms * (settings.replica_validity_factor + 1);
         let is_too_old = settings.replica_validity_factor > 0 && self.environment.replication_age_ms > allowed_ms;
-        let is_old = is_too_old || !self.environment.has_shard_data;
+        // With data from an earlier primary, first give the primary and its synced replicas the whole node timeout.
+        let silent_since_ms = self.node(primary).data_received_ms;
+        let has_waited = self.environment.now_ms > silent_since_ms + settings.node_timeout_ms;
+        let has_data = self.environment.has_shard_data || self.environment.has_earlier_data && has_waited;
+        let is_old = is_too_old || !has_data;
         if is_old && !self.election.has_logged_old_data {
             tracing::warn!("This node cannot replace its primary, because its data is too old.");
         }

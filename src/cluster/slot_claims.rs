@@ -121,6 +121,9 @@ impl ClusterState {
         if !is_same_shard {
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
+            self.environment.has_earlier_data = false;
+        }
+        if self.my_primary() != Some(primary) {
             // `environment` was computed before this change. This node has no data of its new primary yet.
             self.environment.has_shard_data = false;
         }

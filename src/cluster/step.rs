@@ -26,6 +26,9 @@ pub struct Environment {
     pub replication_age_ms: u64,
     /// False on a replica that has not had a complete sync with its primary yet. Its data may belong to another shard.
     pub has_shard_data: bool,
+    /// True on a replica with data from an earlier primary of its shard. This data may have writes that the current
+    /// primary never had, so its offset is not comparable.
+    pub has_earlier_data: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -85,7 +88,7 @@ pub enum Action {
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
     /// Become a replica of this primary, or follow it at its new address. If `is_same_shard` is true, this node
-    /// was already a replica in the shard of this primary. Then its data is good for a failover before the next sync.
+    /// was already a replica in the shard of this primary. See [`Environment::has_earlier_data`].
     Follow {
         address: NodeAddress,
         is_same_shard: bool,

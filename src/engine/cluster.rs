@@ -151,20 +151,21 @@ impl Engine {
             clock::unix_ms().saturating_sub(last_ms)
         });
         // Another thread applies a new role. Until then, `status` describes the old role.
-        let has_shard_data = state.my_primary().is_none_or(|key| {
-            let NodeAddress { ip, port, .. } = &state.node(key).address;
+        let primary = state.my_primary().map(|key| &state.node(key).address);
+        let status = status.filter(|status| {
+            let is_current = |NodeAddress { ip, port, .. }: &NodeAddress| {
+                ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port)
+            };
             // A replica that cannot write its log no longer receives changes.
-            self.effect_sink().is_none_or(|log| log.is_running())
-                && status.is_some_and(|status| {
-                    status.has_primary_data
-                        && (ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port))
-                })
+            primary.is_some_and(is_current) && self.effect_sink().is_none_or(|log| log.is_running())
         });
+        let has_shard_data = primary.is_none() || status.as_ref().is_some_and(|status| status.has_primary_data);
+        let has_earlier_data = status.is_some_and(|status| status.has_earlier_data);
         // Report offset 0 if the data comes from another shard, because offsets of different shards are not comparable.
         // Also report 0 while loading, so that CLUSTER SLOTS omits this node.
         let offset =
             if has_shard_data && !self.persistence.is_loading() { self.feeds.replication_stream.end() } else { 0 };
-        Environment { now_ms: clock::steady_ms(), offset, replication_age_ms, has_shard_data }
+        Environment { now_ms: clock::steady_ms(), offset, replication_age_ms, has_shard_data, has_earlier_data }
     }
 
     /// Handles an input of the cluster bus.

@@ -98,6 +98,8 @@ pub struct ReplicaStatus {
     pub sync_progress: IncomingSyncProgress,
     /// See [`RoleState::has_primary_data`].
     pub has_primary_data: bool,
+    /// See [`RoleState::has_earlier_data`].
+    pub has_earlier_data: bool,
 }
 
 /// The keys of a writable replica whose expiry was set by clients of this replica. The replica must expire these keys
@@ -127,8 +129,10 @@ struct RoleState {
     link: Option<Arc<ClientHandle>>,
     sync_progress: IncomingSyncProgress,
     /// True if the data set is a copy of the primary's data set, up to some point of its stream. False until the first
-    /// sync with this primary, or with its predecessor in a cluster, is complete.
+    /// sync with this primary is complete.
     has_primary_data: bool,
+    /// True if the data set comes from an earlier primary of the same shard.
+    has_earlier_data: bool,
 }
 
 #[derive(Default)]
@@ -158,14 +162,16 @@ impl ReplicaRole {
             unapplied_bytes: link.map_or(0, |link| link.query_buffer_bytes.load(Ordering::Relaxed) as u64),
             sync_progress: state.sync_progress,
             has_primary_data: state.has_primary_data,
+            has_earlier_data: state.has_earlier_data,
         })
     }
 
-    /// Records that the data from the previous primary is also a copy of the new primary's data. The caller must have
-    /// held the global lock exclusively since it changed the primary.
-    pub fn keep_primary_data(&self, last_received_ms: u64) {
+    /// Records that the new primary is in the same shard as the previous one. The caller must have held the global lock
+    /// exclusively since it read `before`.
+    pub fn keep_earlier_data(&self, before: &ReplicaStatus) {
         let mut state = self.state.lock();
-        (state.has_primary_data, state.last_received_ms) = (true, last_received_ms);
+        state.has_earlier_data = before.has_primary_data || before.has_earlier_data;
+        state.last_received_ms = before.last_received_ms;
     }
 
     // ---- the link's thread --------------------------------------------------------------------------------------
@@ -308,7 +314,9 @@ impl Engine {
             return false;
         }
         self.persistence.begin_loading(bytes);
-        self.replication.role.state.lock().has_primary_data = false;
+        let mut state = self.replication.role.state.lock();
+        (state.has_primary_data, state.has_earlier_data) = (false, false);
+        drop(state);
         drop(exclusive_guard);
         *self.replication.ids.lock() = ReplicationIds::default();
         self.disconnect_replicas();

@@ -357,6 +357,9 @@ fn a_replica_replaces_a_successor_to_which_it_was_never_linked() {
     let mut survivor = nodes[6].server.client();
     let port = nodes[3].server.port().to_string();
     wait_until("the replica follows the successor", || survivor.info("replication", "master_port") == port);
+    // Its offset says nothing about the writes of the successor, so it must not take over while that node works.
+    assert_eq!(survivor.run("CLUSTER FAILOVER"), Reply::ok());
+    wait_until("the failover has ended", || nodes[6].server.log().contains("has taken too long"));
     nodes[0].server.kill();
     nodes[3].server.kill();
     wait_within(SILENT_TIMEOUT, "the last replica has taken over", || survivor.run("GET bar") == Reply::bulk("1"));

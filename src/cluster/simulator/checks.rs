@@ -118,7 +118,7 @@ impl World {
     /// Panics if a replica becomes the primary without the data of its shard, and no operator has forced this.
     pub fn check_new_primary(&mut self, id: MachineId) {
         let may_lose_data = std::mem::take(&mut self.machines[id].may_lose_data);
-        let has_data = self.machines[id].data.has_shard_data();
+        let has_data = self.machines[id].data.has_shard_data() || self.machines[id].data.has_earlier_data;
         assert!(has_data || may_lose_data, "{id} becomes a primary without data at {}", self.now_ms);
     }
 

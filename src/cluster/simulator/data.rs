@@ -1,5 +1,5 @@
-//! The data sets of the simulated machines, and replication between them. As in the server, a replica that changes its
-//! shard has no data of this shard until a sync with its primary is complete. A partial sync is immediate. A full
+//! The data sets of the simulated machines, and replication between them. As in the server, a replica that gets a new
+//! primary has no data of its shard until a sync with this primary is complete. A partial sync is immediate. A full
 //! sync takes some seconds, and removes the old data when it begins.
 
 use super::world::{MachineId, World};
@@ -17,6 +17,8 @@ pub struct Data {
     /// `None` on a primary.
     replicates: Option<MachineId>,
     is_synced: bool,
+    /// True if the data comes from an earlier primary of the same shard.
+    pub has_earlier_data: bool,
     /// End of the full sync that is running.
     sync_end_ms: Option<u64>,
     /// Time when the primary last sent something.
@@ -49,14 +51,15 @@ impl World {
     fn replicate_from(&mut self, id: MachineId, primary: Option<MachineId>) {
         let data = &mut self.machines[id].data;
         (data.replicates, data.is_synced, data.sync_end_ms, data.received_ms) = (primary, false, None, self.now_ms);
+        data.has_earlier_data = false;
     }
 
     pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>, is_same_shard: bool) {
-        let data = &mut self.machines[id].data;
-        if is_same_shard && data.is_synced {
-            data.replicates = primary;
-        } else if data.replicates != primary {
+        let data = &self.machines[id].data;
+        if data.replicates != primary {
+            let has_earlier_data = is_same_shard && (data.is_synced || data.has_earlier_data);
             self.replicate_from(id, primary);
+            self.machines[id].data.has_earlier_data = has_earlier_data;
         }
     }
 
@@ -94,6 +97,7 @@ impl World {
             Some(end_ms) if self.now_ms < end_ms => return,
             None if !data.can_continue(&source) => {
                 (data.id, data.is_synced, data.sync_end_ms) = (0, false, Some(self.now_ms + sync_ms));
+                data.has_earlier_data = false;
                 return;
             }
             _ => {}

@@ -194,6 +194,7 @@ impl World {
             offset: if has_shard_data { data.offset } else { 0 },
             replication_age_ms: self.now_ms - data.received_ms,
             has_shard_data,
+            has_earlier_data: data.has_earlier_data,
         }
     }
 

@@ -60,8 +60,8 @@ fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool) {
     if before.as_ref().is_none_or(|status| status.primary != primary) {
         tracing::warn!("This node is a replica of {}:{} from now on.", primary.host, primary.port);
         engine.become_replica_of(primary);
-        if let Some(before) = before.filter(|before| is_same_shard && before.has_primary_data) {
-            engine.replication.role.keep_primary_data(before.last_received_ms);
+        if let Some(before) = before.filter(|_| is_same_shard) {
+            engine.replication.role.keep_earlier_data(&before);
         }
     }
 }
