@@ -277,6 +277,8 @@ impl ConnectAttempt<'_> {
     fn replica_info(&self) -> ReplicaInfo {
         let (config, engine) = (&self.config, &self.link.engine);
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        // This lock must be released before `stream_positions` is locked. Other threads lock them in the other order.
+        let replication_id = engine.replication.ids.lock().current.clone();
         ReplicaInfo {
             user: some(&config.masteruser),
             password: some(&config.masterauth),
@@ -287,7 +289,7 @@ impl ConnectAttempt<'_> {
                 .cluster
                 .read(|state| Some(state.node(state.my_primary()?).id.to_string()))
                 .flatten(),
-            replication_id: engine.replication.ids.lock().current.clone(),
+            replication_id,
             offset: engine.feeds.replication_stream.end(),
             own_stream_id: engine.replication.stream_positions.replication_id(),
             must_promote_target: engine.replication.failover.is_handing_over(),
