@@ -1,7 +1,7 @@
 //! CLUSTER SETSLOT: the steps with which an operator moves a slot to another primary.
 //!
 //! Each step relies on the previous one, so a failover must not undo a step. Therefore the reply waits until the
-//! replicas have answered a ping with the new state. If the wait ends with an error, the change may be applied.
+//! replicas have answered a ping with the new state. After an error reply, the slot may still have changed.
 //!
 //! ```text
 //! IMPORTING, MIGRATING:                               change -> ping -> all replicas answer -> reply

@@ -57,7 +57,7 @@ impl ClusterState {
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
         let successor = my_shard.and_then(|key| self.successor_of(key));
-        // A replica discards its keys. So after a move, this node must first check that no keys are left.
+        // A node discards its keys when it becomes a replica. So after a move, it first checks that no keys are left.
         let may_have_only_copy = successor.is_none() && lost.is_empty() && !exported.is_empty();
         if taken_from_my_shard > 0 && shard_is_empty && may_follow && !may_have_only_copy {
             // If a failover and a move happened together, this node stays in its shard.

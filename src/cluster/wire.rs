@@ -57,8 +57,8 @@ mod extension {
     pub const HUMAN_NAME: u16 = 1;
     pub const FORGOTTEN_NODE: u16 = 2;
     pub const SHARD_ID: u16 = 3;
-    /// Cairn only reads the next three types, which Valkey sends. In Redis 8, type 4 is a secret for modules, which is
-    /// never a valid address. The types 7 (TLS port) and 8 (availability zone) are ignored.
+    /// Valkey sends the types 4 to 6. Cairn reads them, but does not send them. Redis 8 uses type 4 for a secret, which
+    /// is never a valid address. The types 7 (TLS port) and 8 (availability zone) are ignored.
     pub const CLIENT_IPV4: u16 = 4;
     pub const CLIENT_IPV6: u16 = 5;
     pub const CLIENT_PORT: u16 = 6;

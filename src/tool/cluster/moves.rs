@@ -66,7 +66,7 @@ fn find_owner(primaries: &[Primary<'_>], slot: u16) -> Result<usize, String> {
     Ok(owner)
 }
 
-/// Tells the owner of a slot to the primaries that do not know it. While Redis imports a slot, it ignores a failover
+/// Tells the primaries with an outdated view who owns the slot. While Redis imports a slot, it ignores a failover
 /// of the source.
 fn announce_owner(primaries: &mut [Primary<'_>], slot: u16) -> Result<(), String> {
     let id = primaries[find_owner(primaries, slot)?].view.id.clone();
@@ -93,7 +93,7 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
         source.set_slot(slot, &["MIGRATING", &target_id])?;
         source.move_keys(slot, target)?;
         target.set_slot(slot, &["NODE", &target_id])?;
-        // After its last slot, the source may already be a replica.
+        // If this was the last slot of the source, the source may already be a replica.
         let told = source.set_slot(slot, &["NODE", &target_id]);
         told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })?;
     }
