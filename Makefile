@@ -5,6 +5,7 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
+QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
 PORT ?= 6379
 FUZZ_SECONDS ?= 30
 SIM_SEEDS ?= 20000
@@ -18,7 +19,7 @@ STARTED := $(shell date +%s)
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help build run cluster test lint rust-tests compat cluster-suite clients cluster-clients fuzz sim bench clean setup-build setup-test
+.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-15s %s\n", $$1, $$2 }'
@@ -27,6 +28,10 @@ build: setup-build ## Build the release binaries
 	$(STAGE) 'Release build'
 	cargo build --release --locked
 
+quick: setup-build ## Build binaries in target/quick, which rebuild quickly but need more CPU time
+	$(STAGE) 'Quick build'
+	cargo build --profile quick --locked
+
 run: build ## Build and start a server on 127.0.0.1:6379 (PORT=...) with its data in ./data
 	@mkdir -p data
 	exec $(SERVER) --bind 127.0.0.1 --port $(PORT) --dir ./data
@@ -34,7 +39,11 @@ run: build ## Build and start a server on 127.0.0.1:6379 (PORT=...) with its dat
 cluster: build ## Build and start a cluster of six nodes on the ports 7001 to 7006, with their data in ./cluster
 	$(TARGET_DIR)/release/cairn cluster up
 
-test: setup-test lint rust-tests build compat clients fuzz ## Run everything that CI runs
+check: lint ## Run the lint and the quick tests: the unit tests without the simulations
+	$(STAGE) 'Quick tests'
+	cargo test --locked --quiet --lib --test config_files -- --skip simulation:: --skip simulator::
+
+test: setup-test lint rust-tests compat clients fuzz ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
 
 lint: setup-test ## Check the formatting, the clippy warnings and the imports between layers
@@ -49,21 +58,21 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 	$(STAGE) 'Rust tests'
 	cargo test --locked
 
-compat: build setup-test ## Run the test suite of Redis with cairn-server in place of redis-server
+compat: quick setup-test ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
-	redis-tests/run --server $(SERVER) --page
+	redis-tests/run --server $(QUICK_SERVER) --page
 
-cluster-suite: build setup-test ## Run the cluster tests of Redis's suite, which take 20 minutes
+cluster-suite: quick setup-test ## Run the cluster tests of Redis's suite, which take 20 minutes
 	$(STAGE) "The cluster tests of Redis's suite"
-	redis-tests/run --server $(SERVER) --cluster
+	redis-tests/run --server $(QUICK_SERVER) --cluster
 
-clients: build setup-test ## Run scripts with real client libraries
+clients: quick setup-test ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'
-	tests/clients/run $(SERVER)
+	tests/clients/run $(QUICK_SERVER)
 
-cluster-clients: build setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
+cluster-clients: quick setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
 	$(STAGE) 'Real clients of a cluster with failures'
-	tests/clients/cluster $(SERVER)
+	tests/clients/cluster $(QUICK_SERVER)
 
 fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
 	$(STAGE) 'Fuzzing'
@@ -71,11 +80,11 @@ fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
 
 sim: setup-build ## Simulate crashes and disk errors of one node, and of clusters (SIM_SEEDS=... SIM_SECONDS=... CLUSTER_SEEDS=...)
 	$(STAGE) 'Simulation'
-	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --release --locked --lib cluster::simulator -- --nocapture
+	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --profile quick --locked --lib cluster::simulator -- --nocapture
 	for nodes in $(CLUSTER_NODES); do \
-	    CAIRN_CLUSTER_NODES=$$nodes cargo test --release --locked --lib a_large_cluster -- --nocapture || exit 1; \
+	    CAIRN_CLUSTER_NODES=$$nodes cargo test --profile quick --locked --lib a_large_cluster -- --nocapture || exit 1; \
 	done
-	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --release --locked --lib simulation:: -- --nocapture
+	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --profile quick --locked --lib simulation:: -- --nocapture
 
 bench: build ## Compare the speed with redis-server and write docs/benchmarks.md
 	@tests/setup.sh bench
