@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cluster::move_key;
@@ -91,6 +91,63 @@ fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
     assert!(repaired.status.success(), "{}", text(&repaired));
     let after: Vec<String> = (0..6).map(process_id).collect();
     assert!((0..6).all(|node| (before[node] == after[node]) == (node != 2)), "{before:?} {after:?}");
+}
+
+#[test]
+fn an_interrupted_up_is_completed_by_the_next_one() {
+    let cluster = new_cluster(4);
+    let is_running = |node: u16| Client::connect(("127.0.0.1", cluster.port + node)).is_ok();
+    let interrupt_up = |signal: &str, has_begun: &dyn Fn() -> bool| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+        command.args(["cluster", "up", "--dir", &cluster.dir(), "--port", &cluster.port.to_string()]);
+        let mut up = command.args(["--primaries", "2"]).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        wait_until("the tool has begun", has_begun);
+        assert!(Command::new("kill").args([signal, &up.id().to_string()]).status().expect("kill").success());
+        assert!(!up.wait().expect("the end of the tool").success());
+    };
+    interrupt_up("-INT", &|| is_running(0));
+    wait_until("the tool has stopped its nodes", || !(0..4).any(is_running));
+    interrupt_up("-KILL", &|| is_running(3) && cluster.client(3).run("CLUSTER NODES").text().lines().count() > 1);
+    // The plan of the first attempt counts, not the new arguments.
+    let completed = cluster.up(&[]);
+    assert!(completed.status.success(), "{}", text(&completed));
+    let checked = run(&["check", &cluster.address()]);
+    assert!(text(&checked).contains("has 4 nodes, and all 16384 slots are served"), "{}", text(&checked));
+    assert!(text(&cluster.up(&[])).contains("already has a cluster"));
+}
+
+#[test]
+fn all_subcommands_work_with_ipv6() {
+    let start = |()| {
+        let bus_port = free_port().to_string();
+        Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--bind", "127.0.0.1", "::1"])
+    };
+    let servers = [(); 3].map(start);
+    let mut clients = servers.each_ref().map(Server::client);
+    let ids = clients.each_mut().map(|client| client.run("CLUSTER MYID").text().to_owned());
+    let plain = servers.each_ref().map(|server| format!("::1:{}", server.port()));
+    let bracketed = servers.each_ref().map(|server| format!("[::1]:{}", server.port()));
+    let succeed = |arguments: &[&str]| {
+        let output = run(arguments);
+        assert!(output.status.success(), "{arguments:?}: {}", text(&output));
+        text(&output)
+    };
+    assert_eq!(clients[0].run("CLUSTER ADDSLOTSRANGE 0 16383"), Reply::ok());
+    clients[0].wait_for("SET bar 1", &Reply::ok());
+    // This node does not know its own host yet.
+    assert!(succeed(&["status", &bracketed[0]]).contains(&format!("\n{} ", plain[0])));
+    succeed(&["add", &bracketed[1], &plain[0]]);
+    succeed(&["add", &plain[2], &bracketed[0], "--replica-of", &ids[0]]);
+    let table = succeed(&["status", &bracketed[1]]);
+    assert!(plain.iter().all(|address| table.split_whitespace().any(|word| word == address)), "{table}");
+    check(&mut clients[1], &format!("CLUSTER SETSLOT 5061 IMPORTING {} => +OK", ids[0]));
+    check(&mut clients[0], &format!("CLUSTER SETSLOT 5061 MIGRATING {} => +OK", ids[1]));
+    let remedy = format!("cairn cluster finish-moves {}\n", plain[0]);
+    assert!(text(&run(&["check", &bracketed[0]])).contains(&remedy));
+    succeed(&["finish-moves", &bracketed[0]]);
+    assert_eq!(clients[0].run("GET bar").error(), format!("MOVED 5061 {}", plain[1]));
+    assert_eq!(clients[1].run("GET bar"), Reply::bulk("1"));
+    assert!(succeed(&["remove", &ids[2], &bracketed[0]]).starts_with(&format!("{} is no longer", plain[2])));
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! A connection to a server, for a few commands.
+//!
+//! An address is `host:port`. An IPv6 host has no brackets, because CLUSTER NODES and redis-cli use none.
 
-use std::io::{ErrorKind, Read, Write};
+use std::convert::Infallible;
+use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -12,6 +15,28 @@ use crate::resp::write_command;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns an address of the command line without the brackets that an IPv6 host may have.
+pub fn parse_address(text: &str) -> Result<String, Infallible> {
+    let parts = text.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
+    Ok(parts.map_or_else(|| text.to_owned(), |(host, port)| format!("{host}:{port}")))
+}
+
+/// Returns the host and the port of an address.
+pub fn split_address(address: &str) -> (&str, &str) {
+    address.rsplit_once(':').unwrap_or((address, ""))
+}
+
+/// Connects to the first IP address of the host that answers.
+fn open_stream(address: &str) -> io::Result<TcpStream> {
+    let (host, port) = split_address(address);
+    let port: u16 = port.parse().map_err(|_| io::Error::other("the address must be HOST:PORT"))?;
+    let mut result = Err(io::Error::other("no such address"));
+    for candidate in (host, port).to_socket_addrs()? {
+        result = result.or_else(|_| TcpStream::connect_timeout(&candidate, CONNECT_TIMEOUT));
+    }
+    result
+}
 
 pub struct Client {
     address: String,
@@ -27,9 +52,7 @@ impl Client {
     /// Like [`Client::connect`], with another time limit for each reply.
     pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
         let failed = |error: std::io::Error| format!("{address}: {error}");
-        let resolved =
-            address.to_socket_addrs().map_err(failed)?.next().ok_or(format!("{address}: no such address"))?;
-        let stream = TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT).map_err(failed)?;
+        let stream = open_stream(address).map_err(failed)?;
         stream.set_read_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut client = Client { address: address.to_owned(), stream, received: Vec::new() };
@@ -42,7 +65,7 @@ impl Client {
     }
 
     pub fn host(&self) -> &str {
-        self.address.rsplit_once(':').map_or("", |(host, _)| host)
+        split_address(&self.address).0
     }
 
     /// Returns the IP address and the port of the server.

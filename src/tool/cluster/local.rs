@@ -1,15 +1,18 @@
 //! `cairn cluster up` and `cairn cluster down`: a cluster on this machine, for trying and testing.
 //!
 //! Each node has a directory of its own, with its port as the name. This directory contains the data, `nodes.conf` and
-//! `server.log`.
+//! `server.log`. Until a new cluster is complete, the file [`PLAN_FILE`] says how it must look. So the next `up`
+//! completes it, however the first one has ended.
 
 use std::fs;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::Client;
+use super::interrupt::Interrupt;
 use super::members::wait;
 use super::view;
 use super::{NO_CREDENTIALS, UpArguments};
@@ -17,6 +20,34 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
 const HOST: &str = "127.0.0.1";
+/// Contains the first port, the number of nodes and the number of primaries.
+const PLAN_FILE: &str = "unfinished";
+
+/// The nodes of a new cluster. The first nodes become the primaries.
+struct Plan {
+    ports: Vec<u16>,
+    primaries: usize,
+}
+
+impl Plan {
+    fn new(first_port: u16, count: u16, primaries: u16) -> Option<Plan> {
+        let last_port = first_port.checked_add(count.checked_sub(1)?)?;
+        let plan = Plan { ports: (first_port..=last_port).collect(), primaries: usize::from(primaries) };
+        (1..=count).contains(&primaries).then_some(plan)
+    }
+
+    /// Returns the plan of the unfinished cluster in a directory.
+    fn read(dir: &Path) -> Option<Plan> {
+        let text = fs::read_to_string(dir.join(PLAN_FILE)).ok()?;
+        let mut numbers = text.split_whitespace().map(|number| number.parse().ok());
+        Plan::new(numbers.next()??, numbers.next()??, numbers.next()??)
+    }
+
+    fn write(&self, dir: &Path) -> std::io::Result<()> {
+        fs::create_dir_all(dir)?;
+        fs::write(dir.join(PLAN_FILE), format!("{} {} {}\n", self.ports[0], self.ports.len(), self.primaries))
+    }
+}
 
 fn address(port: u16) -> String {
     format!("{HOST}:{port}")
@@ -58,6 +89,8 @@ fn start_node(server: &Path, port: u16, node_dir: &Path) -> Result<(), String> {
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
     // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
+    // Ctrl-C must not reach a node while it starts.
+    command.process_group(0);
     let started = command.stdin(Stdio::null()).status().map_err(|error| format!("{}: {error}", server.display()))?;
     let log = node_dir.join("server.log");
     if !started.success() {
@@ -70,46 +103,70 @@ fn start_node(server: &Path, port: u16, node_dir: &Path) -> Result<(), String> {
 
 /// Starts a new cluster. If the directory already has a cluster, starts only its nodes that are not running.
 pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
-    let (server, known) = (server_path()?, known_ports(&arguments.dir));
-    let ports = if known.is_empty() { new_ports(arguments)? } else { known.clone() };
-    let node_dir = |port: u16| arguments.dir.join(port.to_string());
+    let (server, dir) = (server_path()?, &arguments.dir);
+    let known = known_ports(dir);
+    let plan = match known.is_empty() {
+        true => {
+            let count = arguments.primaries * (arguments.replicas + 1);
+            let plan = Plan::new(arguments.port, count, arguments.primaries);
+            Some(plan.ok_or("there are not enough ports after --port")?)
+        }
+        false => Plan::read(dir).inspect(|_| println!("Completing the unfinished cluster in {}.", dir.display())),
+    };
+    let ports = plan.as_ref().map_or(&known, |plan| &plan.ports);
     // Check all ports before the first start. Otherwise a port in use would leave an incomplete cluster.
     let mut missing = Vec::new();
-    for port in &ports {
-        if connect(*port, &node_dir(*port))?.is_none() {
+    for port in ports {
+        if connect(*port, &dir.join(port.to_string()))?.is_none() {
             missing.push(*port);
         }
     }
-    let started = missing.iter().try_for_each(|port| start_node(&server, *port, &node_dir(*port)));
+    let start = |port: &u16| start_node(&server, *port, &dir.join(port.to_string()));
+    let Some(plan) = &plan else {
+        missing.iter().try_for_each(start)?;
+        println!("{} already has a cluster. Started {} of its nodes.", dir.display(), missing.len());
+        return wait_for_nodes(dir, ports, || Ok(()));
+    };
+    let interrupt = Interrupt::catch().map_err(|error| format!("can't catch signals: {error}"))?;
+    let failed = |error: std::io::Error| format!("{}: {error}", dir.join(PLAN_FILE).display());
     if known.is_empty() {
-        let created = started.and_then(|()| create(&ports, usize::from(arguments.primaries)));
-        created.map_err(|reason| {
-            stop_all(&arguments.dir, &ports);
-            let dir = arguments.dir.display();
-            format!("{reason}\nThe nodes were stopped. Remove the directory {dir} before you try again.")
-        })?;
-    } else {
-        started?;
-        println!("{} already has a cluster. Started {} of its nodes.", arguments.dir.display(), missing.len());
+        plan.write(dir).map_err(failed)?;
     }
+    let started = missing.iter().try_for_each(|port| interrupt.check().and_then(|()| start(port)));
+    started.and_then(|()| create(plan, &interrupt)).map_err(|reason| {
+        stop_all(dir, ports);
+        let dir = dir.display();
+        format!(
+            "{reason}\nThe nodes were stopped. `cairn cluster up --dir {dir}` continues. To begin again, remove {dir}."
+        )
+    })?;
+    fs::remove_file(dir.join(PLAN_FILE)).map_err(failed)?;
+    wait_for_nodes(dir, ports, || interrupt.check())
+}
+
+/// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
+fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), String>) -> Result<ToolStatus, String> {
     let mut members = Vec::new();
-    for port in &ports {
+    for port in ports {
         let mut node = Client::connect(&address(*port), NO_CREDENTIALS)?;
         if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
             println!("The node on port {port} is not part of the cluster. `cairn cluster add` adds it.");
             continue;
         }
         members.push(*port);
-        wait(&format!("waiting for the node on port {port}"), || Ok(accepts_commands(&mut node))).map_err(|reason| {
+        let what = format!("waiting for the node on port {port}");
+        let waited = wait(&what, || Ok(check().is_err() || accepts_commands(&mut node)));
+        check().map_err(|reason| format!("{reason}. The nodes keep running: `cairn cluster down` stops them"))?;
+        waited.map_err(|reason| {
             format!(
                 "{reason}\n`cairn cluster check {}` shows why. To begin again without any data, stop the nodes with \
                  `cairn cluster down`, and remove the directory {}.",
                 address(*port),
-                arguments.dir.display()
+                dir.display()
             )
         })?;
     }
-    let dir = arguments.dir.display();
+    let dir = dir.display();
     let first = members.first().ok_or(format!("there is no cluster. Run `cairn cluster down`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
@@ -122,16 +179,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     Ok(ToolStatus::Intact)
 }
 
-/// Returns the ports for a new cluster.
-fn new_ports(arguments: &UpArguments) -> Result<Vec<u16>, String> {
-    let count = arguments.primaries * (arguments.replicas + 1);
-    let last = arguments.port.checked_add(count - 1).ok_or("there are not enough ports after --port")?;
-    Ok((arguments.port..=last).collect())
-}
-
 /// Returns true if a node serves its part of the keys and redirects clients for all others.
-///
-/// `CLUSTER INFO` is not enough: it reports "ok" shortly before a new primary accepts commands.
 fn accepts_commands(node: &mut Client) -> bool {
     match node.run(&["EXISTS", "key"]) {
         Ok(_) => true,
@@ -139,37 +187,48 @@ fn accepts_commands(node: &mut Client) -> bool {
     }
 }
 
-/// Connects new nodes to a cluster. The first nodes become the primaries.
-fn create(ports: &[u16], primaries: usize) -> Result<(), String> {
+/// Connects the running nodes of a plan to a cluster. Skips the steps that an earlier attempt has done.
+fn create(plan: &Plan, interrupt: &Interrupt) -> Result<(), String> {
+    let (ports, primaries) = (&plan.ports, plan.primaries);
     let mut clients =
         ports.iter().map(|port| Client::connect(&address(*port), NO_CREDENTIALS)).collect::<Result<Vec<_>, _>>()?;
-    for (at, client) in clients.iter_mut().take(primaries).enumerate() {
-        let (first, end) = (SLOT_COUNT * at / primaries, SLOT_COUNT * (at + 1) / primaries);
-        client.run(&["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &(end - 1).to_string()])?;
-    }
     for (at, client) in clients.iter_mut().enumerate() {
-        client.run(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()])?;
+        // The nodes meet only after all of them have their slots and epochs.
+        let [alone] = &view::read(client)?[..] else { continue };
+        if at < primaries && alone.slot_count() == 0 {
+            let (first, end) = (SLOT_COUNT * at / primaries, SLOT_COUNT * (at + 1) / primaries);
+            client.run(&["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &(end - 1).to_string()])?;
+        }
+        if Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_my_epoch") == "0" {
+            client.run(&["CLUSTER", "SET-CONFIG-EPOCH", &(at + 1).to_string()])?;
+        }
     }
     for port in &ports[1..] {
         clients[0].run(&["CLUSTER", "MEET", HOST, &port.to_string()])?;
     }
     for client in &mut clients {
         wait("the meeting of the nodes", || {
+            interrupt.check()?;
             let nodes = view::read(client)?;
             Ok(nodes.len() == ports.len() && nodes.iter().all(|node| !node.has("handshake")))
         })?;
     }
     for at in primaries..ports.len() {
-        let primary = clients[(at - primaries) % primaries].text(&["CLUSTER", "MYID"])?;
-        clients[at].run(&["CLUSTER", "REPLICATE", &primary])?;
+        let is_free = |node: &view::NodeView| node.has("myself") && node.has("master") && node.slot_count() == 0;
+        if view::read(&mut clients[at])?.iter().any(is_free) {
+            let primary = clients[(at - primaries) % primaries].text(&["CLUSTER", "MYID"])?;
+            clients[at].run(&["CLUSTER", "REPLICATE", &primary])?;
+        }
     }
     for client in &mut clients {
         let is_replica = |node: &view::NodeView| node.primary.is_some();
         wait("the roles of the nodes", || {
+            interrupt.check()?;
             Ok(view::read(client)?.iter().filter(|node| is_replica(node)).count() == ports.len() - primaries)
         })?;
         // Before its first sync, a replica cannot replace its primary.
         wait("the first sync of the replicas", || {
+            interrupt.check()?;
             Ok(Client::field(&client.text(&["INFO", "replication"])?, "master_link_status") != "down")
         })?;
     }

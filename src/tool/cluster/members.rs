@@ -43,7 +43,13 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
         copy_functions(&mut Client::connect(&primary.address, &node.credentials)?, &mut new)?;
     }
     let address = new.peer()?;
-    client.run(&["CLUSTER", "MEET", &address.ip().to_string(), &address.port().to_string(), &bus_port])?;
+    client.run(&[
+        "CLUSTER",
+        "MEET",
+        &address.ip().to_canonical().to_string(),
+        &address.port().to_string(),
+        &bus_port,
+    ])?;
     wait(&format!("joining over the bus port {bus_port}"), || {
         let known = view::read(&mut new)?;
         Ok(members.iter().all(|member| known.iter().any(|node| node.id == member.id)))

@@ -3,6 +3,7 @@
 
 mod check;
 mod client;
+mod interrupt;
 mod local;
 mod members;
 mod moves;
@@ -25,8 +26,8 @@ pub struct ClusterArguments {
 /// Any node of the cluster.
 #[derive(Args)]
 pub struct NodeArguments {
-    /// Address of any node, for example 127.0.0.1:7001
-    #[arg(default_value = "127.0.0.1:7001")]
+    /// Address of any node, for example 127.0.0.1:7001 or ::1:7001
+    #[arg(default_value = "127.0.0.1:7001", value_parser = client::parse_address)]
     node: String,
     #[command(flatten)]
     credentials: Credentials,
@@ -75,6 +76,7 @@ enum ClusterCommand {
     /// Add a new, empty node
     Add {
         /// Address of the new node
+        #[arg(value_parser = client::parse_address)]
         new_node: String,
         #[command(flatten)]
         node: NodeArguments,

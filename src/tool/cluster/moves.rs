@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::client::Client;
+use super::client::{Client, split_address};
 use super::members::wait;
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
@@ -176,7 +176,7 @@ impl<'c> Primary<'c> {
     }
 
     fn migrate(&mut self, db: &str, key: &[u8], to: &NodeView, replaces: bool) -> Result<(), String> {
-        let (host, port) = to.address.rsplit_once(':').unwrap_or_default();
+        let (host, port) = split_address(&to.address);
         let mut words = vec!["MIGRATE", host, port, "", db, MIGRATE_TIMEOUT_MS];
         words.extend(replaces.then_some("REPLACE"));
         if let Some(password) = &self.credentials.password {

@@ -13,6 +13,9 @@ use crate::tool::ToolStatus;
 
 const REFRESH: Duration = Duration::from_secs(1);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+/// Stands before the address of a replica.
+const INDENT: &str = "  ";
+const ADDRESS_WIDTH_MIN: usize = 22;
 
 pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
     let (mut addresses, credentials) = (vec![node.node.clone()], &node.credentials);
@@ -58,8 +61,9 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
     let working = nodes.iter().zip(&reports).filter(|(node, report)| !node.has("fail") && report.is_ok());
     let served: usize = working.map(|(node, _)| node.slot_count()).sum();
     let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };
+    let width = nodes.iter().map(|node| INDENT.len() + node.address.len()).fold(ADDRESS_WIDTH_MIN, usize::max);
     let mut text = format!(
-        "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<22} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
+        "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<width$} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
         Client::field(info, "cluster_current_epoch"),
         "node",
         "role",
@@ -87,8 +91,8 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
             Err(_) => ("-".into(), "-".into(), "-".into()),
         };
         let slots = if node.primary.is_some() { "-".to_owned() } else { node.slot_count().to_string() };
-        let address = if node.primary.is_some() { format!("  {}", node.address) } else { node.address.clone() };
-        let _ = writeln!(text, "{address:<22} {role:<8} {slots:>6} {keys:>10} {memory:>9} {lag:>10}  {}", node.id);
+        let address = if node.primary.is_some() { format!("{INDENT}{}", node.address) } else { node.address.clone() };
+        let _ = writeln!(text, "{address:<width$} {role:<8} {slots:>6} {keys:>10} {memory:>9} {lag:>10}  {}", node.id);
     }
     (text, if state == "ok" { ToolStatus::Intact } else { ToolStatus::Damaged })
 }

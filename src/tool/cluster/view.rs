@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Credentials;
-use super::client::Client;
+use super::client::{Client, split_address};
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -74,7 +74,7 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
         let mut node = NodeView::parse(line).ok_or(format!("unexpected line of CLUSTER NODES: {line}"))?;
         if node.has("noaddr") {
             node.address = "(no address)".into();
-        } else if node.address.starts_with(':') {
+        } else if split_address(&node.address).0.is_empty() {
             // A node that never met another one does not know its own host.
             node.address.insert_str(0, client.host());
         }
