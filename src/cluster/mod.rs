@@ -28,6 +28,7 @@ pub mod nodes_file;
 mod open_slots;
 mod replica_migration;
 pub mod settings;
+mod shards;
 pub mod short_heartbeat;
 #[cfg(test)]
 mod simulator;

@@ -37,7 +37,7 @@ impl ClusterState {
 
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
     pub(super) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
-        let mut open_slots = std::mem::take(&mut self.open_slots_of_primary);
+        let mut open_slots = self.open_slots_of_primary.clone();
         for open in open_slots.iter().filter(|open| header.is_cairn && !open.is_import) {
             if !header.slots.contains(open.slot) {
                 self.exported_by_primary.insert(open.slot);
@@ -54,7 +54,18 @@ impl ClusterState {
             cannot_be_listed && !knows_new_owner
         });
         open_slots.extend_from_slice(listed);
+        self.changes.topology |= self.open_slots_of_primary != open_slots;
         self.open_slots_of_primary = open_slots;
+    }
+
+    /// Returns the slots whose keys are moving away from the primary of this replica, each with the node that knows
+    /// more about a missing key. That is the target, or the primary if the target is unknown here.
+    pub(super) fn exports_of_primary(&self) -> impl Iterator<Item = (SlotId, NodeKey)> {
+        self.open_slots_of_primary.iter().filter(|open| !open.is_import).filter_map(|open| {
+            let primary = self.my_primary()?;
+            let target = self.find(&open.peer).map(|peer| self.successor_of(peer).unwrap_or(peer));
+            Some((open.slot, target.unwrap_or(primary)))
+        })
     }
 
     pub(super) fn is_primary_importing(&self) -> bool {
@@ -79,6 +90,7 @@ impl ClusterState {
             let is_import = matches!(change, SlotChange::ImportingFrom(_));
             self.open_slots_of_primary.push(OpenSlot { slot, is_import, peer });
         }
+        self.changes.topology = true;
     }
 
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.

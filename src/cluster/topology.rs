@@ -58,7 +58,7 @@ impl Topology {
         self.nodes.get(usize::from(self.owners[slot.index()]))
     }
 
-    /// Returns the node to which the keys of a slot are moving.
+    /// Returns the node to which the keys of a slot are moving from this node or from its primary.
     pub fn migrating_to(&self, slot: SlotId) -> Option<&TopologyNode> {
         self.migrating_to.get(&slot).map(|node| &self.nodes[usize::from(*node)])
     }
@@ -90,10 +90,12 @@ impl ClusterState {
             let node = self.node(*key);
             TopologyNode { address: node.client_address(), hostname: node.hostname.clone() }
         };
+        let mut migrating_to: BTreeMap<SlotId, NodeIndex> = moving(&self.migrating_to);
+        migrating_to.extend(self.exports_of_primary().map(|(slot, key)| (slot, index(key))));
         Topology {
             nodes: known.iter().map(view).collect(),
             owners,
-            migrating_to: moving(&self.migrating_to),
+            migrating_to,
             importing_from: moving(&self.importing_from),
             myself: index(self.myself),
             my_primary: self.my_primary().filter(|_| self.myself().has(flag::REPLICA)).map(index),

@@ -177,7 +177,10 @@ fn check_slot(
     let config = engine.config.load();
     let (owner, node) = (topology.owner(slot), topology.owner_node(slot).ok_or(NOT_SERVED)?);
     check_health(engine, &config, routed)?;
-    let target = topology.migrating_to(slot).filter(|_| owner == SlotOwner::Myself);
+    let may_read_here =
+        owner == SlotOwner::MyPrimary && !routed.writes && (session.reads_replicas || routed.are_channels);
+    let is_served_here = owner == SlotOwner::Myself || may_read_here;
+    let target = topology.migrating_to(slot).filter(|_| is_served_here);
     let is_importing = target.is_none() && topology.is_importing(slot);
     if (target.is_some() || is_importing) && command.full_name == "migrate" {
         return Ok(());
@@ -196,9 +199,7 @@ fn check_slot(
         let is_split = has_several && missing > 0 || routed.crosses_databases;
         return if is_split { Err(TRY_AGAIN) } else { Ok(()) };
     }
-    let may_read_here =
-        owner == SlotOwner::MyPrimary && !routed.writes && (session.reads_replicas || routed.are_channels);
-    if owner == SlotOwner::Myself || may_read_here { Ok(()) } else { Err(redirect(&config, "MOVED", slot, node)) }
+    if is_served_here { Ok(()) } else { Err(redirect(&config, "MOVED", slot, node)) }
 }
 
 /// Returns an error if the cluster is down.

@@ -1,5 +1,6 @@
 //! CLUSTER commands whose result depends on other nodes or on the connections between them.
 
+use crate::cluster::move_key;
 use crate::support::{Node, Reply, check, start_cluster, start_cluster_with, wait_until};
 
 #[test]
@@ -43,6 +44,43 @@ fn keys_of_all_databases_move() {
     let moved = format!("MOVED 5061 127.0.0.1:{target_port}");
     assert_eq!(source.run("CLUSTER FLUSHSLOT 5061").error(), moved);
     assert_eq!(target.run("CLUSTER FLUSHSLOT 5061"), Reply::ok());
+}
+
+#[test]
+fn a_replica_redirects_readers_of_moved_keys() {
+    for kinds in ["ccc", "vcc"] {
+        let nodes = start_cluster_with(kinds, 2, &["--repl-diskless-sync-delay", "0"]);
+        let (source, target, mut reader) = (&nodes[0], &nodes[1], nodes[2].server.client());
+        assert_eq!(source.run("MSET {bar}moved 1 {bar}left 2"), Reply::ok());
+        reader.wait_for("DBSIZE", &Reply::Integer(2));
+        move_key(source, target, "{bar}moved");
+        reader.wait_for("DBSIZE", &Reply::Integer(1));
+        let to_primary = format!("MOVED 5061 {}", source.address());
+        assert_eq!(reader.run("GET {bar}moved").error(), to_primary);
+        assert_eq!(reader.run("READONLY"), Reply::ok());
+        assert_eq!(reader.run("GET {bar}moved").error(), format!("ASK 5061 {}", target.address()));
+        assert_eq!(reader.run("GET {bar}left"), Reply::bulk("2"));
+        assert!(reader.run("MGET {bar}moved {bar}left").error().starts_with("TRYAGAIN"));
+        assert_eq!(reader.run("SET {bar}moved 3").error(), to_primary);
+        assert_eq!(source.run("CLUSTER SETSLOT 5061 STABLE"), Reply::ok());
+        reader.wait_for("EXISTS {bar}moved", &Reply::Integer(0));
+    }
+}
+
+#[test]
+fn a_replica_leaves_without_its_functions() {
+    let mut nodes = start_cluster_with("ccc", 1, &["--repl-diskless-sync-delay", "0"]);
+    let code = "#!lua name=library\nredis.register_function('answer', function() return 42 end)";
+    assert_eq!(nodes[0].server.client().command(&["FUNCTION", "LOAD", code]), Reply::bulk("library"));
+    let library_count = |node: &Node| node.run("FUNCTION LIST").items().len();
+    for (node, line) in nodes[1..].iter_mut().zip(["CLUSTER RESET", "CLUSTER REPLICATE NO ONE"]) {
+        wait_until("the replica has the library", || library_count(node) == 1);
+        assert_eq!(node.run(line), Reply::ok());
+        assert_eq!(library_count(node), 0, "{line}");
+        node.server.kill();
+        node.restart();
+        assert_eq!(library_count(node), 0, "{line}, and a restart");
+    }
 }
 
 #[test]

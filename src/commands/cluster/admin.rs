@@ -8,6 +8,7 @@ use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::generic::discard_data_set;
 use crate::engine::cluster::BUS_PORT_OFFSET;
+use crate::engine::script::library::LibrarySet;
 use crate::engine::session::BlockedOn;
 use crate::engine::slot_change::SlotChangeWait;
 use crate::execution::context::{CommandResult, Cx};
@@ -54,6 +55,19 @@ fn has_keys(cx: &mut Cx<'_>) -> bool {
     SlotId::all().any(|slot| cx.keyspace.slot_len_in_all_databases(slot) > 0)
 }
 
+/// Removes the keys and the function libraries of this replica, and stops the replication. The command must have locked
+/// all slots.
+fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
+    discard_data_set(cx)?;
+    let removed = cx.engine().scripting.libraries.update(|set| {
+        *set = LibrarySet::default();
+        Ok(())
+    });
+    // The keys are gone, so the replication must not continue at its offset, even after an error.
+    cx.engine().become_primary();
+    removed.map_err(|error| ReplyError::Bytes(error.into_bytes()))
+}
+
 /// CLUSTER REPLICATE (node-id | NO ONE)
 pub fn replicate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
@@ -65,8 +79,7 @@ pub fn replicate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         [_, _, no, one] if no.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => {
             if cx.engine().is_replica() {
-                discard_data_set(cx)?;
-                cx.engine().become_primary();
+                become_empty_primary(cx)?;
             }
             administer(cx, |state| {
                 state.replicate_no_one();
@@ -100,10 +113,8 @@ pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         [_, _, _] => return Err(ReplyError::Syntax),
         _ => return Err(cx.unknown_subcommand(args)),
     };
-    let engine = cx.engine();
-    if engine.is_replica() {
-        discard_data_set(cx)?;
-        engine.become_primary();
+    if cx.engine().is_replica() {
+        become_empty_primary(cx)?;
     } else if has_keys(cx) {
         return Err(ReplyError::new("ERR CLUSTER RESET can't be called with master nodes containing keys"));
     }

@@ -1,8 +1,8 @@
 //! CLUSTER SLOTS and CLUSTER SHARDS, from which clients learn where each slot is.
 
 use super::read;
+use crate::cluster::ClusterState;
 use crate::cluster::node::{Node, NodeKey};
-use crate::cluster::{ClusterState, NodeId};
 use crate::config::Config;
 use crate::config::choices::EndpointType;
 use crate::execution::context::{CommandResult, Cx};
@@ -100,18 +100,9 @@ pub fn shards(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let mut reply = ReplyWriter::new(&mut text, cx.reply.protocol);
     let config = cx.config();
     read(cx, |state| {
-        let mut shards: Vec<(NodeId, Vec<NodeKey>)> = Vec::new();
-        // The primary of a shard comes first.
-        let by_role = |wants_primary: bool| state.nodes().filter(move |(_, node)| node.is_primary() == wants_primary);
-        for (key, node) in by_role(true).chain(by_role(false)) {
-            let shard = node.primary.map_or(node.id, |primary| state.node(primary).id);
-            match shards.iter_mut().find(|(id, _)| *id == shard) {
-                Some((_, nodes)) => nodes.push(key),
-                None => shards.push((shard, vec![key])),
-            }
-        }
+        let shards = state.shards();
         reply.array(shards.len());
-        for (_, nodes) in shards {
+        for nodes in shards {
             let ranges = state.node(nodes[0]).slots.ranges();
             reply.map(2);
             reply.bulk_text("slots");
