@@ -2,14 +2,19 @@
 //!
 //! [`CountingAllocator`] counts each allocation exactly and at once, because the memory limit needs an exact value. The
 //! counters of jemalloc lag behind, because its threads cache memory. Each thread has its own counter, so counting
-//! costs one load and one store. The memory in use is the sum of all counters. Values that jemalloc does not report are
-//! zero: the server only displays them.
+//! costs one load and one store. The sum of all counters is the exact total, whichever thread frees an allocation.
+//!
+//! The memory limit must ignore the buffers of background jobs. So [`used_bytes`] is the total minus what running jobs
+//! own: the growth of a thread during [`run_job`], and the value of each [`Gauge`]. Both end with their owner, so an
+//! error cannot accumulate.
+//!
+//! Values that jemalloc does not report are zero: the server only displays them.
 
 #![allow(unsafe_code)]
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
 use tikv_jemallocator::Jemalloc;
 
@@ -40,98 +45,194 @@ pub fn round_up_size(size: usize) -> usize {
     }
 }
 
-/// Number of counters. Each thread gets its own counter while there are free ones.
-const COUNTER_COUNT: usize = 128;
-/// Counter of all threads that found no free counter.
-const SHARED_COUNTER: usize = COUNTER_COUNT - 1;
-/// Counter of all memory that background work allocates.
-const BACKGROUND_COUNTER: usize = COUNTER_COUNT - 2;
+/// Number of counters. Each living thread has its own counter while there are free ones.
+const COUNTER_COUNT: usize = 512;
+/// Counter of all threads that have no counter of their own.
+const SHARED_COUNTER: usize = 0;
 const NO_COUNTER: usize = usize::MAX;
+/// Value of `job_start_bytes` while the thread runs no job.
+const NO_JOB: i64 = i64::MAX;
 
-/// The counter of one thread, in bytes, on its own cache line. It may be negative, because a thread may free memory
-/// that another thread allocated.
+/// The counter of one thread, on its own cache line. When the thread ends, the next thread continues from its value.
 #[repr(align(128))]
-struct ThreadCounter(AtomicI64);
+struct ThreadCounter {
+    /// Allocated minus freed bytes. It may be negative, because a thread may free memory that another thread allocated.
+    bytes: AtomicI64,
+    /// Value of `bytes` when the running job began. Everything above it belongs to the job.
+    job_start_bytes: AtomicI64,
+    is_taken: AtomicBool,
+}
 
-static THREAD_COUNTERS: [ThreadCounter; COUNTER_COUNT] = [const { ThreadCounter(AtomicI64::new(0)) }; COUNTER_COUNT];
-static COUNTERS_ASSIGNED: AtomicUsize = AtomicUsize::new(0);
+static THREAD_COUNTERS: [ThreadCounter; COUNTER_COUNT] = [const {
+    ThreadCounter {
+        bytes: AtomicI64::new(0),
+        job_start_bytes: AtomicI64::new(NO_JOB),
+        is_taken: AtomicBool::new(false),
+    }
+}; COUNTER_COUNT];
+/// Highest index of a counter that was ever taken.
+static LAST_COUNTER: AtomicUsize = AtomicUsize::new(SHARED_COUNTER);
+/// Sum of all gauges.
+static GAUGE_BYTES: AtomicI64 = AtomicI64::new(0);
+/// Part of the total that [`count_mapping`] has added.
+static MAPPED_BYTES: AtomicI64 = AtomicI64::new(0);
 
 thread_local! {
     static COUNTER_INDEX: Cell<usize> = const { Cell::new(NO_COUNTER) };
+    static COUNTER_RELEASE: CounterRelease = const { CounterRelease };
+    /// Sum of the bytes that this thread has added to gauges in [`Gauge::measure`].
+    static MEASURED_BYTES: Cell<i64> = const { Cell::new(0) };
+}
+
+/// Guard that releases the counter of a thread when the thread ends.
+struct CounterRelease;
+
+impl Drop for CounterRelease {
+    fn drop(&mut self) {
+        THREAD_COUNTERS[COUNTER_INDEX.replace(SHARED_COUNTER)].is_taken.store(false, Ordering::Release);
+    }
 }
 
 #[inline]
-fn thread_counter() -> usize {
-    COUNTER_INDEX.with(|cell| match cell.get() {
-        NO_COUNTER => {
-            let index = COUNTERS_ASSIGNED.fetch_add(1, Ordering::Relaxed);
-            let index = if index < BACKGROUND_COUNTER { index } else { SHARED_COUNTER };
-            cell.set(index);
-            index
-        }
+fn counter_index() -> usize {
+    match COUNTER_INDEX.get() {
+        NO_COUNTER => take_counter(),
         index => index,
-    })
+    }
+}
+
+#[cold]
+fn take_counter() -> usize {
+    // The registration of the guard may allocate. It fails if the thread is ending.
+    COUNTER_INDEX.set(SHARED_COUNTER);
+    if COUNTER_RELEASE.try_with(|_| ()).is_ok()
+        && let Some(index) = (SHARED_COUNTER + 1..COUNTER_COUNT)
+            .find(|index| !THREAD_COUNTERS[*index].is_taken.swap(true, Ordering::Acquire))
+    {
+        LAST_COUNTER.fetch_max(index, Ordering::Relaxed);
+        COUNTER_INDEX.set(index);
+    }
+    COUNTER_INDEX.get()
 }
 
 #[inline]
 fn add_to_counter(bytes: i64) {
-    let index = thread_counter();
-    let counter = &THREAD_COUNTERS[index].0;
-    if index < BACKGROUND_COUNTER {
-        counter.store(counter.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
-    } else {
+    let index = counter_index();
+    let counter = &THREAD_COUNTERS[index].bytes;
+    if index == SHARED_COUNTER {
         counter.fetch_add(bytes, Ordering::Relaxed);
+    } else {
+        counter.store(counter.load(Ordering::Relaxed) + bytes, Ordering::Relaxed);
     }
 }
 
-fn counter_bytes(index: usize) -> i64 {
-    THREAD_COUNTERS[index].0.load(Ordering::Relaxed)
+/// Counts anonymous memory that does not come from the allocator. `bytes` is negative if the memory is unmapped.
+pub fn count_mapping(bytes: i64) {
+    MAPPED_BYTES.fetch_add(bytes, Ordering::Relaxed);
+    add_to_counter(bytes);
 }
 
-/// Returns the bytes that the process has allocated and not freed, without those of background work. Costs a few
+/// Returns the total, and the part of it that running jobs own.
+fn total_and_job_bytes() -> (i64, i64) {
+    let (mut total, mut owned) = (0, GAUGE_BYTES.load(Ordering::Relaxed).max(0));
+    for counter in &THREAD_COUNTERS[..=LAST_COUNTER.load(Ordering::Relaxed)] {
+        let bytes = counter.bytes.load(Ordering::Relaxed);
+        total += bytes;
+        owned += bytes - bytes.min(counter.job_start_bytes.load(Ordering::Relaxed));
+    }
+    (total, owned)
+}
+
+/// Returns the bytes that the process has allocated and not freed, without those of running jobs. Costs a few
 /// nanoseconds per thread.
 pub fn used_bytes() -> u64 {
-    let seen = COUNTERS_ASSIGNED.load(Ordering::Relaxed).min(BACKGROUND_COUNTER);
-    let sum: i64 = (0..seen).map(counter_bytes).sum();
-    (sum + counter_bytes(SHARED_COUNTER)).max(0) as u64
+    let (total, owned) = total_and_job_bytes();
+    (total - owned).max(0) as u64
 }
 
-/// Returns the bytes that background work has allocated and not freed.
+/// Returns the bytes that running jobs own.
 pub fn background_bytes() -> u64 {
-    counter_bytes(BACKGROUND_COUNTER).max(0) as u64
+    total_and_job_bytes().1 as u64
 }
 
-/// Counts this thread's allocations as background memory from now on. For threads that hold only temporary buffers,
-/// which must not count against the limit of the data set.
-pub fn use_background_counter() {
-    COUNTER_INDEX.with(|cell| cell.set(BACKGROUND_COUNTER));
-}
-
-/// Runs `work` and counts its allocations as background memory. Use this if a background thread will free the memory
-/// (see [`use_background_counter`]). Then allocating and freeing change the same counter.
-pub fn count_as_background<R>(work: impl FnOnce() -> R) -> R {
-    /// Restores the thread's counter, also after a panic.
-    struct Restore(usize);
-    impl Drop for Restore {
+/// Runs a background job. Until it ends, [`used_bytes`] ignores the memory that it has allocated on this thread.
+/// Memory that the job leaves behind counts afterwards.
+///
+/// The job should free its buffers on this thread. Otherwise [`used_bytes`] is too low until the job ends.
+pub fn run_job<R>(job: impl FnOnce() -> R) -> R {
+    /// Ends the job, also after a panic.
+    struct JobEnd(&'static ThreadCounter);
+    impl Drop for JobEnd {
         fn drop(&mut self) {
-            COUNTER_INDEX.set(self.0);
+            self.0.job_start_bytes.store(NO_JOB, Ordering::Relaxed);
         }
     }
-    let _restore = Restore(COUNTER_INDEX.replace(BACKGROUND_COUNTER));
-    work()
+    let index = counter_index();
+    if index == SHARED_COUNTER || is_in_job() {
+        return job();
+    }
+    let counter = &THREAD_COUNTERS[index];
+    counter.job_start_bytes.store(counter.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
+    let _end = JobEnd(counter);
+    job()
 }
 
-/// Counts all present background memory as used memory. Call this while no background work runs, after a normal
-/// thread has freed memory of background threads. Otherwise [`used_bytes`] would stay too low by this amount.
-pub fn reset_background_counter() {
-    let bytes = THREAD_COUNTERS[BACKGROUND_COUNTER].0.swap(0, Ordering::Relaxed);
-    THREAD_COUNTERS[SHARED_COUNTER].0.fetch_add(bytes, Ordering::Relaxed);
+/// Does nothing. The threads of the journal need no gauge, because they keep no buffers.
+pub fn use_background_counter() {}
+
+/// Returns true if this thread is in [`run_job`].
+pub fn is_in_job() -> bool {
+    THREAD_COUNTERS[counter_index()].job_start_bytes.load(Ordering::Relaxed) != NO_JOB
 }
 
 /// Returns the bytes that this thread has allocated minus those that it has freed. Only differences are meaningful.
 #[inline]
 pub fn thread_bytes() -> i64 {
-    THREAD_COUNTERS[thread_counter()].0.load(Ordering::Relaxed)
+    THREAD_COUNTERS[counter_index()].bytes.load(Ordering::Relaxed) - MEASURED_BYTES.get()
+}
+
+/// Size of background memory that belongs to no single thread. [`used_bytes`] ignores this many bytes until the gauge
+/// is dropped.
+#[derive(Default)]
+pub struct Gauge {
+    bytes: AtomicI64,
+}
+
+impl Gauge {
+    pub fn set(&mut self, bytes: u64) {
+        self.add(bytes as i64 - self.bytes.load(Ordering::Relaxed));
+    }
+
+    /// Runs `work`, and adds what it allocates to the gauge, minus what it frees. This changes neither [`thread_bytes`]
+    /// nor the memory of this thread's job.
+    pub fn measure<R>(&self, work: impl FnOnce() -> R) -> R {
+        let before = thread_bytes();
+        let result = work();
+        let bytes = thread_bytes() - before;
+        if bytes != 0 {
+            self.add(bytes);
+            MEASURED_BYTES.set(MEASURED_BYTES.get() + bytes);
+            if is_in_job() {
+                THREAD_COUNTERS[counter_index()].job_start_bytes.fetch_add(bytes, Ordering::Relaxed);
+            }
+        }
+        result
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed).max(0) as u64
+    }
+
+    fn add(&self, bytes: i64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        GAUGE_BYTES.fetch_add(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Gauge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 /// Names that [`read_mallctl`] accepts. Each value must have the type `usize`.
@@ -213,7 +314,7 @@ fn allocated_bytes() -> u64 {
     stats::allocated::read().unwrap_or(0) as u64
 }
 
-/// Memory according to the allocator's own counters, in bytes.
+/// Memory according to the allocator's own counters, in bytes. Includes the memory of [`count_mapping`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllocatorStats {
     /// Allocated and not freed.
@@ -225,10 +326,11 @@ pub struct AllocatorStats {
 }
 
 pub fn allocator_stats() -> AllocatorStats {
+    let mapped_bytes = MAPPED_BYTES.load(Ordering::Relaxed) as u64;
     AllocatorStats {
-        allocated_bytes: allocated_bytes(),
-        active_bytes: stats::active::read().unwrap_or(0) as u64,
-        resident_bytes: stats::resident::read().unwrap_or(0) as u64,
+        allocated_bytes: allocated_bytes() + mapped_bytes,
+        active_bytes: stats::active::read().unwrap_or(0) as u64 + mapped_bytes,
+        resident_bytes: stats::resident::read().unwrap_or(0) as u64 + mapped_bytes,
     }
 }
 
@@ -293,21 +395,38 @@ mod tests {
             thread_bytes() - before
         });
         assert_eq!(freed_elsewhere.join().unwrap(), -1280);
-        let background = std::thread::spawn(|| {
-            use_background_counter();
-            // Other tests change and reset this counter at the same time.
-            (0..100).any(|_| {
-                let before = counter_bytes(BACKGROUND_COUNTER);
-                let _kept = std::hint::black_box(Vec::<u8>::with_capacity(1 << 20));
-                counter_bytes(BACKGROUND_COUNTER) - before >= 1 << 20
-            })
+    }
+
+    /// Returns the memory of this thread's job.
+    fn job_bytes() -> i64 {
+        let counter = &THREAD_COUNTERS[counter_index()];
+        counter.bytes.load(Ordering::Relaxed).saturating_sub(counter.job_start_bytes.load(Ordering::Relaxed)).max(0)
+    }
+
+    #[test]
+    fn a_job_owns_its_memory_only_while_it_runs() {
+        let kept = run_job(|| {
+            let kept = Vec::<u8>::with_capacity(1 << 20);
+            let gauge = Gauge::default();
+            let shared = gauge.measure(|| Vec::<u8>::with_capacity(1 << 20));
+            assert_eq!(run_job(job_bytes), 1 << 20);
+            assert_eq!(gauge.bytes(), 1 << 20);
+            gauge.measure(|| drop(shared));
+            assert_eq!((job_bytes(), gauge.bytes()), (1 << 20, 0));
+            assert!(background_bytes() >= 1 << 20);
+            kept
         });
-        assert!(background.join().unwrap());
-        let before = thread_bytes();
-        let kept = count_as_background(|| Vec::<u8>::with_capacity(1 << 20));
-        assert_eq!(thread_bytes(), before);
-        count_as_background(|| drop(kept));
-        assert_eq!(thread_bytes(), before);
+        assert_eq!((job_bytes(), is_in_job()), (0, false));
+        drop(kept);
+        assert!(std::panic::catch_unwind(|| run_job(|| panic!("a test"))).is_err());
+        assert!(!is_in_job());
+    }
+
+    #[test]
+    fn the_counter_of_an_ended_thread_is_used_again() {
+        for _ in 0..2 * COUNTER_COUNT {
+            assert_ne!(std::thread::spawn(counter_index).join().unwrap(), SHARED_COUNTER);
+        }
     }
 
     #[test]

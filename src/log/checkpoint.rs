@@ -196,6 +196,7 @@ pub struct Checkpointer {
     classifier: Arc<dyn EffectClassifier>,
     rebuilder: Box<dyn HistoryRebuilder>,
     key_counter: Arc<dyn LiveKeyCounter>,
+    hasher: KeyHasher,
     compactor: Compactor,
     /// Content of the slot log that is being compacted.
     read_buffer: Vec<u8>,
@@ -214,7 +215,8 @@ impl Checkpointer {
             classifier,
             rebuilder,
             key_counter,
-            compactor: Compactor::new(hasher),
+            compactor: Compactor::new(hasher.clone()),
+            hasher,
             read_buffer: Vec::new(),
         }
     }
@@ -223,6 +225,18 @@ impl Checkpointer {
     /// [`Tablespace::free_unused_space`]. After an error, the slot logs keep the changes that were already published,
     /// and the checkpoint can be repeated. If the pacer cancels the checkpoint, the error is `Interrupted`.
     pub fn run(
+        &mut self,
+        options: &CheckpointOptions<'_>,
+        source: &dyn JournalSource,
+        pacer: &mut dyn Pacer,
+    ) -> io::Result<CheckpointOutcome> {
+        let outcome = self.move_records(options, source, pacer);
+        // The buffers would count as data until the next checkpoint.
+        (self.compactor, self.read_buffer) = (Compactor::new(self.hasher.clone()), Vec::new());
+        outcome
+    }
+
+    fn move_records(
         &mut self,
         options: &CheckpointOptions<'_>,
         source: &dyn JournalSource,

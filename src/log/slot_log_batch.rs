@@ -366,6 +366,7 @@ impl SlotLogBatch<'_> {
             std::mem::replace(&mut self.base_version, next)
         };
         self.writer.journal_bounds = journal;
+        self.writer.positions_memory.set(self.base_version.positions_bytes());
         self.changes.clear();
         self.allocated.clear();
         self.added_bytes = 0;

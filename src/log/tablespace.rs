@@ -31,6 +31,7 @@ use super::slot_log_reader::{SlotFault, SlotFaultCause};
 use super::storage::{Storage, StorageFile};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::lock_order::{LockRank, OrderedMutex};
+use crate::base::memory::{Gauge, size_class};
 
 const MAGIC: &[u8; 8] = b"CAIRNTBL";
 /// Format version of the tablespace files.
@@ -116,6 +117,14 @@ impl TablespaceVersion {
         existing_logs(&self.slot_logs)
     }
 
+    /// Returns the allocated bytes of all [`SlotLog`]s.
+    pub(super) fn positions_bytes(&self) -> u64 {
+        // An `Arc` has two counters.
+        let log_bytes = size_class(size_of::<(usize, usize, SlotLog)>());
+        let bytes = |(_, log): (_, &SlotLog)| log_bytes + size_class(log.extents.capacity() * size_of::<Extent>());
+        self.slot_logs().map(bytes).sum::<usize>() as u64
+    }
+
     /// Returns the fault if a file with extents of this slot cannot be used. Does not read the log.
     pub fn file_fault(&self, slot: SlotId) -> Option<SlotFault> {
         self.slot_log(slot).extents.iter().find_map(|extent| self.usable_file(slot, *extent).err())
@@ -191,6 +200,8 @@ pub(super) struct TablespaceWriter {
     /// Files whose header and name are not durable yet.
     pub(super) new_files: Vec<u32>,
     pub(super) journal_bounds: JournalBounds,
+    /// Memory for the positions of the slot logs. It grows during checkpoints, and that must not evict keys.
+    pub(super) positions_memory: Gauge,
 }
 
 /// The slot logs in a directory.
@@ -277,6 +288,8 @@ impl Tablespace {
         let (number, journal_bounds) = (manifest.number, manifest.journal.clone());
         let files = Arc::new(files);
         let version = TablespaceVersion::new(manifest, files.clone());
+        let mut positions_memory = Gauge::default();
+        positions_memory.set(version.positions_bytes());
         let writer = TablespaceWriter {
             free_space: space,
             retired_extents: VecDeque::new(),
@@ -285,6 +298,7 @@ impl Tablespace {
             next_file,
             new_files: Vec::new(),
             journal_bounds: journal_bounds.clone(),
+            positions_memory,
         };
         let writer = OrderedMutex::new(LockRank::TablespaceWriter, writer);
         let tablespace = Tablespace { storage, current: RwLock::new(Arc::new(version)), writer };

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::snapshot::{SnapshotFile, SnapshotStats};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::base::memory;
+use crate::base::memory::Gauge;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::log::checkpoint::Pacer;
@@ -54,11 +54,17 @@ pub(super) struct SlotCopier {
     engine: Arc<Engine>,
     seen_slots: SeenSlots,
     copies: Mutex<Vec<SlotCopy>>,
+    memory: Gauge,
 }
 
 impl SlotCopier {
     pub fn new(engine: &Arc<Engine>) -> SlotCopier {
-        SlotCopier { engine: engine.clone(), seen_slots: SeenSlots::default(), copies: Mutex::default() }
+        SlotCopier {
+            engine: engine.clone(),
+            seen_slots: SeenSlots::default(),
+            copies: Mutex::default(),
+            memory: Gauge::default(),
+        }
     }
 }
 
@@ -68,7 +74,7 @@ impl SlotObserver for SlotCopier {
             return;
         }
         let hasher = self.engine.keyspace.hasher();
-        memory::count_as_background(|| {
+        self.memory.measure(|| {
             let mut copy = SlotCopy::new();
             for (index, db) in slot.dbs() {
                 let mut cursor = 0;
@@ -86,7 +92,7 @@ impl SlotObserver for SlotCopier {
         if !self.seen_slots.contains(id)
             && let Some(db) = slot.db(index)
         {
-            memory::count_as_background(|| self.copies.lock().push(vec![(index, clone_entry(db.entry(at)))]));
+            self.memory.measure(|| self.copies.lock().push(vec![(index, clone_entry(db.entry(at)))]));
         }
     }
 }
@@ -97,16 +103,6 @@ fn clone_entry(entry: EntryRef<'_>) -> Entry {
 
 /// Writes the live data set to the snapshot file `path`, as it is at the time of the call.
 pub fn write_snapshot(
-    engine: &Arc<Engine>,
-    path: &Path,
-    config: &Config,
-    pacer: &mut dyn Pacer,
-) -> Result<SnapshotStats, String> {
-    // Count the allocations as background memory. During a shutdown, this thread may otherwise count them as data.
-    memory::count_as_background(|| write_uncounted(engine, path, config, pacer))
-}
-
-fn write_uncounted(
     engine: &Arc<Engine>,
     path: &Path,
     config: &Config,
@@ -151,6 +147,7 @@ pub(super) fn read_slots(
             add(*db, entry.view())?;
             pacer.pause();
         }
+        copier.memory.measure(|| drop(copies));
         pacer.pause();
     }
     Ok(())

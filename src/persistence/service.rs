@@ -120,10 +120,10 @@ fn log_options(engine: &Engine, config: &Config) -> LogOptions {
     }
 }
 
-/// Returns the result of `work`, or an error if it panics. So clients that wait for the work always get a reply. The
-/// panic hook logs the reason.
-fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err("the thread panicked".into()))
+/// Runs `work` as a background job. Returns an error if it panics. So clients that wait for the work always get a reply.
+/// The panic hook logs the reason.
+fn run_job<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(|| memory::run_job(work))).unwrap_or_else(|_| Err("the thread panicked".into()))
 }
 
 impl PersistenceService {
@@ -224,11 +224,6 @@ impl PersistenceService {
     }
 
     fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        let work = move || {
-            // The memory of background work does not count as part of the data set.
-            memory::use_background_counter();
-            work();
-        };
         let thread = std::thread::Builder::new().name(name.into()).spawn(work)?;
         let mut threads = self.threads.lock();
         threads.retain(|thread| !thread.is_finished());
@@ -307,7 +302,7 @@ impl PersistenceService {
                 }
                 self.tick();
             };
-            if catch_unwind(AssertUnwindSafe(work)).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| memory::run_job(work))).is_err() {
                 self.fail_task(task);
             }
         }
@@ -606,7 +601,7 @@ impl PersistenceService {
         changes: u64,
     ) {
         let service = self.clone();
-        if let Err(error) = self.spawn("snapshot", move || service.finish_save(catch_panic(work), changes)) {
+        if let Err(error) = self.spawn("snapshot", move || service.finish_save(run_job(work), changes)) {
             self.finish_save(Err(format!("cannot start a thread: {error}")), changes);
         }
     }
@@ -630,7 +625,7 @@ impl PersistenceService {
                     full_sync::run_full_sync(&service.engine, &to_make, &mut pacer);
                     Ok(())
                 };
-                if catch_panic(work).is_err() {
+                if run_job(work).is_err() {
                     service.engine.replication.replicas.full_syncs.finish(&to_make, false);
                 }
             });
@@ -645,7 +640,7 @@ impl PersistenceService {
         let _data_set = self.data_set_lock.lock_shared();
         let config = self.engine.config.load();
         let path = self.snapshot_path(&config);
-        catch_panic(|| live_snapshot::write_snapshot(&self.engine, &path, &config, pacer))
+        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, pacer))
     }
 
     /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it

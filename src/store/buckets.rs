@@ -22,6 +22,7 @@ use memmap2::MmapMut;
 
 use super::entry::{Entry, EntryRef};
 use super::lazyfree;
+use crate::base::memory;
 
 pub(super) const BUCKET_WORDS: usize = 8;
 pub(super) const CACHE_LINE_BYTES: usize = 64;
@@ -90,6 +91,7 @@ impl Buckets {
         }
         let bytes = count as usize * size_of::<Bucket>();
         let first = if bytes >= MMAP_BYTES_MIN {
+            memory::count_mapping(bytes as i64);
             match MmapMut::map_anon(bytes) {
                 // The map is not dropped here: `Buckets::drop` unmaps the memory by address and length.
                 Ok(map) => NonNull::new(std::mem::ManuallyDrop::new(map).as_mut_ptr().cast()),
@@ -382,6 +384,7 @@ impl Drop for Buckets {
                 let piece_bytes = MUNMAP_CHUNK_BYTES.min(bytes - start);
                 // SAFETY: `with_count` mapped this range. Each piece is unmapped once.
                 unsafe { libc::munmap(first.cast::<u8>().add(start).cast(), piece_bytes) };
+                memory::count_mapping(-(piece_bytes as i64));
                 lazyfree::yield_if_due();
             }
         } else {

@@ -14,6 +14,7 @@ use super::entry::Entry;
 use super::entry_table::CURSOR_END;
 use super::slot::Db;
 use crate::base::hash::KeyHasher;
+use crate::base::memory;
 use crate::base::time_slice::TimeSlice;
 
 /// Entries of at least this many bytes are always freed in the background.
@@ -134,6 +135,10 @@ impl LazyFreeQueue {
     }
 
     fn push_sized(&self, garbage: Garbage, bytes: u64) {
+        // No client waits for a background job, and a job must free its memory on its own thread.
+        if memory::is_in_job() {
+            return drop(garbage);
+        }
         self.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.queue.lock().garbage.push((garbage, bytes));
         self.not_empty.notify_one();

@@ -6,8 +6,8 @@ use std::io::Read;
 use std::sync::Arc;
 
 use super::{PersistenceService, SNAPSHOT_PERCENT, log_options};
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::base::{clock, memory};
 use crate::engine::effect::EffectSink;
 use crate::engine::persistence_state::JobKind;
 use crate::log::checkpoint::Pacer;
@@ -67,8 +67,6 @@ impl PersistenceService {
                 loaded
             }
         };
-        // This thread has freed the buffers of the old log.
-        memory::reset_background_counter();
         drop(progress_logger);
         engine.persistence.end_loading();
         let (imported, selected) = loaded?;

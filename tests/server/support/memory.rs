@@ -5,8 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Largest allowed difference. The two values are not from the same moment, and a background thread may free memory
-/// that a worker allocated.
+/// Largest allowed difference. The two values are not from the same moment.
 const TOLERANCE_BYTES: i64 = 4 << 20;
 /// The values are compared again if they differ, because the server may still free memory.
 const ATTEMPTS: usize = 20;
