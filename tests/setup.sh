@@ -31,6 +31,7 @@ if [[ $purpose == test ]]; then
     need npm npm
     need python3 python3
     need ps procps
+    need prlimit util-linux
     need ip iproute2              # network namespaces for the nodes of a cluster
     if [[ $(id -u) == 0 ]]; then
         need mkfs.ext4 e2fsprogs  # for the test of a full disk

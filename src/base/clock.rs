@@ -3,6 +3,8 @@
 //! It has two clocks: Unix time in milliseconds or microseconds, and a monotonic tick counter for durations. The tick
 //! counter is fast enough to be read for every command.
 
+#![allow(unsafe_code)]
+
 use std::sync::LazyLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -42,8 +44,19 @@ pub fn unix_ms() -> u64 {
 }
 
 /// Returns a Unix time in milliseconds that never decreases: the time of the first call plus the time since then.
-/// Changes of the system clock have no effect.
+/// Changes of the system clock have no effect. Time in which the machine is suspended counts, so a lease ends in time.
 pub fn steady_ms() -> u64 {
-    static START: LazyLock<(u64, Ticks)> = LazyLock::new(|| (unix_ms(), ticks()));
-    START.0 + ticks().nanos_since(START.1) / 1_000_000
+    static START: LazyLock<(u64, u64)> = LazyLock::new(|| (unix_us(), kernel_ns(libc::CLOCK_BOOTTIME)));
+    let (start_us, start_ns) = *START;
+    (start_us + kernel_ns(libc::CLOCK_BOOTTIME).saturating_sub(start_ns) / 1000) / 1000
+}
+
+/// Returns the value of a clock of the kernel in nanoseconds.
+#[inline]
+fn kernel_ns(clock: libc::clockid_t) -> u64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is to a live, writable timespec.
+    let outcome = unsafe { libc::clock_gettime(clock, &mut time) };
+    assert_eq!(outcome, 0, "the kernel has no clock {clock}");
+    time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }

@@ -4,6 +4,7 @@
 pub mod clock;
 pub mod crc64;
 pub mod digest;
+pub mod directory;
 pub mod double;
 pub mod glob;
 pub mod hash;
@@ -13,6 +14,7 @@ pub mod long_double;
 pub mod lzf;
 pub mod memory;
 pub mod number;
+pub mod open_files;
 pub mod process;
 pub mod process_title;
 pub mod quoting;

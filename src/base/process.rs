@@ -8,8 +8,16 @@
 use std::fs;
 use std::io;
 
-/// Size of a memory page, the unit of `/proc/self/statm`.
-const PAGE_BYTES: u64 = 4096;
+/// Returns the size of a memory page. It is 4 KiB on x86-64, and up to 64 KiB on ARM and POWER.
+pub fn page_bytes() -> usize {
+    // SAFETY: the call has no preconditions. Linux always knows this value.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+}
+
+/// Returns true if a process with this id exists.
+pub fn exists(id: u32) -> bool {
+    fs::exists(format!("/proc/{id}")).unwrap_or(true)
+}
 
 /// Restricts the calling thread to one CPU.
 pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
@@ -46,26 +54,6 @@ pub fn set_sched_slice(nanos: u64) -> io::Result<()> {
         libc::syscall(libc::SYS_sched_setattr, THIS_THREAD, &attributes, NO_FLAGS)
     };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-}
-
-/// Raises the limit of open files to `wanted`, or as far as the system allows. Returns the limit that is now in force.
-pub fn raise_open_files_limit(wanted: u64) -> io::Result<u64> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the pointer is to a live, writable rlimit.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    if limit.rlim_cur >= wanted {
-        return Ok(limit.rlim_cur);
-    }
-    let raised = libc::rlimit { rlim_cur: wanted, rlim_max: limit.rlim_max.max(wanted) };
-    // SAFETY: the pointer is to a live rlimit.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raised) } == 0 {
-        return Ok(wanted);
-    }
-    let raised = libc::rlimit { rlim_cur: wanted.min(limit.rlim_max), rlim_max: limit.rlim_max };
-    // SAFETY: as above.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raised) } == 0 { Ok(raised.rlim_cur) } else { Ok(limit.rlim_cur) }
 }
 
 /// Moves the server to the background: forks, ends the parent process and continues in the child without a terminal. A
@@ -106,8 +94,9 @@ pub struct ResidentMemory {
 
 pub fn resident_memory() -> ResidentMemory {
     let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let bytes =
-        |field| statm.split(' ').nth(field).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * PAGE_BYTES;
+    let bytes = |field| {
+        statm.split(' ').nth(field).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * page_bytes() as u64
+    };
     // All resident pages, and the resident pages of files.
     let (all_bytes, file_bytes) = (bytes(1), bytes(2));
     ResidentMemory { anonymous_bytes: all_bytes.saturating_sub(file_bytes), file_bytes }

@@ -90,11 +90,7 @@ impl EffectSink for Journal {
     }
 
     fn stop_reason(&self) -> Option<String> {
-        match self.state() {
-            JournalState::Running => None,
-            JournalState::Full => Some("No space left on device".into()),
-            JournalState::Failed(reason) => Some(reason),
-        }
+        self.state().stop_reason()
     }
 
     fn has_failed(&self) -> bool {

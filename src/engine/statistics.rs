@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::Engine;
 use crate::base::{clock, random};
 use crate::metrics::latency::LatencyEvents;
 use crate::metrics::rates::{RateMetric, Rates};
@@ -69,5 +70,13 @@ impl Statistics {
         } else if codes.len() < CODES_MAX {
             codes.insert(code.to_owned(), 1);
         }
+    }
+}
+
+impl Engine {
+    /// Returns the number of connections that the cluster bus needs: one to each other node, and one from it. As in
+    /// Redis, they count towards `maxclients`.
+    pub fn bus_link_count(&self) -> usize {
+        self.cluster.read(|state| 2 * (state.nodes().count() - 1)).unwrap_or(0)
     }
 }

@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use super::storage::{Mapping, PageAccess, Storage, StorageFile};
+use super::storage::{Mapping, PageAccess, Storage, StorageFile, UNLIMITED_BYTES};
 use super::store_faults;
+use crate::base::{directory, process};
 
-const PAGE_BYTES: usize = 4096;
 /// Unit of `st_blocks`. It does not depend on the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -30,9 +30,9 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the directory at `path`, and creates it if necessary.
+    /// Opens the directory at `path`, and creates it if necessary. Its name is then durable.
     pub fn open(path: &Path) -> io::Result<Disk> {
-        fs::create_dir_all(path)?;
+        directory::create(path)?;
         Ok(Disk { directory: File::open(path)?, is_writable: true })
     }
 
@@ -68,19 +68,40 @@ impl Disk {
         Ok(Arc::new(DiskFile { file: self.open_at(name, flags)?, is_writable: self.is_writable }))
     }
 
-    fn file_system_status(&self) -> io::Result<libc::statvfs> {
+    fn space(&self) -> io::Result<Space> {
         // SAFETY: the struct is plain data, and the call fills it. The descriptor is open.
-        unsafe {
+        let (outcome, status) = unsafe {
             let mut status: libc::statvfs = std::mem::zeroed();
-            if libc::fstatvfs(self.directory.as_raw_fd(), &mut status) != 0 {
-                return Err(io::Error::last_os_error());
-            }
-            Ok(status)
+            (libc::fstatvfs(self.directory.as_raw_fd(), &mut status), status)
+        };
+        match check_syscall(outcome) {
+            Ok(()) => Ok(Space::from_blocks(status.f_frsize, status.f_blocks, status.f_bavail)),
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Space::UNLIMITED),
+            Err(error) => Err(error),
         }
     }
 
     fn check_writable(&self) -> io::Result<()> {
         if self.is_writable { Ok(()) } else { Err(io::ErrorKind::ReadOnlyFilesystem.into()) }
+    }
+}
+
+/// Size and free space of a file system.
+#[derive(Debug, PartialEq, Eq)]
+struct Space {
+    total_bytes: u64,
+    free_bytes: u64,
+}
+
+impl Space {
+    const UNLIMITED: Space = Space { total_bytes: UNLIMITED_BYTES, free_bytes: UNLIMITED_BYTES };
+
+    fn from_blocks(block_bytes: u64, total_blocks: u64, free_blocks: u64) -> Space {
+        let bytes = |blocks: u64| blocks.saturating_mul(block_bytes).min(UNLIMITED_BYTES);
+        match bytes(total_blocks) {
+            0 => Space::UNLIMITED,
+            total_bytes => Space { total_bytes, free_bytes: bytes(free_blocks) },
+        }
     }
 }
 
@@ -149,17 +170,15 @@ impl Storage for Disk {
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        self.directory.sync_all()
+        directory::sync(&self.directory)
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let status = self.file_system_status()?;
-        Ok(status.f_bavail * status.f_frsize)
+        Ok(self.space()?.free_bytes)
     }
 
     fn total_bytes(&self) -> io::Result<u64> {
-        let status = self.file_system_status()?;
-        Ok(status.f_blocks * status.f_frsize)
+        Ok(self.space()?.total_bytes)
     }
 }
 
@@ -246,7 +265,7 @@ fn populate(address: *mut u8, len: usize, access: PageAccess) -> io::Result<()> 
         // the pages.
         PageAccess::Release => libc::MADV_DONTNEED,
     };
-    let misaligned = address as usize % PAGE_BYTES;
+    let misaligned = address as usize % process::page_bytes();
     // SAFETY: the range lies in a live mapping, whose first byte is at the start of a page. The call loads or unmaps
     // pages, and changes no byte of the file.
     let outcome = unsafe { libc::madvise(address.sub(misaligned).cast(), len + misaligned, advice) };
@@ -267,8 +286,8 @@ mod tests {
     fn a_mapping_shares_the_bytes_of_the_file() {
         let path = std::env::temp_dir().join(format!("cairn-disk-{}", std::process::id()));
         let disk = Disk::open(&path).unwrap();
-        let file = disk.create("one").unwrap();
-        file.write_at(&[0; 8192], 0).unwrap();
+        let (file, page) = (disk.create("one").unwrap(), process::page_bytes());
+        file.write_at(&vec![0; 2 * page], 0).unwrap();
         let mapping = file.map(1 << 20).unwrap();
         // SAFETY: written above, and nobody else has the file.
         unsafe { mapping.bytes_mut(10..13) }.copy_from_slice(b"abc");
@@ -276,13 +295,13 @@ mod tests {
         file.read_at(&mut read, 10).unwrap();
         assert_eq!(&read, b"abc");
         file.write_at(b"x", 11).unwrap();
-        mapping.populate(0..8192).unwrap();
-        mapping.populate_for_write(4096..8192).unwrap();
-        mapping.release_pages(0..8192);
+        mapping.populate(0..2 * page).unwrap();
+        mapping.populate_for_write(page..2 * page).unwrap();
+        mapping.release_pages(0..2 * page);
         // SAFETY: as above.
         assert_eq!(unsafe { mapping.bytes(10..13) }, b"axc");
         // After the end of the file there is nothing to read. This must be an error.
-        assert!(mapping.populate(8192..16384).is_err());
+        assert!(mapping.populate(2 * page + 1..4 * page).is_err());
         file.sync().unwrap();
         assert_eq!(disk.file_names().unwrap(), ["one"]);
         assert!(file.disk_bytes().unwrap() >= 8192 && disk.free_bytes().unwrap() > 0);
@@ -300,6 +319,18 @@ mod tests {
         assert!(only.create("new").is_err() && only.remove("two").is_err() && only.rename("two", "one").is_err());
         disk.remove("two").unwrap();
         fs::remove_dir(&path).unwrap();
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_not_full() {
+        let sizeless = Disk::read_only(Path::new("/proc")).unwrap();
+        assert_eq!(
+            (sizeless.total_bytes().unwrap(), sizeless.free_bytes().unwrap()),
+            (UNLIMITED_BYTES, UNLIMITED_BYTES)
+        );
+        assert_eq!(Space::from_blocks(0, 100, 50), Space::UNLIMITED);
+        assert_eq!(Space::from_blocks(4096, u64::MAX, u64::MAX), Space::UNLIMITED);
+        assert_eq!(Space::from_blocks(512, 100, 0), Space { total_bytes: 51_200, free_bytes: 0 });
     }
 
     #[test]

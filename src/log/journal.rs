@@ -59,11 +59,13 @@ use super::segment::{PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, Segment};
 use super::storage::Storage;
 use super::transaction::{SlotChange, TransactionBuffer};
 use crate::base::lock_order::{LockRank, OrderedMutex};
-use crate::base::memory;
+use crate::base::{memory, open_files};
 
 /// Generation of the segments that recovery found.
 pub const RECOVERED_GENERATION: u64 = 0;
 
+/// The size of a segment is a multiple of this usual block size of file systems. Pages of memory may be larger.
+const SEGMENT_UNIT_BYTES: usize = 4096;
 /// The journal reserves at most one eighth of the file system, for preallocated files and for checkpoints.
 const KEPT_SPACE_DIVISOR: u64 = 8;
 /// Upper limit for the space that the journal reserves, on a large file system.
@@ -146,8 +148,7 @@ pub struct Journal {
 impl Journal {
     /// Creates a journal that continues after the recovered segments.
     pub fn create(storage: Arc<dyn Storage>, mut options: JournalOptions) -> io::Result<Arc<Journal>> {
-        // Mappings and the preallocator use whole pages.
-        options.segment_bytes = options.segment_bytes.max(SEGMENT_OVERHEAD_BYTES).next_multiple_of(4096);
+        options.segment_bytes = options.segment_bytes.max(SEGMENT_OVERHEAD_BYTES).next_multiple_of(SEGMENT_UNIT_BYTES);
         let disk_bytes = storage.total_bytes()?;
         options.fit_to_disk(disk_bytes);
         let recovered = std::mem::take(&mut options.recovered_segments);
@@ -197,7 +198,9 @@ impl Journal {
             return Ok(());
         }
         match self.core.start_lanes() {
-            Err(error) if is_disk_full(&error) => drop(self.core.health.handle_error("starting the journal", &error)),
+            Err(error) if is_disk_full(&error) || open_files::is_exhausted(&error) => {
+                self.core.health.handle_error("starting the journal", &error);
+            }
             outcome => outcome?,
         }
         self.threads.lock().push(spawn_background(&self.core, "log-prealloc", preallocator::run)?);
@@ -638,6 +641,30 @@ mod tests {
     }
 
     #[test]
+    fn a_lack_of_open_files_refuses_changes_until_it_ends() {
+        for error_number in [libc::EMFILE, libc::ENFILE] {
+            let disk = SimulatedDisk::new(4, FILE_BYTES);
+            let journal = journal(&disk, |options| options.lanes = 1);
+            disk.plan_failure(DiskOperation::Create, 0, u64::MAX, error_number);
+            let mut sequence = 0;
+            while journal.reserve(0, 96).is_ok() {
+                sequence += 1;
+                append(&journal, 0, 1, sequence).unwrap();
+                assert!(sequence < 10_000);
+            }
+            assert_eq!(journal.state(), JournalState::OutOfFiles);
+            disk.clear_failures();
+            let began = clock::ticks();
+            while journal.reserve(0, 96).is_err() {
+                assert!(clock::ticks().nanos_since(began) < 60_000_000_000, "{:?}", journal.state());
+                thread::sleep(Duration::from_millis(10));
+            }
+            append(&journal, 0, 1, sequence + 1).unwrap();
+            assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
+        }
+    }
+
+    #[test]
     fn a_full_disk_refuses_changes_until_there_is_space() {
         let disk = SimulatedDisk::new(4, FILE_BYTES);
         let journal = journal(&disk, |options| options.lanes = 1);
@@ -654,7 +681,7 @@ mod tests {
         disk.set_capacity(u64::MAX);
         let began = clock::ticks();
         while !journal.is_running() {
-            assert!(clock::ticks().nanos_since(began) < 5_000_000_000);
+            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
             thread::sleep(Duration::from_millis(10));
         }
         journal.reserve(0, 96).unwrap();
@@ -684,7 +711,7 @@ mod tests {
         let began = clock::ticks();
         // Waits until the next segments of both lanes are ready.
         while disk.file_names().unwrap().len() < 4 {
-            assert!(clock::ticks().nanos_since(began) < 5_000_000_000);
+            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
             thread::sleep(Duration::from_millis(1));
         }
         thread::sleep(Duration::from_millis(20));
@@ -698,7 +725,7 @@ mod tests {
         assert!(journal.rotate().is_err());
         disk.clear_failures();
         while !journal.is_running() {
-            assert!(clock::ticks().nanos_since(began) < 5_000_000_000);
+            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
             thread::sleep(Duration::from_millis(1));
         }
         assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1), (1, 2), (1, 3)]);

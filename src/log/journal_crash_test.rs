@@ -75,7 +75,7 @@ impl TestModel {
             match journal.reserve(lane, 4096) {
                 Ok(()) => {}
                 Err(JournalError::Failed | JournalError::TooLarge) => return,
-                Err(JournalError::Full) => {
+                Err(JournalError::Full | JournalError::OutOfFiles) => {
                     thread::sleep(Duration::from_millis(1));
                     continue;
                 }

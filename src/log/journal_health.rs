@@ -1,14 +1,14 @@
 //! The state of the journal: whether it accepts changes.
 //!
 //! ```text
-//!             no space to preallocate
-//!   Running --------------------------> Full
+//!             no space, or no free file
+//!   Running --------------------------> Full, OutOfFiles
 //!      |    <--------------------------  |
 //!      |       preallocation succeeds    |
 //!      |                                 |
 //!      +-------- any other error --------+-----> Failed
 //! ```
-//! - In the state `Full`, changes are refused, but nothing is lost.
+//! - In the states `Full` and `OutOfFiles`, changes are refused, but nothing is lost.
 //! - In the state `Failed`, memory may have changes that the log does not have, or it is unknown what is on the disk.
 //!   Changes are refused until the server is restarted.
 //!
@@ -21,11 +21,12 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::store_faults::StoreFaultDetector;
-use crate::base::clock;
+use crate::base::{clock, open_files};
 
 const RUNNING: u8 = 0;
 const FULL: u8 = 1;
-const FAILED: u8 = 2;
+const OUT_OF_FILES: u8 = 2;
+const FAILED: u8 = 3;
 
 /// State of the journal, for messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,14 +34,29 @@ pub enum JournalState {
     Running,
     /// The disk is full.
     Full,
+    /// The process or the system has too many open files.
+    OutOfFiles,
     /// Contains the reason.
     Failed(String),
+}
+
+impl JournalState {
+    /// Returns the reason why the journal accepts no changes, or `None` if it does.
+    pub fn stop_reason(self) -> Option<String> {
+        match self {
+            JournalState::Running => None,
+            JournalState::Full => Some("No space left on device".into()),
+            JournalState::OutOfFiles => Some("Too many open files".into()),
+            JournalState::Failed(reason) => Some(reason),
+        }
+    }
 }
 
 /// Reason why a change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalError {
     Full,
+    OutOfFiles,
     Failed,
     /// The change is too large for a record. The journal still accepts other changes.
     TooLarge,
@@ -50,6 +66,7 @@ impl fmt::Display for JournalError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             JournalError::Full => "the disk is full",
+            JournalError::OutOfFiles => "too many files are open",
             JournalError::Failed => "the log has failed",
             JournalError::TooLarge => "the change is too large for the log",
         })
@@ -66,7 +83,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 #[derive(Default)]
 pub struct JournalHealth {
     state: AtomicU8,
-    /// Unix time in milliseconds when the state was last changed to `Full`.
+    /// Unix time in milliseconds when the state `Running` last ended.
     full_since_ms: AtomicU64,
     reason: Mutex<String>,
     store_faults: StoreFaultDetector,
@@ -93,6 +110,7 @@ impl JournalHealth {
         match self.state.load(Ordering::Relaxed) {
             RUNNING => Ok(()),
             FULL => Err(JournalError::Full),
+            OUT_OF_FILES => Err(JournalError::OutOfFiles),
             _ => Err(JournalError::Failed),
         }
     }
@@ -102,29 +120,42 @@ impl JournalHealth {
         match self.state.load(Ordering::Relaxed) {
             RUNNING => JournalState::Running,
             FULL => JournalState::Full,
+            OUT_OF_FILES => JournalState::OutOfFiles,
             _ => JournalState::Failed(reason.clone()),
         }
     }
 
-    /// Returns when the journal became full, as Unix time in milliseconds. Returns `None` if the journal is not full.
+    /// Returns when the journal became full, as Unix time in milliseconds. A lack of open files counts as full. Returns
+    /// `None` in the states `Running` and `Failed`.
     pub fn full_since_ms(&self) -> Option<u64> {
-        let is_full = self.state.load(Ordering::Relaxed) == FULL;
+        let is_full = matches!(self.state.load(Ordering::Relaxed), FULL | OUT_OF_FILES);
         is_full.then(|| self.full_since_ms.load(Ordering::Relaxed))
     }
 
-    /// Handles a failed allocation of disk space. A full disk leads to the state `Full`, any other error to `Failed`.
-    /// Returns the error for refused changes. `doing` names the operation in the log message.
+    /// Handles a failed allocation of disk space or of a file. Leads to the state `Full` or `OutOfFiles`, and after any
+    /// other error to `Failed`. Returns the error for refused changes. `doing` names the operation in the log message.
     pub fn handle_error(&self, doing: &str, error: &io::Error) -> JournalError {
-        if !is_disk_full(error) {
+        let (state, refusal) = if is_disk_full(error) {
+            (FULL, JournalError::Full)
+        } else if open_files::is_exhausted(error) {
+            (OUT_OF_FILES, JournalError::OutOfFiles)
+        } else {
             return self.fail(&format!("{doing}: {error}"));
-        }
+        };
         if self.is_running() {
             self.full_since_ms.store(clock::unix_ms(), Ordering::Relaxed);
         }
-        if self.state.compare_exchange(RUNNING, FULL, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            tracing::error!("Writes are refused, because the disk is full: {doing}: {error}");
+        match self.change_unless_failed(state) {
+            None => return JournalError::Failed,
+            Some(old) if old != state => tracing::error!("Writes are refused, because {refusal}: {doing}: {error}"),
+            Some(_) => {}
         }
-        self.check_writable().err().unwrap_or(JournalError::Full)
+        refusal
+    }
+
+    /// Returns the old state, or `None` if the journal has failed.
+    fn change_unless_failed(&self, new: u8) -> Option<u8> {
+        self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |old| (old != FAILED).then_some(new)).ok()
     }
 
     pub fn fail(&self, why: &str) -> JournalError {
@@ -138,10 +169,12 @@ impl JournalHealth {
         JournalError::Failed
     }
 
-    /// Ends the state `Full`, because every lane has preallocated space.
+    /// Ends the states `Full` and `OutOfFiles`, because every lane has preallocated space.
     pub fn clear_full(&self) {
-        if self.state.compare_exchange(FULL, RUNNING, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
-            tracing::info!("Writes are accepted again, because the disk has space.");
+        match self.change_unless_failed(RUNNING) {
+            Some(FULL) => tracing::info!("Writes are accepted again, because the disk has space."),
+            Some(OUT_OF_FILES) => tracing::info!("Writes are accepted again, because files can be opened."),
+            _ => {}
         }
     }
 }

@@ -22,8 +22,8 @@ use super::journal_core::JournalCore;
 use super::journal_health::is_disk_full;
 use super::record::{self, EFFECT_BYTES_MAX, RecordHeader, RecordKind};
 use super::segment::{SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter};
-use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex};
+use crate::base::{clock, open_files};
 
 /// Length of a `sealed` record. Every segment keeps space for one.
 const SEALED_RECORD_BYTES: usize = 40;
@@ -300,6 +300,10 @@ fn control_header(kind: RecordKind, sequence: u64) -> RecordHeader {
 
 /// Returns the message for an append that failed because it found no space.
 pub fn describe_append_error(error: &io::Error) -> String {
-    let cause = if is_disk_full(error) { "the disk is full" } else { "the disk returned an error" };
+    let cause = match error {
+        _ if is_disk_full(error) => "the disk is full",
+        _ if open_files::is_exhausted(error) => "too many files are open",
+        _ => "the disk returned an error",
+    };
     format!("a change is in memory but not in the log, because {cause}: {error}")
 }

@@ -2,8 +2,8 @@
 //!
 //! It fills the segment of each lane with zeros, up to `preallocate_bytes` after the last record. It also prepares the
 //! next segment of each lane: a file with a durable name, whose first part is preallocated. A lane wakes the thread
-//! when little space is left. If the disk is full, the thread tries again every 100 milliseconds. When it succeeds, the
-//! journal leaves the state `Full`.
+//! when little space is left. If the disk is full or too many files are open, the thread tries again every 100
+//! milliseconds. When it succeeds, the journal accepts changes again.
 //!
 //! The thread has more tasks:
 //! - It updates how much free space the disk has.

@@ -16,6 +16,9 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+/// Size and free space of a file system that reports no size, such as ramfs and many FUSE file systems.
+pub const UNLIMITED_BYTES: u64 = 1 << 60;
+
 /// A directory of files, without subdirectories.
 pub trait Storage: Send + Sync {
     /// Opens an existing file for reading and writing.
@@ -29,9 +32,10 @@ pub trait Storage: Send + Sync {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes all creations, renames and removals so far durable.
     fn sync_directory(&self) -> io::Result<()>;
-    /// Returns how many bytes can be written before the disk is full.
+    /// Returns how many bytes can be written before the disk is full. If the file system reports no size, returns
+    /// [`UNLIMITED_BYTES`]. Then only a failed write shows that the disk is full.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Returns the size of the file system in bytes.
+    /// Returns the size of the file system in bytes, or [`UNLIMITED_BYTES`] if it reports none.
     fn total_bytes(&self) -> io::Result<u64>;
 }
 

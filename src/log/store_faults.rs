@@ -15,9 +15,12 @@ use std::ffi::c_int;
 use std::io;
 use std::ptr;
 use std::sync::Once;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-const PAGE_BYTES: usize = 4096;
+use crate::base::process;
+
+/// Size of a memory page. It is set before the handler is installed, because the handler must not call `sysconf`.
+static PAGE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Number of pages that were replaced since the process started.
 static REPLACED_PAGES: AtomicU64 = AtomicU64::new(0);
@@ -50,6 +53,7 @@ impl StoreFaultDetector {
 pub fn install_handler() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
+        PAGE_BYTES.store(process::page_bytes(), Ordering::Release);
         // SAFETY: the struct is plain data. The handler has the signature that SA_SIGINFO demands, and calls only
         // functions that are safe in a signal handler.
         unsafe {
@@ -66,9 +70,9 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::
     // its old value.
     unsafe {
         let errno = *libc::__errno_location();
-        let address = (*info).si_addr();
-        let page = address.wrapping_byte_sub(address as usize % PAGE_BYTES);
-        if (*info).si_code == libc::BUS_ADRERR && replace_page(page) {
+        let (address, page_bytes) = ((*info).si_addr(), PAGE_BYTES.load(Ordering::Acquire));
+        let page = address.wrapping_byte_sub(address as usize % page_bytes);
+        if (*info).si_code == libc::BUS_ADRERR && replace_page(page, page_bytes) {
             REPLACED_PAGES.fetch_add(1, Ordering::Relaxed);
         } else {
             // The signal has another cause than a failed store. The instruction runs again after the handler, and the
@@ -84,7 +88,7 @@ extern "C" fn handle_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::
 ///
 /// # Safety
 /// `page` must be the start of a page in a shared file mapping. Only this thread may store into it.
-unsafe fn replace_page(page: *mut libc::c_void) -> bool {
+unsafe fn replace_page(page: *mut libc::c_void, page_bytes: usize) -> bool {
     let mut pipe = [0; 2];
     // SAFETY: the calls get valid arguments.
     // - The page is copied through a pipe: for an unreadable page, `write` returns an error instead of a signal.
@@ -93,15 +97,15 @@ unsafe fn replace_page(page: *mut libc::c_void) -> bool {
     // - `mremap` replaces the page in one step, so no thread sees an unmapped page.
     unsafe {
         let (protection, flags) = (libc::PROT_READ | libc::PROT_WRITE, libc::MAP_SHARED | libc::MAP_ANONYMOUS);
-        let copy = libc::mmap(ptr::null_mut(), PAGE_BYTES, protection, flags, -1, 0);
+        let copy = libc::mmap(ptr::null_mut(), page_bytes, protection, flags, -1, 0);
         if copy == libc::MAP_FAILED || libc::pipe2(pipe.as_mut_ptr(), libc::O_CLOEXEC) != 0 {
             return false;
         }
-        let is_copied = libc::write(pipe[1], page, PAGE_BYTES) == PAGE_BYTES as isize
-            && libc::read(pipe[0], copy, PAGE_BYTES) == PAGE_BYTES as isize;
+        let is_copied = libc::write(pipe[1], page, page_bytes) == page_bytes as isize
+            && libc::read(pipe[0], copy, page_bytes) == page_bytes as isize;
         libc::close(pipe[0]);
         libc::close(pipe[1]);
         let flags = libc::MREMAP_MAYMOVE | libc::MREMAP_FIXED;
-        is_copied && libc::mremap(copy, PAGE_BYTES, PAGE_BYTES, flags, page) == page
+        is_copied && libc::mremap(copy, page_bytes, page_bytes, flags, page) == page
     }
 }

@@ -1,20 +1,21 @@
 //! Accepts connections and assigns each one to a worker. This runs on the main thread.
 
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use parking_lot::Mutex;
-use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use super::socket::AcceptedSocket;
 use super::worker::{NewConnection, WorkerHandle};
-use crate::base::clock;
+use crate::base::{clock, open_files};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, Peer, flag};
@@ -29,6 +30,7 @@ other machines set a password for the default user (directive 'requirepass'), or
 turn protected mode off with 'CONFIG SET protected-mode no' from this machine or with the directive \
 'protected-mode no'.\r\n";
 const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
+const MAX_CLUSTER_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients + cluster connections reached\r\n";
 
 /// All TCP listeners. Each one has a task that accepts its connections.
 pub struct TcpListeners {
@@ -137,25 +139,52 @@ fn resolve(name: &str) -> io::Result<IpAddr> {
     found.next().map(|address| address.ip()).ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such address"))
 }
 
-/// Binds the Unix socket, if one is configured. Replaces the socket file of an earlier server.
-pub fn bind_unix(config: &Config) -> io::Result<Option<UnixListener>> {
-    use std::os::unix::fs::PermissionsExt;
+/// The file of the Unix socket. Dropping the value removes the file, unless another file has replaced it.
+pub struct SocketFile {
+    /// Absolute, because CONFIG SET dir changes the working directory.
+    path: PathBuf,
+    identity: (u64, u64),
+}
+
+impl Drop for SocketFile {
+    fn drop(&mut self) {
+        if file_identity(&self.path).is_ok_and(|identity| identity == self.identity) {
+            tracing::info!("Removing the unix socket file.");
+            // Ignore errors: the next start replaces the file.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+/// Returns the numbers of the device and the inode.
+fn file_identity(path: &Path) -> io::Result<(u64, u64)> {
+    fs::symlink_metadata(path).map(|metadata| (metadata.dev(), metadata.ino()))
+}
+
+/// Binds the Unix socket, if one is configured. Replaces the socket file of a server that has ended. Fails if a process
+/// listens on the socket.
+pub fn bind_unix(config: &Config) -> io::Result<Option<(UnixListener, SocketFile)>> {
     if config.unixsocket.is_empty() {
         return Ok(None);
     }
-    let path = Path::new(&config.unixsocket);
-    match std::fs::remove_file(path) {
+    let (path, address) = (std::path::absolute(&config.unixsocket)?, SockAddr::unix(&config.unixsocket)?);
+    let new_socket = || Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None);
+    // `WouldBlock` means that the queue of the listener is full.
+    if new_socket()?.connect(&address).err().is_none_or(|error| error.kind() == io::ErrorKind::WouldBlock) {
+        return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
+    }
+    match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.set_nonblocking(true)?;
-    socket.bind(&socket2::SockAddr::unix(path)?)?;
+    let socket = new_socket()?;
+    socket.bind(&address)?;
+    let file = SocketFile { identity: file_identity(&path)?, path };
     if config.unixsocketperm != 0 {
-        std::fs::set_permissions(path, std::fs::Permissions::from_mode(config.unixsocketperm))?;
+        fs::set_permissions(&file.path, fs::Permissions::from_mode(config.unixsocketperm))?;
     }
     socket.listen(config.tcp_backlog as i32)?;
-    UnixListener::from_std(socket.into()).map(Some)
+    Ok(Some((UnixListener::from_std(socket.into())?, file)))
 }
 
 /// Accepts connections and assigns them to workers.
@@ -214,9 +243,14 @@ impl Acceptor {
             self.engine.statistics.totals.rejected_connections.add(1);
             return reject(socket, PROTECTED_MODE_ERROR);
         }
-        if !self.engine.clients.reserve(config.maxclients as usize) {
+        let limit = match open_files::is_protected(socket.file_descriptor()) {
+            true => 0,
+            false => (config.maxclients as usize).saturating_sub(self.engine.bus_link_count()),
+        };
+        // One client can always connect, so that an administrator can change the limit.
+        if !self.engine.clients.reserve(limit.max(1)) {
             self.engine.statistics.totals.rejected_connections.add(1);
-            return reject(socket, MAX_CLIENTS_ERROR);
+            return reject(socket, if config.cluster_enabled { MAX_CLUSTER_CLIENTS_ERROR } else { MAX_CLIENTS_ERROR });
         }
         self.engine.statistics.totals.connections_received.add(1);
         let handle = self.new_client_handle(&socket, peer);

@@ -17,6 +17,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use crate::base::directory;
+
 const CHECKSUM_DIGITS: usize = 8;
 /// Minimum size of `nodes.conf.recent`. With this space, a node can still vote for some time if its disk is full.
 const RESERVED_BYTES: usize = 128 << 10;
@@ -73,6 +75,8 @@ impl ClusterConfigFile {
         }
         // Ignore errors: the node must also start on a full disk.
         let _ = recent.write_all(&vec![0; RESERVED_BYTES.saturating_sub(content.len())]);
+        // A synced record is durable only if the name of its file is durable, too.
+        directory::sync_name(path).map_err(failed)?;
         Ok((ClusterConfigFile { path: path.to_owned(), base_text, recent, recent_end, _lock: lock }, text))
     }
 
@@ -93,10 +97,11 @@ impl ClusterConfigFile {
         let mut file = File::create(&temporary)?;
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
+        // Open the directory first. If too many files are open, the old text and its records must stay valid.
+        let parent = File::open(directory::parent_of(&self.path))?;
         fs::rename(&temporary, &self.path)?;
         (self.base_text, self.recent_end) = (text, 0);
-        let directory = self.path.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(directory)?.sync_all()?;
+        directory::sync(&parent)?;
         self.recent.write_all_at(&[0], 0)
     }
 }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use super::log_store::LogStore;
 use super::slot_history::read_slot_history;
 use crate::base::key_slot::SlotId;
-use crate::base::{clock, timestamp};
+use crate::base::{clock, directory, timestamp};
 use crate::engine::Engine;
 use crate::engine::replicas::stream_positions::UnsharedHistory;
 use crate::execution::rebuild_commands::emit_rebuild_commands;
@@ -87,7 +87,8 @@ impl DiscardedWrites {
     /// Makes the file durable.
     fn finish(&mut self) {
         let Some(file) = &mut self.file else { return };
-        if let Err(error) = file.flush().and_then(|()| file.get_ref().sync_all()) {
+        let synced = file.flush().and_then(|()| file.get_ref().sync_all());
+        if let Err(error) = synced.and_then(|()| directory::sync_name(&self.path)) {
             self.gaps.insert(error.to_string());
         }
     }

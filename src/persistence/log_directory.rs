@@ -13,7 +13,7 @@
 //!
 //! Each of these directories has a lock file. A process that writes a new log holds the lock of the old one, too.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ use std::sync::Arc;
 
 use super::LOG_DIRECTORY;
 use super::offline_log::check_replaceable;
-use crate::log::directory_lock::{self, DirectoryLock};
+use crate::base::directory;
+use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
 
@@ -97,6 +98,16 @@ impl LogDirectory {
         self.active_path().exists()
     }
 
+    /// Fails if a server uses the log. Changes nothing.
+    pub fn check_unused(&self) -> Result<(), String> {
+        let path = self.active_path();
+        match DirectoryLock::lock_shared(&path) {
+            Err(error @ LockError::InUse(_)) => Err(with_path(&path, error)),
+            // `lock` reports all other errors.
+            Ok(_) | Err(LockError::Io(_)) => Ok(()),
+        }
+    }
+
     /// Locks the directory of the current log. If a crash has interrupted a replacement of the log, completes or undoes
     /// the replacement. Returns `None` if there is no directory.
     pub fn lock(&self) -> Result<Option<LockedDirectory>, String> {
@@ -149,23 +160,14 @@ impl LogDirectory {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(with_path(&self.path, error)),
             _ => {}
         }
-        let renamed = fs::rename(self.complete_path(), &self.path).and_then(|()| self.sync_parent());
-        renamed.map_err(|error| with_path(&self.path, error))
-    }
-
-    fn parent(&self) -> &Path {
-        self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-    }
-
-    fn sync_parent(&self) -> io::Result<()> {
-        File::open(self.parent())?.sync_all()
+        directory::rename(&self.complete_path(), &self.path).map_err(|error| with_path(&self.path, error))
     }
 
     /// Starts a new log. `old` is the current directory, if there is one. `old` stays locked until the new log is
     /// activated or dropped.
     pub fn create_new(&self, old: Option<LockedDirectory>) -> Result<NewLog, String> {
         let device = |path: Option<&Path>| path.and_then(|path| fs::metadata(path).ok()).map(|found| found.dev());
-        if self.path.exists() && device(Some(&self.path)) != device(Some(self.parent())) {
+        if self.path.exists() && device(Some(&self.path)) != device(Some(directory::parent_of(&self.path))) {
             return Err(with_path(&self.path, "a new log cannot replace the root of a file system"));
         }
         if old.as_ref().is_some_and(|old| !old.lock.is_at(&self.active_path())) {
@@ -204,8 +206,8 @@ impl NewLog {
         let directory = &self.directory;
         let (building, complete) = (directory.building_path(), directory.complete_path());
         let failed = |error| with_path(&building, error);
-        self.locked.storage.sync_directory().and_then(|()| fs::rename(&building, &complete)).map_err(failed)?;
-        if let Err(error) = directory.sync_parent() {
+        self.locked.storage.sync_directory().map_err(failed)?;
+        if let Err(error) = directory::rename(&building, &complete) {
             // It is not known which of the two names is on the disk. Both logs are complete, so either is correct.
             let _ = fs::rename(&complete, &building);
             return Err(failed(error));
@@ -243,9 +245,10 @@ fn remove_unfinished(path: &Path) -> Result<(), String> {
                 fs::remove_file(entry.path())?;
             }
         }
-        File::open(path)?.sync_all()?;
+        directory::sync_name(&marker_file)?;
         // Removed last, because it marks the other files as incomplete.
-        fs::remove_file(&marker_file)
+        fs::remove_file(&marker_file)?;
+        directory::sync_name(&marker_file)
     };
     remove().map_err(|error| with_path(path, error))
 }

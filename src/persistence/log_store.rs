@@ -20,7 +20,7 @@ use crate::log::compaction::LiveKeyCounter;
 use crate::log::extents::FILE_UNITS_MAX;
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal::{Journal, JournalOptions};
-use crate::log::journal_health::{JournalState, is_disk_full};
+use crate::log::journal_health::is_disk_full;
 use crate::log::journal_recovery::{self, DroppedRecords, ExpectedJournal, RecoveredJournal, RecoveryMode};
 use crate::log::manifest::JournalBounds;
 use crate::log::segment::{self, SEGMENT_HEADER_BYTES};
@@ -348,11 +348,7 @@ impl LogStore {
 
     /// Returns the reason why the log accepts no changes, or `None` if it does.
     pub fn stop_reason(&self) -> Option<String> {
-        match self.journal.state() {
-            JournalState::Running => None,
-            JournalState::Full => Some("No space left on device".into()),
-            JournalState::Failed(reason) => Some(reason),
-        }
+        self.journal.state().stop_reason()
     }
 }
 

@@ -4,14 +4,14 @@
 //! resulting keys. So it does not touch the live data, and needs memory only for the largest slot. The file gets its
 //! name when it is complete and synced.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
+use crate::base::{clock, directory, process};
 use crate::config::Config;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::engine::script::library::LibrarySet;
@@ -118,6 +118,8 @@ impl SnapshotFile {
     ) -> io::Result<SnapshotFile> {
         let temporary = temporary_path(path);
         let file = File::create(&temporary)?;
+        // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
+        let _ = file.try_lock();
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
         let mut keys = SnapshotWriter::begin(file, config, RdbDialect::Redis, used_memory_bytes, libraries)?;
         if config.appendonly {
@@ -141,9 +143,7 @@ impl SnapshotFile {
         let finished = keys.finish().and_then(|file| {
             file.file.sync_all()?;
             let bytes = file.file.metadata()?.len();
-            fs::rename(&temporary, &path)?;
-            let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            File::open(directory.unwrap_or(Path::new(".")))?.sync_all()?;
+            directory::rename(&temporary, &path)?;
             Ok(bytes)
         });
         finished.inspect_err(|_| remove_or_warn(&temporary))
@@ -174,7 +174,11 @@ pub fn remove_abandoned(directory: &Path) {
         let name = entry.file_name();
         let process =
             name.to_str().and_then(|name| name.strip_prefix("temp-")?.strip_suffix(".rdb")?.parse::<u32>().ok());
-        if process.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists()) {
+        // A writer in another container is missing in /proc, but it holds the lock.
+        let is_locked = || {
+            File::open(entry.path()).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        };
+        if process.is_some_and(|process| !process::exists(process)) && !is_locked() {
             tracing::info!("Removing {}, which a killed process has left.", name.display());
             remove_or_warn(&entry.path());
         }

@@ -3,10 +3,12 @@
 //! Order of the start: configuration, working directory, daemon, server log, sockets, threads, pid file, data set, and
 //! then the message "Ready to accept connections". If a step fails, the process prints the reason and exits with code
 //! 1.
+//!
+//! Another server may already run with the same configuration. So the start leaves the Unix socket, the pid file and
+//! temporary files alone until it has the ports, and knows that the log is unused.
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,8 +19,9 @@ use super::shutdown::{self, Signals};
 use super::title::Title;
 use super::{cron, logging};
 use crate::base::hash::KeyHasher;
+use crate::base::memory;
+use crate::base::open_files::{self, Reserve};
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
-use crate::base::{memory, process};
 use crate::cluster::SlotSet;
 use crate::commands;
 use crate::config::text::parse_cpu_list;
@@ -30,11 +33,9 @@ use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::links::{self, bus};
 use crate::net::listener::{self, Acceptor, TcpListeners};
 use crate::net::worker;
+use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::{self, PersistenceService};
 use crate::scripting::LuaEngine;
-
-/// File descriptors that are not for clients, but for listeners, logs and runtimes.
-const RESERVED_DESCRIPTORS: u64 = 128;
 
 /// Runs cairn-server with the arguments after the program name. Returns the exit code.
 pub fn main(arguments: &[OsString]) -> i32 {
@@ -110,13 +111,11 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     // Handle signals before other processes can notice that the server has started.
     let mut signals = Signals::watch()?;
     let config = loaded.config.clone();
-    let maxclients = adjust_maxclients(&config);
-    let unix = listener::bind_unix(&config).map_err(|error| {
-        tracing::warn!("Failed opening Unix socket: bind: {error}");
-        format!("Failed opening Unix socket {}: {error}", config.unixsocket)
-    })?;
-    let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
     let workers = worker_count(&config);
+    let reserve = Reserve::for_workers(workers);
+    reserve.protect();
+    let maxclients = adjust_maxclients(&config, reserve);
+    let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::from_entropy()));
     acl_check::load_users(&engine)?;
     // This cannot fail, because it is set only once.
@@ -129,7 +128,6 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     // Clients can connect at once. They get the error LOADING until the data set is loaded.
     engine.persistence.begin_loading(0);
     let directory = std::env::current_dir().map_err(|error| format!("Can't find the working directory: {error}"))?;
-    persistence::snapshot::remove_abandoned(&directory);
     let cpus = parse_cpu_list(&config.server_cpulist).unwrap_or_default();
     let lookup = Arc::new(lookup);
     let mut handles = Vec::new();
@@ -148,32 +146,37 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         format!("Failed listening on port {} (TCP), aborting: {reason}", config.port)
     })?;
     let tcp_count = listeners.switch_to(prepared_listeners, &acceptor);
+    let log_load_error = |reason: &String| tracing::error!("Can't load the data set: {reason}");
+    if config.appendonly {
+        LogDirectory::in_data_directory(&directory).check_unused().inspect_err(log_load_error)?;
+    }
+    let unix = listener::bind_unix(&config).map_err(|error| {
+        tracing::warn!("Failed opening Unix socket: bind: {error}");
+        format!("Failed opening Unix socket {}: {error}", config.unixsocket)
+    })?;
     if tcp_count == 0 && unix.is_none() {
         tracing::warn!("Configured to not listen anywhere, exiting.");
         return Err("Configured to not listen anywhere, exiting.".into());
     }
+    persistence::snapshot::remove_abandoned(&directory);
     // If there is no data set, loading is fast and can run here. The listeners are bound, but this thread accepts no
     // connection before the next `await`. So no client gets the error LOADING.
     let load = {
         let (engine, directory) = (engine.clone(), directory.clone());
-        move || {
-            let loaded = PersistenceService::load(&engine, &directory);
-            loaded.inspect_err(|reason| tracing::error!("Can't load the data set: {reason}"))
-        }
+        move || PersistenceService::load(&engine, &directory).inspect_err(log_load_error)
     };
     let loaded = if PersistenceService::has_data_set(&directory, &config) { None } else { Some(load()?) };
     install_config_hook(&engine, listeners.clone(), acceptor.clone(), title);
-    let pid_file = PidFile::write(&config);
+    let pid_file = PidFile::write_if_unused(&config);
     if config.always_show_logo {
         show_banner(&config);
     }
     let used_bytes = memory::used_bytes();
     engine.memory.startup_bytes.store(used_bytes, Ordering::Relaxed);
     engine.memory.used_bytes.store(used_bytes, Ordering::Relaxed);
-    let socket_path = unix.map(|listener| {
-        let path = config.unixsocket.clone();
-        tokio::spawn(acceptor.clone().serve_unix(listener, path.clone()));
-        PathBuf::from(path)
+    let socket_file = unix.map(|(listener, file)| {
+        tokio::spawn(acceptor.clone().serve_unix(listener, config.unixsocket.clone()));
+        file
     });
     let service = match loaded {
         Some(service) => service,
@@ -183,6 +186,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
             }
             _ = signals.wait_for_shutdown(&engine) => {
                 tracing::warn!("Shutdown while loading the data set. The files on the disk are unchanged.");
+                drop((socket_file, pid_file));
                 std::process::exit(0)
             }
         },
@@ -195,12 +199,14 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
     links::primary::start(acceptor.clone(), service.clone())
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
+    // The start has succeeded. So this server replaces the id of any other process.
+    let pid_file = pid_file.or_else(|| PidFile::write(&config));
     if tcp_count > 0 {
         tracing::info!("Listening on port {}, bind {}, with {workers} workers", config.port, config.bind.join(" "));
         tracing::info!("Ready to accept connections tcp");
     }
-    if let Some(path) = &socket_path {
-        tracing::info!("Listening on the socket {}", path.display());
+    if socket_file.is_some() {
+        tracing::info!("Listening on the socket {}", config.unixsocket);
         tracing::info!("Ready to accept connections unix");
     }
     tracing::info!("To try it: {}", example_command(&config));
@@ -210,11 +216,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     // Tell the supervisor only after the shutdown has succeeded. If the shutdown fails, the server continues, and the
     // supervisor must not end the process.
     daemon::notify_supervisor(&config, "STOPPING=1\n");
-    if let Some(path) = socket_path {
-        tracing::info!("Removing the unix socket file.");
-        // Ignore errors: the file may already be removed.
-        let _ = std::fs::remove_file(path);
-    }
+    drop(socket_file);
     // Close the listeners before the process ends. Then clients cannot connect again when their connections close.
     listeners.close();
     tokio::task::yield_now().await;
@@ -229,9 +231,15 @@ fn because(directive: &str, reason: &str) -> (String, String) {
 }
 
 /// Applies the directives that change the process as a whole. Returns the directive that failed, and the reason.
-fn apply_to_process(old: &Config, new: &Config, oom_score: &OomScore, title: &Title) -> Result<(), (String, String)> {
+fn apply_to_process(
+    old: &Config,
+    new: &Config,
+    reserve: Reserve,
+    oom_score: &OomScore,
+    title: &Title,
+) -> Result<(), (String, String)> {
     if old.maxclients < new.maxclients {
-        let fitting = adjust_maxclients(new);
+        let fitting = adjust_maxclients(new, reserve);
         if fitting < new.maxclients {
             let reason = format!(
                 "The operating system is not able to handle the specified number of clients, try with {fitting}"
@@ -267,6 +275,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
     if let Err(reason) = oom_score.apply(&Config::default(), &engine.config.load()) {
         tracing::warn!("Unable to set the out-of-memory score: {reason}");
     }
+    let reserve = Reserve::for_workers(acceptor.workers.len());
     let hook = move |old: &Config, new: &Config| {
         let mut prepared_listeners = None;
         if old.port != new.port || old.bind != new.bind {
@@ -280,10 +289,10 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
                 because(directive, reason)
             })?);
         }
-        apply_to_process(old, new, &oom_score, &title).inspect_err(|_| {
+        apply_to_process(old, new, reserve, &oom_score, &title).inspect_err(|_| {
             // Undo the steps before the one that failed. If this fails, too, the client still gets only the first
             // error.
-            let _ = apply_to_process(new, old, &oom_score, &title);
+            let _ = apply_to_process(new, old, reserve, &oom_score, &title);
         })?;
         // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
@@ -312,20 +321,33 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
     let _ = engine.config_hook.set(Box::new(hook));
 }
 
+/// Returns `io-threads`, or by default the number of cores. If open files are scarce, the default number of workers
+/// needs at most a third of them.
 fn worker_count(config: &Config) -> usize {
-    match config.io_threads {
-        0 => std::thread::available_parallelism().map_or(1, usize::from),
-        count => count,
+    if config.io_threads > 0 {
+        return config.io_threads;
     }
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let wanted = u64::from(config.maxclients) + Reserve::for_workers(cores).files();
+    let Some(limit) = open_files::raise_limit(wanted).ok().filter(|limit| *limit < wanted) else { return cores };
+    let files_of = |workers| Reserve::for_workers(workers).files() - Reserve::for_workers(0).files();
+    let workers = (1..=cores).rfind(|workers| files_of(*workers) <= limit / 3).unwrap_or(1);
+    if workers < cores {
+        tracing::warn!("The limit of {limit} open files allows workers on only {workers} of {cores} cores.");
+    }
+    workers
 }
 
 /// Raises the limit of open files for `maxclients`. Returns the number of clients that the limit allows.
-fn adjust_maxclients(config: &Config) -> u32 {
-    let wanted = u64::from(config.maxclients) + RESERVED_DESCRIPTORS;
-    match process::raise_open_files_limit(wanted) {
+fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
+    let wanted = u64::from(config.maxclients) + reserve.files();
+    match open_files::raise_limit(wanted) {
         Ok(limit) if limit < wanted => {
-            let fitting = limit.saturating_sub(RESERVED_DESCRIPTORS).max(1) as u32;
-            tracing::warn!("Current maximum open files is {limit}. maxclients has been reduced to {fitting}.");
+            let fitting = limit.saturating_sub(reserve.files()).max(1) as u32;
+            tracing::warn!(
+                "Current maximum open files is {limit}. maxclients has been reduced to {fitting}. \
+                 For more clients, raise 'ulimit -n' to {wanted}."
+            );
             fitting
         }
         Ok(_) => config.maxclients,

@@ -63,7 +63,13 @@ impl LibraryFile {
 
     /// Replaces all libraries.
     pub fn replace(&mut self, set: &LibrarySet) -> Result<(), String> {
-        *self = LibraryFile::open(&self.storage, write(set.codes(), &self.storage)?)?;
+        self.rewrite(set.codes())
+    }
+
+    fn rewrite<'a>(&mut self, codes: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
+        // After an error, `file` may have lost its name. So the next change must write a new file, too.
+        self.rewrite_at = 0;
+        *self = LibraryFile::open(&self.storage, write(codes, &self.storage)?)?;
         Ok(())
     }
 
@@ -72,9 +78,7 @@ impl LibraryFile {
         if set.libraries().len() == 0 || self.end >= self.rewrite_at {
             // Rewrite the file as one payload. Never append to an empty set: if that file were truncated, it could look
             // like a valid file without libraries.
-            let codes = set.codes().chain([code]);
-            *self = LibraryFile::open(&self.storage, write(codes, &self.storage)?)?;
-            return Ok(());
+            return self.rewrite(set.codes().chain([code]));
         }
         let mut payload = libraries::encode([code].into_iter(), false);
         let first = std::mem::replace(&mut payload[0], UNFINISHED);

@@ -12,6 +12,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use tokio::time::timeout;
 
 use crate::base::clock::{self, Ticks};
 use crate::base::number::DecimalText;
+use crate::base::open_files;
 use crate::commands::migrate::finish_migration;
 use crate::engine::lock_timeout;
 use crate::engine::migration::{
@@ -30,7 +32,6 @@ use crate::engine::migration::{
 use crate::net::worker::with_executor;
 use crate::resp::write_command;
 
-const IDLE_CONNECTIONS_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of one write to the socket. The timeout of the request applies to each write.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -168,6 +169,9 @@ impl MigrateClient {
         // Redis notices a refused connection only when it writes, so this error has the text of a write error.
         let is_refused = |error: io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         let stream = connected.map_err(|error| if is_refused(error) { WRITING } else { CONNECTING })?;
+        if open_files::is_protected(stream.as_raw_fd()) {
+            return Err(CONNECTING);
+        }
         stream.set_nodelay(true).map_err(|_| CONNECTING)?;
         Ok(TargetConnection { stream: BufReader::new(stream), db: None })
     }
@@ -179,7 +183,7 @@ impl MigrateClient {
             && has_no_input
         {
             let mut idle = self.idle.lock();
-            if idle.len() >= IDLE_CONNECTIONS_MAX
+            if idle.len() >= open_files::MIGRATE_CONNECTIONS
                 && let Some(any) = idle.keys().next().cloned()
             {
                 idle.remove(&any);

@@ -21,7 +21,9 @@ pub use client::{Client, Protocol};
 pub use cluster::{Node, SILENT_TIMEOUT, run_on_owner, start_cluster, start_cluster_with};
 pub use conversation::{check, encode_command, escape, split_line};
 pub use dataset::{Dataset, StoredString, assert_same, read_dataset};
-pub use process::{DataDirectory, Server, free_port, raise_file_limit, run_to_exit, temporary_directory};
+pub use process::{
+    DataDirectory, Server, free_port, raise_file_limit, run_to_exit, server_binary, temporary_directory,
+};
 pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
 

@@ -12,6 +12,7 @@
 use std::fs::{self, File};
 use std::io::Write;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -122,6 +123,17 @@ impl Server {
         Server::start_command(command, None, &[])
     }
 
+    /// Starts a server that can have `limit` open files. It cannot raise this limit, even as root.
+    pub fn start_with_file_limit(limit: u64, arguments: &[&str]) -> Server {
+        let mut command = Command::new("prlimit");
+        command.arg(format!("--nofile={limit}"));
+        if fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
+            command.args(["setpriv", "--bounding-set=-sys_resource"]);
+        }
+        command.arg(server_binary());
+        Server::start_command(command, None, arguments)
+    }
+
     /// Starts a server with a configuration file of this text. The arguments override the file.
     pub fn start_with_file(text: &str, arguments: &[&str]) -> Server {
         Server::start_command(Command::new(server_binary()), Some(text), arguments)
@@ -132,7 +144,8 @@ impl Server {
         Server::start_command(redis_command(), None, arguments)
     }
 
-    fn start_command(command: Command, file: Option<&str>, arguments: &[&str]) -> Server {
+    /// Starts a server with this command. `file` is the text of its configuration file.
+    pub fn start_command(command: Command, file: Option<&str>, arguments: &[&str]) -> Server {
         let directory = DataDirectory::new();
         let configuration = file.map(|text| {
             let path = directory.path("test.conf");

@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::timeout;
 
+use crate::base::open_files;
 use crate::cluster::message::Message;
 use crate::cluster::node::NodeAddress;
 use crate::cluster::short_heartbeat::ShortHeartbeats;
@@ -117,6 +119,9 @@ impl Links {
     pub async fn accept(self, listener: TcpListener) {
         loop {
             match listener.accept().await {
+                Ok((stream, _)) if open_files::is_protected(stream.as_raw_fd()) => {
+                    tracing::debug!("A connection of the cluster bus is closed, because too many files are open.");
+                }
                 Ok((stream, _)) => {
                     self.accepted_count.set(self.accepted_count.get() + 1);
                     self.add(LinkId { number: self.accepted_count.get(), is_inbound: true }, stream);

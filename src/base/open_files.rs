@@ -1,0 +1,99 @@
+//! Divides the limit of open files between the server's own needs and its connections.
+//!
+//! ```text
+//! 0                                                                                      limit
+//! | permanent files | MIGRATE | `maxclients`: clients, replicas and links of the bus | growth |
+//! ```
+//! The server reduces `maxclients` until all parts fit. But a part can exceed its size: strangers connect to the bus,
+//! or the log has very many files. So a second rule protects the last part. Linux gives each new file the lowest free
+//! number. If a new connection gets a number of the last part, all other numbers are in use, and the server closes it.
+
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::RawFd;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// Files that are always open: the standard streams, the listeners, the runtimes of the main thread and the bus, the
+/// link to the primary, `nodes.conf`, and the directory, lock, spare segments and slot logs of the log.
+const PERMANENT_FILES: u64 = 40;
+/// Files of the runtime of a worker.
+const RUNTIME_FILES: u64 = 4;
+/// The current and the next segment of a lane. The journal has a lane for each worker, and one more.
+const LANE_FILES: u64 = 2;
+/// Files that are open for a while: snapshots, full syncs, manifests, full segments and the server log.
+const GROWTH_FILES: u64 = 24;
+/// Two sealed segments that wait for checkpoints, and a lane of a new log that replaces the current log.
+const LANE_GROWTH_FILES: u64 = 2 + LANE_FILES;
+/// Connections that MIGRATE keeps open.
+pub const MIGRATE_CONNECTIONS: usize = 64;
+
+/// Size of the last part. 0 until [`Reserve::protect`] is called.
+static PROTECTED_FILES: AtomicU64 = AtomicU64::new(0);
+
+/// The open files that a server needs in addition to `maxclients`.
+#[derive(Clone, Copy, Debug)]
+pub struct Reserve {
+    workers: u64,
+}
+
+impl Reserve {
+    pub fn for_workers(workers: usize) -> Reserve {
+        Reserve { workers: workers as u64 }
+    }
+
+    /// Returns the number of files.
+    pub fn files(self) -> u64 {
+        let permanent = PERMANENT_FILES + self.workers * RUNTIME_FILES + self.lanes() * LANE_FILES;
+        permanent + MIGRATE_CONNECTIONS as u64 + self.growth_files()
+    }
+
+    /// Sets the numbers for which [`is_protected`] returns true.
+    pub fn protect(self) {
+        PROTECTED_FILES.store(self.growth_files(), Ordering::Relaxed);
+    }
+
+    fn lanes(self) -> u64 {
+        self.workers + 1
+    }
+
+    fn growth_files(self) -> u64 {
+        GROWTH_FILES + self.lanes() * LANE_GROWTH_FILES
+    }
+}
+
+/// Returns true if a new connection has one of the last numbers below the limit. The caller must then close it.
+pub fn is_protected(connection: RawFd) -> bool {
+    // The limit is read each time, because another process can change it.
+    read_limit().is_ok_and(|limit| connection as u64 + PROTECTED_FILES.load(Ordering::Relaxed) >= limit.rlim_cur)
+}
+
+/// Returns true if the error says that the process or the system has too many open files.
+pub fn is_exhausted(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// Raises the limit of open files to `wanted`, or as far as the system allows. Returns the limit that is now in force.
+pub fn raise_limit(wanted: u64) -> io::Result<u64> {
+    let old = read_limit()?;
+    if old.rlim_cur >= wanted {
+        return Ok(old.rlim_cur);
+    }
+    // Only a privileged process can raise the hard limit.
+    let attempts = [(wanted, old.rlim_max.max(wanted)), (wanted.min(old.rlim_max), old.rlim_max)];
+    let raised = attempts.into_iter().find(|&(rlim_cur, rlim_max)| {
+        // SAFETY: the pointer is to a live rlimit.
+        unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur, rlim_max }) == 0 }
+    });
+    Ok(raised.map_or(old.rlim_cur, |(soft, _)| soft))
+}
+
+fn read_limit() -> io::Result<libc::rlimit> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the pointer is to a live, writable rlimit.
+    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } == 0 {
+        Ok(limit)
+    } else {
+        Err(io::Error::last_os_error())
+    }
+}
