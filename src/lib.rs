@@ -2,6 +2,9 @@
 //!
 //! Each module below is a layer. A file imports only its own layer and lower layers; `tests/architecture.rs` checks
 //! this and has the order of the layers.
+//!
+//! These modules are not offered as an interface. They are public only for Cairn's own programs, tests, benchmarks and
+//! fuzz targets, and any release may change them. Use Cairn through its protocol, its configuration and the tool `cairn`.
 
 pub mod acl;
 pub mod base;
