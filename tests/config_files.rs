@@ -132,6 +132,7 @@ fn defaults_agree_with_redis_server() {
         "log-format",
         "log-retention",
         "log-checkpoint-bytes",
+        "log-settle-bytes",
         "locale-collate",
         "cluster-announce-human-nodename",
         "cluster-databases",
@@ -283,7 +284,7 @@ fn config_rewrite_writes_the_same_file_as_redis_server() {
     oracle.call(&["CONFIG", "REWRITE"]).unwrap();
     let theirs = fs::read_to_string(&oracle.file).unwrap();
     let users: Vec<String> = oracle.call(&["ACL", "LIST"]).unwrap();
-    let users: Vec<String> = users.iter().map(|user| user.trim_start_matches("user ").to_string()).collect();
+    let users: Vec<Vec<u8>> = users.iter().map(|user| user.trim_start_matches("user ").into()).collect();
     let options = RewriteOptions { users: Some(&users), include_defaults: false };
     let ours = String::from_utf8(config::rewrite_content(&before, &live.load(), options)).unwrap();
 

@@ -45,7 +45,8 @@ impl RuleError {
     }
 }
 
-/// Returns true if `text` contains white space or zero bytes. Names and patterns must not contain them.
+/// Returns true if `text` contains white space or zero bytes. Names, patterns and first arguments must not contain
+/// them, because the ACL file has no quotes for them.
 pub fn has_spaces(text: &[u8]) -> bool {
     text.iter().any(|byte| byte.is_ascii_whitespace() || *byte == 0x0b || *byte == 0)
 }

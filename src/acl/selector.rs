@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::rule::{RuleContext, RuleError, has_spaces};
 use crate::base::glob;
-use crate::base::quoting::split_arguments;
+use crate::base::quoting::{quote, split_arguments};
 
 /// Kinds of access to a key, as bits: the access that a command needs, or that a key pattern allows.
 pub type KeyAccess = u8;
@@ -233,7 +233,7 @@ impl Selector {
         if known.is_subcommand {
             return Err(RuleError::FirstArgumentOfSubcommand);
         }
-        if part.is_empty() {
+        if part.is_empty() || has_spaces(part) {
             return Err(RuleError::Syntax);
         }
         if !known.subcommands.is_empty() {
@@ -276,18 +276,56 @@ impl Selector {
 
     /// Returns the rules for commands.
     pub fn describe_commands(&self) -> Vec<u8> {
-        let mut text = if self.starts_with_all_commands { b"+@all".to_vec() } else { b"-@all".to_vec() };
-        for rule in &self.command_rules {
-            text.push(b' ');
-            text.extend_from_slice(rule);
-        }
-        text
+        self.command_words().join(&b' ')
     }
 
     /// Returns the rules for keys, or an empty text if no keys are allowed.
     pub fn describe_keys(&self) -> Vec<u8> {
+        self.key_words().join(&b' ')
+    }
+
+    /// Returns the rules for channels, or an empty text if no channels are allowed.
+    pub fn describe_channels(&self) -> Vec<u8> {
+        self.channel_words().join(&b' ')
+    }
+
+    /// Returns all rules. If these rules are applied to an empty selector, the result is equal to this selector.
+    pub fn describe(&self) -> Vec<u8> {
+        self.words().join(&b' ')
+    }
+
+    /// Returns `(rule rule ...)`, from which [`Selector::parse`] creates an equal selector.
+    pub fn describe_in_parentheses(&self) -> Vec<u8> {
+        // Without quotes around the rule, `)` would end the selector, and a quote would begin a quoted text.
+        let quoted = |rule: Vec<u8>| match rule.ends_with(b")") || rule.contains(&b'"') || rule.contains(&b'\'') {
+            true => quote(&rule).into_bytes(),
+            false => rule,
+        };
+        let rules: Vec<Vec<u8>> = self.words().into_iter().map(quoted).collect();
+        [b"(", &rules.join(&b' ')[..], b")"].concat()
+    }
+
+    fn words(&self) -> Vec<Vec<u8>> {
+        let mut words = self.key_words();
+        // The rule `~*` is more than a pattern: it replaces all other patterns, and no pattern may follow it.
+        if let Some(pattern) = words.iter_mut().find(|word| *word == b"~*").filter(|_| !self.all_keys) {
+            *pattern = b"%RW~*".to_vec();
+        }
+        words.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));
+        words.extend(self.channel_words());
+        words.extend(self.command_words());
+        assert!(!words.iter().any(|word| has_spaces(word)), "`apply` refuses rules with white space");
+        words
+    }
+
+    fn command_words(&self) -> Vec<Vec<u8>> {
+        let start = if self.starts_with_all_commands { b"+@all" } else { b"-@all" };
+        std::iter::once(start.to_vec()).chain(self.command_rules.iter().cloned()).collect()
+    }
+
+    fn key_words(&self) -> Vec<Vec<u8>> {
         if self.all_keys {
-            return b"~*".to_vec();
+            return vec![b"~*".to_vec()];
         }
         let show = |known: &KeyPattern| {
             let sign: &[u8] = match known.access {
@@ -297,23 +335,14 @@ impl Selector {
             };
             [sign, &known.pattern].concat()
         };
-        self.key_patterns.iter().map(show).collect::<Vec<_>>().join(&b' ')
+        self.key_patterns.iter().map(show).collect()
     }
 
-    /// Returns the rules for channels, or an empty text if no channels are allowed.
-    pub fn describe_channels(&self) -> Vec<u8> {
+    fn channel_words(&self) -> Vec<Vec<u8>> {
         if self.all_channels {
-            return b"&*".to_vec();
+            return vec![b"&*".to_vec()];
         }
-        self.channel_patterns.iter().map(|pattern| [b"&", &pattern[..]].concat()).collect::<Vec<_>>().join(&b' ')
-    }
-
-    /// Returns all rules. If these rules are applied to an empty selector, the result is equal to this selector.
-    pub fn describe(&self) -> Vec<u8> {
-        let channels = self.describe_channels();
-        let start: &[u8] = if self.all_channels { b"" } else { b"resetchannels" };
-        let parts = [&self.describe_keys()[..], start, &channels, &self.describe_commands()];
-        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(&b' ')
+        self.channel_patterns.iter().map(|pattern| [b"&", &pattern[..]].concat()).collect()
     }
 }
 
@@ -370,6 +399,8 @@ mod tests {
             ("(+get +@all -@all)", "resetchannels -@all"),
             ("(%R~a %W~a %w~b %RW~c ~d &x &x &y)", "~a %W~b ~c ~d resetchannels &x &y -@all"),
             ("(~a allkeys)", "~* resetchannels -@all"),
+            ("(%R~* %W~* ~a)", "%RW~* ~a resetchannels -@all"),
+            ("(\"+select|0 1\")", "Syntax"),
             ("(~* ~a)", "KeyPatternAfterAll"),
             ("(&* &a)", "ChannelPatternAfterAll"),
             ("(+nosuch)", "UnknownCommandOrCategory"),

@@ -191,7 +191,7 @@ impl User {
         words.extend(self.flags().iter().map(|flag| flag.as_bytes().to_vec()));
         words.extend(self.passwords.iter().map(|hash| format!("#{hash}").into_bytes()));
         words.push(self.root_selector.describe());
-        words.extend(self.extra_selectors.iter().map(|selector| [b"(", &selector.describe()[..], b")"].concat()));
+        words.extend(self.extra_selectors.iter().map(Selector::describe_in_parentheses));
         words.join(&b' ')
     }
 }

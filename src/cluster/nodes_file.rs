@@ -6,7 +6,11 @@
 //! ```
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
+//!
+//! The format has no quotes. So the configuration and the decoder of the bus refuse names and addresses that it cannot
+//! hold.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use super::node::{Node, NodeAddress, NodeKey, flag};
@@ -15,6 +19,7 @@ use super::settings::Settings;
 use super::state::ClusterState;
 use super::wire::is_valid_name;
 use crate::base::key_slot::SlotId;
+use crate::base::quoting::is_one_word;
 use crate::base::random::Rng;
 
 const FLAG_NAMES: &[(u16, &str)] = &[
@@ -27,6 +32,18 @@ const FLAG_NAMES: &[(u16, &str)] = &[
     (flag::NO_ADDRESS, "noaddr"),
     (flag::NO_FAILOVER, "nofailover"),
 ];
+
+/// Removes the readable name from the line of this node if the format cannot hold the name. Earlier versions wrote such
+/// names. The node takes its own name from the configuration.
+fn without_invalid_name(line: &str) -> Cow<'_, str> {
+    const KEY: &str = ",nodename=";
+    let Some((before, rest)) = line.split_once(KEY) else { return line.into() };
+    let Some(end) = rest.rfind(" myself,") else { return line.into() };
+    let (name, after) = rest.split_at(end);
+    // Redis and Valkey write further keys after the name.
+    let is_valid = is_one_word(name) && name.split(',').skip(1).all(|key| key.contains('='));
+    if is_valid { line.into() } else { [before, after].concat().into() }
+}
 
 impl ClusterState {
     /// Returns the content of nodes.conf.
@@ -93,7 +110,8 @@ impl ClusterState {
         if !text.is_empty() && !text.ends_with('\n') {
             return Err("the last line is incomplete".into());
         }
-        let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
+        let lines: Vec<Cow<'_, str>> = text.lines().map(without_invalid_name).collect();
+        let lines: Vec<Vec<&str>> = lines.iter().map(|line| line.split_whitespace().collect()).collect();
         let is_node = |line: &&Vec<&str>| !line.is_empty() && line[0] != "vars";
         let fail = |at: usize, reason: &str| format!("line {}: {reason}", at + 1);
         let mine = lines.iter().filter(is_node).find(|line| line.get(2).is_some_and(|flags| flags.contains("myself")));
@@ -105,6 +123,9 @@ impl ClusterState {
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| !line.is_empty()) {
             let read = if line[0] == "vars" { state.read_variables(&line[1..]) } else { state.read_relations(line) };
             read.ok_or_else(|| fail(at, "invalid primary, slot or variable"))?;
+        }
+        if state.nodes().any(|(_, node)| node.has(flag::MYSELF) != (node.id == id)) {
+            return Err("exactly one node must have the flag myself".into());
         }
         let highest = state.nodes.values().map(|node| node.config_epoch).max().unwrap_or(0);
         state.current_epoch = state.current_epoch.max(highest);
@@ -227,12 +248,21 @@ mod tests {
         );
         for (old, new, error) in [
             ("myself,master", "master", "the line of this node is missing"),
+            ("master,fail", "myself,master", "exactly one node must have the flag myself"),
             ("0-100", "0-16384", "line 1: invalid primary, slot or variable"),
             ("master,fail", "master,what", "line 2: invalid node"),
             ("lastVoteEpoch 8\n", "lastVo", "the last line is incomplete"),
         ] {
             let changed = FILE.replace(old, new);
             assert_eq!(ClusterState::from_config_text(&changed, settings.clone(), 1).err().as_deref(), Some(error));
+        }
+    }
+
+    #[test]
+    fn an_invalid_name_that_an_earlier_version_wrote_is_left_out() {
+        let read = |text: String| ClusterState::from_config_text(&text, Settings::default(), 1).unwrap().config_text();
+        for name in ["my first node", "a,b", "a\u{a0}b"] {
+            assert_eq!(read(FILE.replace("first", name)), FILE.replace(",nodename=first", ""));
         }
     }
 

@@ -10,7 +10,7 @@ use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::pause::PauseKind;
 use crate::engine::session::{CloseMode, ReplyMode};
-use crate::execution::client_info::write_client_info;
+use crate::execution::client_info::{field_value, write_client_info};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -180,8 +180,10 @@ impl<'a> KillFilter<'a> {
     }
 
     fn matches(&self, client: &ClientHandle, own_id: u64) -> bool {
-        self.address.is_none_or(|address| client.peer.address().as_bytes() == address)
-            && self.local_address.is_none_or(|address| client.peer.local_address().as_bytes() == address)
+        // The path of a Unix socket may also be given as CLIENT LIST shows it.
+        let is_same = |own: String, given| own.as_bytes() == given || field_value(own.as_bytes()).as_bytes() == given;
+        self.address.is_none_or(|address| is_same(client.peer.address(), address))
+            && self.local_address.is_none_or(|address| is_same(client.peer.local_address(), address))
             && self.client_type.is_none_or(|class| ClientType::of(client) == class)
             && self.id.is_none_or(|id| client.id == id)
             && self.user.as_ref().is_none_or(|user| client.names.lock().user == *user)

@@ -63,7 +63,7 @@ pub fn rewrite(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 /// value.
 pub fn rewrite_file(cx: &mut Cx<'_>, everything: bool) -> CommandResult {
     let users = cx.engine().users.all();
-    let users: Vec<String> = users.iter().map(|user| String::from_utf8_lossy(&user.describe()).into_owned()).collect();
+    let users: Vec<Vec<u8>> = users.iter().map(|user| user.describe()).collect();
     let options = RewriteOptions { users: Some(&users), include_defaults: everything };
     cx.engine().config.rewrite(options).map_err(|error| {
         tracing::warn!("CONFIG REWRITE failed: {error}");

@@ -3,6 +3,7 @@
 //! Monitoring tools read these names. So INFO has all names of Redis, with the value 0 if Cairn has no such feature.
 //! The order of the sections is fixed.
 
+use std::borrow::Cow;
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
@@ -10,6 +11,7 @@ use super::latency;
 use super::memory::MemoryStats;
 use crate::base::key_slot::SlotId;
 use crate::base::process::{self, CpuTime, CpuTimeScope};
+use crate::base::quoting::{escape, one_line};
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
@@ -92,8 +94,19 @@ impl InfoText {
         let _ = write!(self.lines, "# {name}\r\n");
     }
 
+    /// Writes one line, whatever characters `name` and `value` have.
     fn field(&mut self, name: &str, value: impl Display) {
-        let _ = write!(self.lines, "{name}:{value}\r\n");
+        let start = self.lines.len();
+        let _ = write!(self.lines, "{name}:{value}");
+        if let Cow::Owned(escaped) = one_line(&self.lines[start..]) {
+            self.lines.replace_range(start.., &escaped);
+        }
+        self.lines.push_str("\r\n");
+    }
+
+    /// Writes a field under its name and under the name that an earlier release had for it.
+    fn renamed_field(&mut self, names: [&str; 2], value: impl Display) {
+        names.iter().for_each(|name| self.field(name, &value));
     }
 
     fn zeros(&mut self, names: &[&str]) {
@@ -109,6 +122,11 @@ impl InfoText {
         self.field(name, bytes);
         let _ = write!(self.lines, "{name}_human:{}\r\n", format_bytes(bytes));
     }
+}
+
+/// Returns `text` as one value in a field of the form `key=value,key=value`.
+fn item(text: &str) -> Cow<'_, str> {
+    escape(text.as_bytes(), &[',', '='])
 }
 
 /// Formats a size in a readable unit: B, K, M, G, T or P.
@@ -159,10 +177,11 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("io_threads_active", u8::from(engine.statistics.workers.len() > 1));
     text.field("workers", engine.statistics.workers.len());
     if config.port != 0 && !config.bind.is_empty() {
-        text.field("listener0", format!("name=tcp,bind={},port={}", config.bind.join(",bind="), config.port));
+        let addresses: Vec<Cow<'_, str>> = config.bind.iter().map(|address| item(address)).collect();
+        text.field("listener0", format!("name=tcp,bind={},port={}", addresses.join(",bind="), config.port));
     }
     if !config.unixsocket.is_empty() {
-        text.field("listener1", format!("name=unix,bind={}", config.unixsocket));
+        text.field("listener1", format!("name=unix,bind={}", item(&config.unixsocket)));
     }
 }
 
@@ -343,15 +362,18 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.zeros(&["aof_pending_rewrite", "aof_buffer_length", "aof_pending_bio_fsync"]);
         text.field("aof_delayed_fsync", log.delayed_syncs);
         text.field("log_journal_bytes", log.journal_bytes);
-        text.field("log_slot_log_bytes", log.slot_log_bytes);
+        text.renamed_field(["log_slot_log_bytes", "log_settled_bytes"], log.slot_log_bytes);
         text.field("log_live_bytes", log.live_bytes);
         text.field("log_disk_bytes", log.disk_bytes);
         text.field("log_disk_free_bytes", log.free_bytes);
-        text.field("log_checkpoints", log.checkpoint_count);
+        text.renamed_field(["log_checkpoints", "log_settle_passes"], log.checkpoint_count);
         text.field("log_syncs", log.syncs);
-        text.field("log_write_delay_ms", log.write_delay_ms);
-        text.field("log_stop_reason", log.stop_reason.as_deref().unwrap_or("no"));
-        text.field("log_checkpoint_error", log.checkpoint_error.as_deref().unwrap_or("none"));
+        text.renamed_field(["log_write_delay_ms", "log_writer_delay_ms"], log.write_delay_ms);
+        text.renamed_field(["log_stop_reason", "log_stopped"], log.stop_reason.as_deref().unwrap_or("no"));
+        text.renamed_field(
+            ["log_checkpoint_error", "log_settle_error"],
+            log.checkpoint_error.as_deref().unwrap_or("none"),
+        );
     }
     let refused = engine.slots.refused();
     text.field("log_refused_slots", refused.len());
@@ -478,7 +500,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let (address, port) = replica.address();
         let (state, offset) = (replica.state().name(), replica.acked_offset());
         let lag_s = if replica.state() == ReplicaState::Online { replica.idle_ms(now_ms) / 1000 } else { 0 };
-        let line = format!("ip={address},port={port},state={state},offset={offset},lag={lag_s}");
+        let line = format!("ip={},port={port},state={state},offset={offset},lag={lag_s}", item(&address));
         text.field(&format!("slave{number}"), line);
     }
     text.field("master_failover_state", engine.replication.failover.state_name());

@@ -11,8 +11,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use super::text;
-use crate::base::quoting::split_arguments;
+use crate::base::quoting::{quote, split_arguments};
 
 /// The parsed command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -52,7 +51,7 @@ pub fn parse_command_line(arguments: &[OsString]) -> CommandLine {
                 wants_value = false;
             }
         } else {
-            parsed.directives.extend_from_slice(text::quote(bytes).as_bytes());
+            parsed.directives.extend_from_slice(quote(bytes).as_bytes());
             parsed.directives.push(b' ');
             wants_value = false;
         }

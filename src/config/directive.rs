@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::line::ConfigLine;
 use super::table::Config;
 
 /// One row of the table. All code that parses, shows, changes, rewrites or documents a directive uses this row.
@@ -20,7 +21,7 @@ pub struct Directive {
     pub(super) rewrite_action: fn(&Config, &Config, &Directive) -> RewriteAction,
 }
 
-type AssignFn = fn(&mut Config, &Directive, &[&str], &mut ParseState) -> Result<(), String>;
+type AssignFn = fn(&mut Config, &Directive, &[&[u8]], &mut ParseState) -> Result<(), String>;
 
 /// The valid values of a directive. Limits are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -54,6 +55,8 @@ pub enum TextFormat {
     /// A non-empty name without a directory. The field is the noun for error messages, for example `dirname`.
     RequiredBaseName(&'static str),
     Hostname,
+    /// An IP address or a host name that fits into a message of the cluster bus.
+    NodeAddress,
     NodeName,
     TitleTemplate,
     CpuList,
@@ -140,9 +143,9 @@ pub enum RewriteAction {
     /// Keep the old lines.
     Keep,
     /// Replace the old lines by these lines. When no old line is left, append only the [`Forced`] lines.
-    WriteEach(Vec<(String, Forced)>),
+    WriteEach(Vec<(ConfigLine, Forced)>),
     /// Write all of these lines or none, because a subset would mean a different value.
-    WriteAllOrNone(Vec<String>, Forced),
+    WriteAllOrNone(Vec<ConfigLine>, Forced),
 }
 
 /// True if a line is written even if the file has no old line of the directive.
@@ -181,7 +184,9 @@ macro_rules! directives {
                     flags: 0 $(| $flag)*,
                     support: $support,
                     documentation: &[$($doc),+],
-                    assign: |config, directive, arguments, state| config.$field.assign(directive, arguments, state),
+                    assign: |config, directive, arguments, state| {
+                        config.$field.assign_bytes(directive, arguments, state)
+                    },
                     value_text: |config, directive| config.$field.to_text(directive),
                     rewrite_action: |config, default, directive| {
                         config.$field.rewrite_action(&default.$field, directive)

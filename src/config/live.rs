@@ -232,11 +232,10 @@ fn assign_value(
     value: &[u8],
     state: &mut ParseState,
 ) -> Result<(), String> {
-    let value = std::str::from_utf8(value).map_err(|_| "argument is not valid UTF-8")?;
-    let arguments: Vec<&str> = match value {
+    let arguments: Vec<&[u8]> = match value {
         value if !directive.has_flag(MULTI_ARG) => vec![value],
-        "" => Vec::new(),
-        value => value.split(' ').collect(),
+        b"" => Vec::new(),
+        value => value.split(|byte| *byte == b' ').collect(),
     };
     (directive.assign)(config, directive, &arguments, state)
 }

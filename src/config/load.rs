@@ -9,13 +9,16 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use super::command_line::CommandLine;
-use super::directive::{Directive, FILE_ONLY, MULTI_ARG, ParseState, Support};
+use super::directive::{Directive, FILE_ONLY, MULTI_ARG, ParseState, Support, TextFormat};
+use super::line::split_line;
 use super::table::{Config, DIRECTIVES, IGNORED_DIRECTIVES, find_directive};
+use super::value::{as_text, check_usable};
 use super::{include, text};
 use crate::base::quoting::split_arguments;
 
 /// Maximum nesting of included files. The limit also stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
+const UNBALANCED_QUOTES: &str = "Unbalanced quotes in configuration line";
 
 /// The result of [`load`].
 #[derive(Debug, Clone)]
@@ -149,13 +152,13 @@ impl ConfigLoader {
                 location: Some((source.clone(), index + 1, String::from_utf8_lossy(line).into_owned())),
                 reason,
             };
-            let words = split_words(line).map_err(fault)?;
+            let words = split_line(line).ok_or_else(|| fault(UNBALANCED_QUOTES.to_string()))?;
             let Some((name, arguments)) = words.split_first() else {
                 continue;
             };
-            let name = name.to_ascii_lowercase();
+            let name = as_text(name).map_err(fault)?.to_ascii_lowercase();
             if name == "include" && arguments.len() == 1 {
-                self.include(&arguments[0], depth).map_err(|error| match error {
+                self.include(as_text(&arguments[0]).map_err(fault)?, depth).map_err(|error| match error {
                     IncludeError::Line(reason) => fault(reason),
                     IncludeError::File(error) => error,
                 })?;
@@ -187,8 +190,8 @@ impl ConfigLoader {
         Ok(())
     }
 
-    fn apply_directive(&mut self, name: &str, arguments: &[String]) -> Result<(), String> {
-        let mut arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    fn apply_directive(&mut self, name: &str, arguments: &[Vec<u8>]) -> Result<(), String> {
+        let mut arguments: Vec<&[u8]> = arguments.iter().map(Vec::as_slice).collect();
         let Some((directive, _)) = find_directive(name) else {
             let is_ignored = IGNORED_DIRECTIVES.contains(&name) && arguments.len() == 1;
             return match name {
@@ -206,8 +209,8 @@ impl ConfigLoader {
             && let [only] = arguments[..]
             && !only.is_empty()
         {
-            inner = split_words(only.as_bytes())?;
-            arguments = inner.iter().map(String::as_str).collect();
+            inner = split_arguments(only).ok_or(UNBALANCED_QUOTES)?;
+            arguments = inner.iter().map(Vec::as_slice).collect();
         }
         (directive.assign)(&mut self.config, directive, &arguments, &mut self.parse_state)
     }
@@ -230,6 +233,15 @@ impl ConfigLoader {
             ));
             self.config.databases = self.config.cluster_databases;
         }
+        if self.config.cluster_enabled {
+            check_usable(TextFormat::NodeAddress, &self.config.cluster_announce_ip)
+                .map_err(|reason| LoadError::general(format!("cluster-announce-ip: {reason}")))?;
+            // The node works without this name.
+            if let Err(reason) = check_usable(TextFormat::NodeName, &self.config.cluster_announce_human_nodename) {
+                warnings.push(format!("WARNING: cluster-announce-human-nodename is ignored. {reason}"));
+                self.config.cluster_announce_human_nodename.clear();
+            }
+        }
         self.config.clamp();
         Ok((self.config, warnings))
     }
@@ -238,12 +250,6 @@ impl ConfigLoader {
 enum IncludeError {
     Line(String),
     File(LoadError),
-}
-
-fn split_words(line: &[u8]) -> Result<Vec<String>, String> {
-    let words = split_arguments(line).ok_or("Unbalanced quotes in configuration line")?;
-    let as_text = |word| String::from_utf8(word).map_err(|_| "argument is not valid UTF-8".to_string());
-    words.into_iter().map(as_text).collect()
 }
 
 #[cfg(test)]
@@ -342,6 +348,18 @@ mod tests {
         assert_eq!(load_text("cluster-databases 4").unwrap().databases, 16);
         assert_eq!(load_text("hz 0").unwrap().hz, 1);
         assert_eq!(load_text("hz 9999").unwrap().hz, 500);
+    }
+
+    #[test]
+    fn a_cluster_node_announces_only_what_other_nodes_can_read() {
+        let lines = "cluster-announce-human-nodename \"my node\"\ncluster-announce-ip ${POD_IP}\n";
+        assert_eq!(load_text(lines).unwrap().cluster_announce_human_nodename, "my node");
+        assert_eq!(
+            reason(&format!("{lines}cluster-enabled yes")),
+            "cluster-announce-ip: argument must be an IP address or a host name of at most 45 characters"
+        );
+        let config = load_text(&format!("{lines}cluster-enabled yes\ncluster-announce-ip fe80::1%eth0")).unwrap();
+        assert_eq!(config.cluster_announce_human_nodename, "");
     }
 
     #[test]

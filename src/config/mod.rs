@@ -23,6 +23,7 @@ pub mod choices;
 mod command_line;
 pub mod directive;
 mod include;
+mod line;
 mod live;
 mod load;
 mod render;

@@ -73,7 +73,7 @@ fn default_lines(directive: &Directive, default: &Config) -> Vec<(String, bool)>
         return vec![("replicaof host port".to_string(), false)];
     }
     match (directive.rewrite_action)(default, default, directive) {
-        RewriteAction::WriteEach(lines) => lines.into_iter().map(|(line, _)| (line, true)).collect(),
+        RewriteAction::WriteEach(lines) => lines.into_iter().map(|(line, _)| (line.into_text(), true)).collect(),
         _ if directive.has_flag(EMPTY_IS_UNSET) => vec![(format!("{} \"\"", directive.name), false)],
         _ => vec![(format!("{} {}", directive.name, directive.value_text(default)), true)],
     }
@@ -114,6 +114,7 @@ fn describe_values(directive: &Directive) -> String {
             TextFormat::Hostname => "host name",
             TextFormat::NodeName => "plain name",
             TextFormat::TitleTemplate => "template",
+            TextFormat::NodeAddress => "IP address or host name",
             TextFormat::CpuList => "list of CPUs",
         }
         .to_string(),
@@ -160,12 +161,17 @@ pub fn render_directives_page() -> String {
          | directive | difference |\n|---|---|\n\
          | `io-threads` | The number of workers, which run commands. 0, the default, means one per CPU core. |\n\
          | `server_cpulist` | Each worker is pinned to one CPU of the list. An invalid list is an error. |\n\
-         | `log-format`, `log-checkpoint-bytes`, `log-retention` | Only Cairn has them. |\n\
+         | `log-format`, `log-checkpoint-bytes` (alias `log-settle-bytes`), `log-retention` | Only Cairn has them. |\n\
          | `cluster-databases`, `cluster-slot-stats-enabled` | As in Valkey. Redis 7.2 does not have them. |\n\
          | `notify-keyspace-events` | For `A` together with `n`, CONFIG GET shows `An`. Redis shows `A`. |\n\
          | `sentinel` | Cairn has no Sentinel mode. |\n\
-         | all | Values must be UTF-8. Included files may include other files, up to 16 levels deep. |\n\n\
-         CONFIG REWRITE differs in three ways. The file keeps its permissions. If the file is a symbolic link, the \
+         | `cluster-announce-ip` | A value that a message of the cluster bus cannot hold is an error. |\n\
+         | `cluster-announce-human-nodename` | CONFIG SET refuses spaces, commas and control characters. In a file, \
+         such a name is ignored with a warning. |\n\
+         | all | Values must be UTF-8, except for `dir` and `user`. Included files may include other files, up to \
+         16 levels deep. |\n\n\
+         CONFIG REWRITE differs in four ways. It quotes names, patterns and addresses where that is needed to read them \
+         again. The file keeps its permissions. If the file is a symbolic link, the \
          link stays and its target changes. `save` and `latency-tracking-info-percentiles` are added only if they \
          differ from their defaults.\n",
     );

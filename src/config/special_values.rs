@@ -1,8 +1,9 @@
 //! Values with their own syntax: save points, output buffer limits, classes of keyspace events, addresses and others.
 
 use super::directive::{Directive, DirectiveKind, ParseState, RewriteAction};
+use super::line::ConfigLine;
 use super::text;
-use super::value::{DirectiveValue, invalid_word_error, one_line};
+use super::value::{DirectiveValue, as_bytes, invalid_word_error, one_line};
 use crate::base::number::parse_i64;
 
 /// `save`: pairs of seconds and number of changes.
@@ -28,9 +29,10 @@ impl DirectiveValue for Vec<(u64, u64)> {
 
     fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
         if self.is_empty() {
-            return one_line(directive, "\"\"", self != default);
+            return one_line(ConfigLine::text(directive, b""), self != default);
         }
-        let lines = self.iter().map(|(seconds, changes)| format!("{} {seconds} {changes}", directive.name));
+        let lines =
+            self.iter().map(|(seconds, changes)| ConfigLine::words(directive, [seconds, changes].map(u64::to_string)));
         RewriteAction::WriteAllOrNone(lines.collect(), self != default)
     }
 }
@@ -111,9 +113,9 @@ impl DirectiveValue for OutputBufferLimits {
         let line = |(class, limit, default): (&str, OutputBufferLimit, OutputBufferLimit)| {
             let hard = text::format_memory(limit.hard_bytes);
             let soft = text::format_memory(limit.soft_bytes);
-            (format!("{} {class} {hard} {soft} {}", directive.name, limit.soft_seconds), limit != default)
+            (ConfigLine::words(directive, [class, &hard, &soft, &limit.soft_seconds.to_string()]), limit != default)
         };
-        RewriteAction::WriteEach(classes.map(line).to_vec())
+        RewriteAction::WriteEach(classes.map(line).into())
     }
 }
 
@@ -137,8 +139,7 @@ impl DirectiveValue for Vec<String> {
         if self == default {
             return RewriteAction::Remove;
         }
-        let value = if self.is_empty() { "\"\"".to_string() } else { self.join(" ") };
-        one_line(directive, &value, true)
+        one_line(ConfigLine::words(directive, self), true)
     }
 }
 
@@ -162,10 +163,8 @@ impl DirectiveValue for Option<(String, u16)> {
     }
 
     fn rewrite_action(&self, _default: &Self, directive: &Directive) -> RewriteAction {
-        if self.is_none() {
-            return RewriteAction::Remove;
-        }
-        one_line(directive, &self.to_text(directive), true)
+        let Some((host, port)) = self else { return RewriteAction::Remove };
+        one_line(ConfigLine::words(directive, [host, &port.to_string()]), true)
     }
 }
 
@@ -212,11 +211,6 @@ impl DirectiveValue for Vec<f64> {
             digits.trim_end_matches('0').trim_end_matches('.').to_string()
         };
         self.iter().map(one).collect::<Vec<_>>().join(" ")
-    }
-
-    fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
-        let value = if self.is_empty() { "\"\"".to_string() } else { self.to_text(directive) };
-        one_line(directive, &value, self != default)
     }
 }
 
@@ -274,7 +268,7 @@ impl DirectiveValue for MemoryOrPercent {
             MemoryOrPercent::Bytes(bytes) => text::format_memory(*bytes),
             MemoryOrPercent::Percent(_) => self.to_text(directive),
         };
-        one_line(directive, &value, self != default)
+        one_line(ConfigLine::words(directive, [value]), self != default)
     }
 }
 
@@ -406,19 +400,14 @@ impl DirectiveValue for KeyspaceEvents {
     }
 
     fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
-        one_line(directive, &text::quote(self.to_text(directive).as_bytes()), self != default)
+        one_line(ConfigLine::text(directive, self.to_text(directive).as_bytes()), self != default)
     }
 }
 
 /// A directive that may occur several times in a file: the arguments of each line.
 impl DirectiveValue for Vec<Vec<String>> {
     fn assign(&mut self, directive: &Directive, arguments: &[&str], _state: &mut ParseState) -> Result<(), String> {
-        let DirectiveKind::Repeated(least, most, _) = directive.kind else {
-            return Err("wrong number of arguments".to_string());
-        };
-        if !(least..=most).contains(&arguments.len()) {
-            return Err("Bad directive or wrong number of arguments".to_string());
-        }
+        check_argument_count(directive, arguments.len())?;
         self.push(arguments.iter().map(|argument| argument.to_string()).collect());
         Ok(())
     }
@@ -429,5 +418,34 @@ impl DirectiveValue for Vec<Vec<String>> {
 
     fn rewrite_action(&self, _default: &Self, _directive: &Directive) -> RewriteAction {
         RewriteAction::Keep
+    }
+}
+
+/// `user`: the arguments of each line. Names and patterns may have any bytes, as keys do.
+impl DirectiveValue for Vec<Vec<Vec<u8>>> {
+    fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
+        self.assign_bytes(directive, &as_bytes(arguments), state)
+    }
+
+    fn assign_bytes(&mut self, directive: &Directive, arguments: &[&[u8]], _: &mut ParseState) -> Result<(), String> {
+        check_argument_count(directive, arguments.len())?;
+        self.push(arguments.iter().map(|argument| argument.to_vec()).collect());
+        Ok(())
+    }
+
+    fn to_text(&self, _directive: &Directive) -> String {
+        let lines: Vec<Vec<u8>> = self.iter().map(|line| line.join(&b' ')).collect();
+        String::from_utf8_lossy(&lines.join(&b'\n')).into_owned()
+    }
+
+    fn rewrite_action(&self, _default: &Self, _directive: &Directive) -> RewriteAction {
+        RewriteAction::Keep
+    }
+}
+
+fn check_argument_count(directive: &Directive, count: usize) -> Result<(), String> {
+    match directive.kind {
+        DirectiveKind::Repeated(least, most, _) if (least..=most).contains(&count) => Ok(()),
+        _ => Err("Bad directive or wrong number of arguments".to_string()),
     }
 }

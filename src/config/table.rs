@@ -212,7 +212,7 @@ section "Security" {
     /// Password of the default user. Clients send it with AUTH. Empty means no password.
     requirepass: String = unset(), "requirepass", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// A user with ACL rules. Do not use it together with aclfile.
-    user: Vec<Vec<String>> = vec![], "user", Repeated(1, UNLIMITED, "name [rule ...]"), [FILE_ONLY SENSITIVE],
+    user: Vec<Vec<Vec<u8>>> = vec![], "user", Repeated(1, UNLIMITED, "name [rule ...]"), [FILE_ONLY SENSITIVE],
         Supported;
     /// File with users and their ACL rules. ACL LOAD reads it and ACL SAVE writes it. Empty means none.
     aclfile: String = unset(), "aclfile", Text(TextFormat::Any), [], Supported;
@@ -319,7 +319,8 @@ section "Log of changes" {
     /// Only in Cairn: journal size that starts a checkpoint. A checkpoint moves changes from the journal to the log of
     /// each slot. For large data sets, 30 percent of the live data is the limit instead. At four times the limit, the
     /// server delays writes. Checkpoints start earlier if there are few writes or if the disk is almost full.
-    log_checkpoint_bytes: u64 = 256 << 20, "log-checkpoint-bytes", Memory(4096, LONG_MAX), [MUTABLE], Supported;
+    log_checkpoint_bytes: u64 = 256 << 20, "log-checkpoint-bytes" | "log-settle-bytes", Memory(4096, LONG_MAX),
+        [MUTABLE], Supported;
     /// Only in Cairn: seconds for which the log keeps every change. `cairn restore` can restore any time in this
     /// period. 0 keeps only what the current state needs.
     log_retention: u32 = 0, "log-retention", Integer(0, INT_MAX), [MUTABLE], Supported;
@@ -493,9 +494,9 @@ section "Cluster" {
     cluster_link_sendbuf_limit: u64 = 0, "cluster-link-sendbuf-limit", Memory(0, ULONG_MAX), [MUTABLE], Supported;
     /// Count the run time and the bytes of the requests for each slot. CLUSTER SLOT-STATS shows them.
     cluster_slot_stats_enabled: bool = false, "cluster-slot-stats-enabled", Bool, [MUTABLE], Supported;
-    /// Address that the node announces. Empty means the address that the other nodes see.
-    cluster_announce_ip: String = unset(), "cluster-announce-ip", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET],
-        Supported;
+    /// Address that the node announces, at most 45 characters. Empty means the address that the other nodes see.
+    cluster_announce_ip: String = unset(), "cluster-announce-ip", Text(TextFormat::NodeAddress),
+        [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Client port that the node announces. 0 means the value of port.
     cluster_announce_port: u16 = 0, "cluster-announce-port", Integer(0, 65535), [MUTABLE], Supported;
     /// TLS port that the node announces. 0 means the value of tls-port.
@@ -505,7 +506,7 @@ section "Cluster" {
     /// Host name that the node announces.
     cluster_announce_hostname: String = unset(), "cluster-announce-hostname", Text(TextFormat::Hostname),
         [MUTABLE EMPTY_IS_UNSET], Supported;
-    /// Readable name of the node in log messages.
+    /// Readable name of the node in log messages, without spaces and commas.
     cluster_announce_human_nodename: String = unset(), "cluster-announce-human-nodename", Text(TextFormat::NodeName),
         [MUTABLE EMPTY_IS_UNSET], Supported;
     /// How the node names other nodes to clients: by address, by host name, or not at all.

@@ -1,27 +1,4 @@
-//! Parses and formats text in configuration files: quotes, integers, memory sizes, lists of CPUs and templates.
-
-/// Quotes `bytes`, so that `split_arguments` returns them unchanged.
-pub fn quote(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len() + 2);
-    out.push('"');
-    for &byte in bytes {
-        match byte {
-            b'\\' | b'"' => {
-                out.push('\\');
-                out.push(byte as char);
-            }
-            b'\n' => out.push_str("\\n"),
-            b'\r' => out.push_str("\\r"),
-            b'\t' => out.push_str("\\t"),
-            0x07 => out.push_str("\\a"),
-            0x08 => out.push_str("\\b"),
-            0x20..=0x7e => out.push(byte as char),
-            _ => out.push_str(&format!("\\x{byte:02x}")),
-        }
-    }
-    out.push('"');
-    out
-}
+//! Parses and formats text in configuration files: integers, memory sizes, lists of CPUs and templates.
 
 /// Parses a decimal integer like C's `strtoll`: leading spaces, a sign and leading zeros are allowed. Text after the
 /// number is not. An empty text is 0. Numbers out of range become the nearest `i64`.
@@ -138,14 +115,6 @@ pub fn os_error_text(error: &std::io::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::quoting::split_arguments;
-
-    #[test]
-    fn quoted_bytes_are_parsed_unchanged() {
-        let bytes: Vec<u8> = (0..=255).collect();
-        assert_eq!(split_arguments(quote(&bytes).as_bytes()).unwrap(), [bytes]);
-        assert_eq!(quote(b""), "\"\"");
-    }
 
     #[test]
     fn lenient_integers() {

@@ -1,11 +1,15 @@
 //! The trait for values of directives, and the simple types. Values with their own syntax are in `special_values.rs`.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use super::choices::Choice;
 use super::directive::{Directive, DirectiveKind, EMPTY_IS_UNSET, ParseState, RewriteAction, TextFormat};
+use super::line::ConfigLine;
 use super::text;
 use crate::base::number::parse_i64;
+use crate::base::quoting::is_one_word;
 
 /// The type of a field of `Config`.
 pub trait DirectiveValue: PartialEq + Sized {
@@ -13,23 +17,42 @@ pub trait DirectiveValue: PartialEq + Sized {
     /// leaves `self` unchanged.
     fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String>;
 
+    /// Like `assign`, with the arguments as they arrive. By default, they must be UTF-8.
+    fn assign_bytes(
+        &mut self,
+        directive: &Directive,
+        arguments: &[&[u8]],
+        state: &mut ParseState,
+    ) -> Result<(), String> {
+        let arguments: Result<Vec<&str>, String> = arguments.iter().map(|argument| as_text(argument)).collect();
+        self.assign(directive, &arguments?, state)
+    }
+
     /// Returns the value as CONFIG GET shows it.
     fn to_text(&self, directive: &Directive) -> String;
 
     /// Returns what CONFIG REWRITE does with the lines of the directive.
     fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
-        one_line(directive, &self.to_text(directive), self != default)
+        one_line(ConfigLine::words(directive, self.to_text(directive).split_whitespace()), self != default)
     }
 }
 
 /// Returns the action that writes the value in one line.
-pub fn one_line(directive: &Directive, value: &str, forced: bool) -> RewriteAction {
-    RewriteAction::WriteEach(vec![(format!("{} {value}", directive.name), forced)])
+pub fn one_line(line: ConfigLine, forced: bool) -> RewriteAction {
+    RewriteAction::WriteEach(vec![(line, forced)])
 }
 
-fn single_argument<'a>(arguments: &[&'a str]) -> Result<&'a str, String> {
+pub fn as_text(argument: &[u8]) -> Result<&str, String> {
+    str::from_utf8(argument).map_err(|_| "argument is not valid UTF-8".to_string())
+}
+
+pub fn as_bytes<'a>(arguments: &[&'a str]) -> Vec<&'a [u8]> {
+    arguments.iter().map(|argument| argument.as_bytes()).collect()
+}
+
+fn single_argument<T: Copy>(arguments: &[T]) -> Result<T, String> {
     match arguments {
-        [only] => Ok(only),
+        [only] => Ok(*only),
         _ => Err("wrong number of arguments".to_string()),
     }
 }
@@ -87,7 +110,7 @@ macro_rules! integer_values {
                     DirectiveKind::Memory(..) => text::format_memory(u64::try_from(*self).unwrap_or(0)),
                     _ => self.to_text(directive),
                 };
-                one_line(directive, &value, self != default)
+                one_line(ConfigLine::words(directive, [value]), self != default)
             }
         })+
     };
@@ -121,10 +144,13 @@ fn parse_bounded_integer(directive: &Directive, argument: &str) -> Result<i128, 
 }
 
 impl DirectiveValue for String {
-    fn assign(&mut self, directive: &Directive, arguments: &[&str], _state: &mut ParseState) -> Result<(), String> {
+    fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
         let argument = single_argument(arguments)?;
         if let DirectiveKind::Text(form) = directive.kind {
             check_text_format(form, directive.name, argument)?;
+            if !state.from_file {
+                check_usable(form, argument)?;
+            }
         }
         *self = argument.to_string();
         Ok(())
@@ -138,12 +164,13 @@ impl DirectiveValue for String {
         if self.is_empty() && directive.has_flag(EMPTY_IS_UNSET) {
             return RewriteAction::Remove;
         }
-        one_line(directive, &text::quote(self.as_bytes()), self != default)
+        one_line(ConfigLine::text(directive, self.as_bytes()), self != default)
     }
 }
 
 /// Maximum length of a host name plus one, as in Redis, which counts the terminating zero.
 const HOSTNAME_MAX: usize = 256;
+const INVALID_NODE_NAME: &str = "Announced human node name contained invalid character";
 
 fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), String> {
     let is_base_name = !value.contains(['/', '\\']);
@@ -160,13 +187,37 @@ fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), St
             Err("Hostnames may only contain alphanumeric characters, hyphens or dots".to_string())
         }
         TextFormat::NodeName if value.contains(|character| "!#$%&()*+:;<>?@[]^{|}~".contains(character)) => {
-            Err("Announced human node name contained invalid character".to_string())
+            Err(INVALID_NODE_NAME.to_string())
         }
         TextFormat::TitleTemplate if !is_title_template(value) => {
             Err("template format is invalid or contains unknown variables".to_string())
         }
         TextFormat::CpuList if !value.is_empty() && text::parse_cpu_list(value).is_none() => {
             Err("argument must be a list of CPUs such as 0-3 or 0,2".to_string())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Maximum length of an address in a message of the cluster bus, without its terminating zero.
+const NODE_ADDRESS_BYTES_MAX: usize = 45;
+/// Maximum length of a file name on Linux.
+const FILE_NAME_BYTES_MAX: usize = 255;
+
+/// Checks that the place where the server uses `value` can hold it: nodes.conf, the cluster bus or a directory.
+///
+/// CONFIG SET always checks this. A configuration file may have such a value for a feature that is off.
+pub fn check_usable(form: TextFormat, value: &str) -> Result<(), String> {
+    let is_address_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte);
+    match form {
+        TextFormat::NodeAddress if value.len() > NODE_ADDRESS_BYTES_MAX || !value.bytes().all(is_address_byte) => {
+            Err(format!("argument must be an IP address or a host name of at most {NODE_ADDRESS_BYTES_MAX} characters"))
+        }
+        TextFormat::NodeName if !is_one_word(value) || value.contains(',') => Err(INVALID_NODE_NAME.to_string()),
+        TextFormat::BaseName
+            if value.len() > FILE_NAME_BYTES_MAX || value.contains('\0') || matches!(value, "." | "..") =>
+        {
+            Err("argument is not a valid file name".to_string())
         }
         _ => Ok(()),
     }
@@ -206,8 +257,12 @@ pub fn invalid_word_error(words: &[&str]) -> String {
 
 /// `dir`: the working directory. After the start, the value is an absolute path. CONFIG REWRITE writes this path.
 impl DirectiveValue for PathBuf {
-    fn assign(&mut self, _directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
-        let argument = single_argument(arguments)?;
+    fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
+        self.assign_bytes(directive, &as_bytes(arguments), state)
+    }
+
+    fn assign_bytes(&mut self, _: &Directive, arguments: &[&[u8]], state: &mut ParseState) -> Result<(), String> {
+        let argument = OsStr::from_bytes(single_argument(arguments)?);
         let joined = state.base_directory.join(argument);
         let reason = |error: std::io::Error| text::os_error_text(&error);
         // Do not join an empty name to the base directory: the result would be valid, but an empty name must fail.
@@ -226,6 +281,6 @@ impl DirectiveValue for PathBuf {
     }
 
     fn rewrite_action(&self, _default: &Self, directive: &Directive) -> RewriteAction {
-        one_line(directive, &text::quote(self.as_os_str().as_encoded_bytes()), true)
+        one_line(ConfigLine::text(directive, self.as_os_str().as_bytes()), true)
     }
 }

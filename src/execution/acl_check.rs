@@ -16,6 +16,7 @@ use crate::acl::log::{AclDenial, DenialContext, DenialReason};
 use crate::acl::selector::{KeyAccess, READ, WRITE};
 use crate::acl::user::SetUserError;
 use crate::acl::{CommandCatalogue, RuleContext, Selector, User, file};
+use crate::base::quoting::escape;
 use crate::config::choices::AclPubsubDefault;
 use crate::config::{Config, replace_file};
 use crate::engine::{Engine, Session};
@@ -265,31 +266,31 @@ pub fn load_users(engine: &Engine) -> Result<(), String> {
             .map_err(|reason| format!("Aborting startup because of ACL errors: {reason}"));
     }
     let rules = rule_context(&config);
-    let mut names: Vec<&str> = Vec::new();
+    let mut names: Vec<&[u8]> = Vec::new();
     for line in &config.user {
         let Some((name, words)) = line.split_first() else { continue };
-        if names.contains(&name.as_str()) {
+        let shown = escape(name, &[]);
+        if names.contains(&name.as_slice()) {
             return Err(format!(
-                "Error in user declaration '{name}': Duplicate user found. A user can only be defined once in config \
+                "Error in user declaration '{shown}': Duplicate user found. A user can only be defined once in config \
                  files"
             ));
         }
-        if crate::acl::rule::has_spaces(name.as_bytes()) {
+        if crate::acl::rule::has_spaces(name) {
             return Err("Spaces not allowed in ACL usernames".to_owned());
         }
         names.push(name);
-        let words: Vec<&[u8]> = words.iter().map(String::as_bytes).collect();
+        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let apply_rules = |before: Option<&User>| {
             let id = before.map_or_else(|| engine.users.next_id(), |user| user.id);
-            User::new(name.as_bytes(), id, rules).with_rules(&words, rules)
+            User::new(name, id, rules).with_rules(&words, rules)
         };
-        engine.users.update(name.as_bytes(), apply_rules).map_err(|error| {
-            let text = set_user_error_text(&error);
-            format!("Error in user declaration '{name}': {}", String::from_utf8_lossy(&text))
+        engine.users.update(name, apply_rules).map_err(|error| {
+            format!("Error in user declaration '{shown}': {}", escape(&set_user_error_text(&error), &[]))
         })?;
-        if !engine.users.get(name.as_bytes()).is_some_and(|user| user.is_enabled()) {
+        if !engine.users.get(name).is_some_and(|user| user.is_enabled()) {
             tracing::info!(
-                "The user '{name}' is disabled (there is no 'on' modifier in the user description). Make sure this is \
+                "The user '{shown}' is disabled (there is no 'on' modifier in the user description). Make sure this is \
                  not a configuration error."
             );
         }

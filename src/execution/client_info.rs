@@ -1,9 +1,11 @@
 //! The line that describes a client in CLIENT LIST, CLIENT INFO and ACL LOG.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use super::registry::{self, CommandId};
 use crate::base::number::DecimalText;
+use crate::base::quoting::escape;
 use crate::engine::clients::{ClientHandle, NO_COMMAND, flag};
 
 /// Returns the size of a request in the protocol, in bytes. It includes the line with the number of arguments, and the
@@ -11,6 +13,11 @@ use crate::engine::clients::{ClientHandle, NO_COMMAND, flag};
 fn request_bytes(args: &[&[u8]]) -> usize {
     let line_bytes = |number: usize| DecimalText::new(number as i64).as_bytes().len() + 3;
     line_bytes(args.len()) + args.iter().map(|argument| line_bytes(argument.len()) + argument.len() + 2).sum::<usize>()
+}
+
+/// Returns `text` as the value of one field of the line.
+pub fn field_value(text: &[u8]) -> Cow<'_, str> {
+    escape(text, &[' '])
 }
 
 /// Appends the line that describes `client`. `args` are the arguments of the command that `caller` is running. Their
@@ -37,8 +44,8 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], now_ms: u64, cli
          qbuf-free={} argv-mem={} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={} tot-mem={} events={} cmd={} user={} \
          redir={} resp={} lib-name={} lib-ver={}\n",
         client.id,
-        client.peer.address(),
-        client.peer.local_address(),
+        field_value(client.peer.address().as_bytes()),
+        field_value(client.peer.local_address().as_bytes()),
         client.file_descriptor,
         names.name,
         seconds_since(client.connected_ms),
@@ -58,7 +65,7 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], now_ms: u64, cli
         client.memory_bytes() + argument_bytes,
         if output_bytes > 0 { "rw" } else { "r" },
         command,
-        names.user,
+        field_value(names.user.as_bytes()),
         redirect,
         client.protocol.load(Ordering::Relaxed),
         names.library_name,

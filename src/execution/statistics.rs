@@ -1,13 +1,13 @@
 //! Records what a command did: counters, latency, the use of slots, the slow log and MONITOR.
 
-use std::fmt::Write;
-
 use smallvec::SmallVec;
 
 use super::redirect;
 use super::registry::Command;
 use super::spec::{ADMIN, FAST, RUNS_QUEUE, SKIP_MONITOR, SKIP_SLOWLOG};
 use crate::base::clock;
+use crate::base::quoting::escape;
+pub use crate::base::quoting::push_quoted;
 use crate::config::Config;
 use crate::engine::session::BlockedOn;
 use crate::engine::{Engine, Session, Worker};
@@ -135,7 +135,7 @@ pub fn feed_monitors(engine: &Engine, session: &Session, args: &[&[u8]]) {
         session.db,
         match &session.handle.peer {
             _ if session.in_script => "lua".into(),
-            crate::engine::clients::Peer::Unix { path } => format!("unix:{path}"),
+            crate::engine::clients::Peer::Unix { path } => format!("unix:{}", escape(path.as_bytes(), &[']'])),
             peer => peer.address(),
         }
     );
@@ -145,28 +145,4 @@ pub fn feed_monitors(engine: &Engine, session: &Session, args: &[&[u8]]) {
     }
     line.push_str("\r\n");
     engine.clients.feed_monitors(line);
-}
-
-/// Appends an argument in double quotes. Escapes all bytes that are not printable ASCII.
-pub fn push_quoted(line: &mut String, argument: &[u8]) {
-    line.push('"');
-    for &byte in argument {
-        match byte {
-            b'\\' | b'"' => {
-                line.push('\\');
-                line.push(char::from(byte));
-            }
-            b'\n' => line.push_str("\\n"),
-            b'\r' => line.push_str("\\r"),
-            b'\t' => line.push_str("\\t"),
-            7 => line.push_str("\\a"),
-            8 => line.push_str("\\b"),
-            b' '..=b'~' => line.push(char::from(byte)),
-            _ => {
-                // Writing to a string cannot fail.
-                let _ = write!(line, "\\x{byte:02x}");
-            }
-        }
-    }
-    line.push('"');
 }

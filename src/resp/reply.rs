@@ -128,10 +128,17 @@ impl<'a> ReplyWriter<'a> {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
-    /// Writes a simple string. `text` must not contain line ends.
+    /// Writes a simple string. Line ends in `text` become spaces.
     pub fn simple(&mut self, text: &str) {
-        self.out.push(b'+');
-        self.out.extend_from_slice(text.as_bytes());
+        self.line(b'+', text.as_bytes());
+    }
+
+    /// Writes an element that a line end terminates. Line ends in `text` become spaces, as in Redis, because the text
+    /// may contain an argument of the client.
+    #[inline]
+    fn line(&mut self, kind: u8, text: &[u8]) {
+        self.out.push(kind);
+        self.out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -277,15 +284,11 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// Writes an integer of any size. RESP2 clients get a bulk string. `text` must not contain line ends.
+    /// Writes an integer of any size. RESP2 clients get a bulk string.
     pub fn big_number(&mut self, text: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text.as_bytes()),
-            Protocol::Resp3 => {
-                self.out.push(b'(');
-                self.out.extend_from_slice(text.as_bytes());
-                self.out.extend_from_slice(b"\r\n");
-            }
+            Protocol::Resp3 => self.line(b'(', text.as_bytes()),
         }
     }
 
@@ -297,11 +300,9 @@ impl<'a> ReplyWriter<'a> {
         self.error_bytes(text.as_bytes());
     }
 
-    /// Writes an error. Line ends in `bytes` become spaces, because the text may contain an argument of the client.
+    /// Writes an error. Line ends in `bytes` become spaces.
     pub fn error_bytes(&mut self, bytes: &[u8]) {
-        self.out.push(b'-');
-        self.out.extend(bytes.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
-        self.out.extend_from_slice(b"\r\n");
+        self.line(b'-', bytes);
     }
 }
 

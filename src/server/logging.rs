@@ -3,6 +3,8 @@
 //! `12:M 22 Nov 2026 23:00:00.123 * Ready to accept connections tcp`: process, role, local time, level, message. The
 //! levels are `.` debug, `-` verbose, `*` notice and `#` warning. The log file is opened again for each line, so that
 //! it can be renamed or removed while the server runs.
+//!
+//! Each message is one line in every format and target: `OneLineWriter` escapes its line ends and control characters.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -23,6 +25,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
 use crate::base::clock;
+use crate::base::quoting::{OneLineWriter, one_line};
 use crate::config::Config;
 use crate::config::choices::{Choice, LogFormat, LogLevel};
 
@@ -126,10 +129,10 @@ impl LogTarget {
 struct SharedLogTarget(Arc<LogTarget>);
 
 impl<'a> MakeWriter<'a> for SharedLogTarget {
-    type Writer = LineWriter<'a>;
+    type Writer = OneLineWriter<LineWriter<'a>>;
 
-    fn make_writer(&'a self) -> LineWriter<'a> {
-        LineWriter(&self.0)
+    fn make_writer(&'a self) -> Self::Writer {
+        OneLineWriter(LineWriter(&self.0))
     }
 }
 
@@ -168,7 +171,7 @@ impl Syslog {
             "user" => 1,
             local => 16 + local.trim_start_matches("local").parse::<u8>().unwrap_or(0),
         };
-        Ok(Syslog { socket, facility, ident: config.syslog_ident.clone() })
+        Ok(Syslog { socket, facility, ident: one_line(&config.syslog_ident).into_owned() })
     }
 
     fn send(&self, line: &[u8]) {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use super::ToolStatus;
 use super::progress::ProgressBar;
 use crate::base::key_slot::SlotId;
+use crate::base::quoting::one_line;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::journal_recovery::{RecoveredJournal, RecoveryMode};
 use crate::log::record::record_bytes;
@@ -117,7 +118,7 @@ pub fn run(arguments: &CheckArguments) -> Result<ToolStatus, String> {
     };
     let report = check(&path, mode, &mut ProgressBar::new("Checking", 0)).map_err(|error| error.to_string())?;
     for problem in &report.problems {
-        println!("{}", problem.text);
+        println!("{}", one_line(&problem.text));
     }
     println!("{}", report.summary());
     if report.status() == ToolStatus::Incomplete && !arguments.repair {

@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
 use super::{ToolStatus, check, cluster, export, import, log, restore};
+use crate::base::quoting::OneLineWriter;
 use crate::base::{process, timestamp};
 use crate::commands;
 
@@ -51,7 +52,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
     };
     tracing_subscriber::fmt()
         .with_max_level(LevelFilter::WARN)
-        .with_writer(io::stderr)
+        .with_writer(|| OneLineWriter(io::stderr()))
         .with_target(false)
         .without_time()
         .init();

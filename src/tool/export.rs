@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use super::ToolStatus;
 use super::progress::ProgressBar;
+use crate::base::quoting::one_line;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::NoPacer;
 use crate::log::journal_recovery::RecoveryMode;
@@ -44,7 +45,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let mut missing = Vec::new();
     if let Err(reason) = &offline_log.functions {
         if !arguments.partial {
-            return Err(format!("{reason}\nNothing was written. --partial leaves out the functions."));
+            return Err(format!("{}\nNothing was written. --partial leaves out the functions.", one_line(reason)));
         }
         missing.push(reason.clone());
     }
@@ -66,7 +67,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let bytes = file.finish().map_err(failed)?;
     missing.extend(missing_slots.iter().cloned());
     for reason in &missing {
-        println!("missing: {reason}");
+        println!("missing: {}", one_line(reason));
     }
     let missing_count = match missing_slots.len() {
         1 => "1 slot is missing".to_owned(),

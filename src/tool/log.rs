@@ -11,9 +11,9 @@ use std::time::Duration;
 use super::ToolStatus;
 use super::command_line::parse_timestamp;
 use crate::base::key_slot::SlotId;
+use crate::base::quoting::{one_line, push_quoted};
 use crate::base::timestamp;
 use crate::execution::replay::CommandClassifier;
-use crate::execution::statistics::push_quoted;
 use crate::log::disk::Disk;
 use crate::log::slot_tailer::{SlotTailer, TailedRecord};
 use crate::persistence::offline_log::find_log_directory;
@@ -108,7 +108,7 @@ pub fn run(arguments: &LogArguments) -> Result<ToolStatus, String> {
     }
     let faults = tailer.blocking_faults();
     for fault in &faults {
-        eprintln!("cairn: records after this fault are not shown: {fault}");
+        eprintln!("cairn: records after this fault are not shown: {}", one_line(&fault.to_string()));
     }
     Ok(if faults.is_empty() { ToolStatus::Intact } else { ToolStatus::Incomplete })
 }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::ToolStatus;
 use super::command_line::parse_timestamp;
 use super::progress::ProgressBar;
+use crate::base::quoting::one_line;
 use crate::base::timestamp;
 use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::LOG_DIRECTORY;
@@ -61,7 +62,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<ToolStatus, String> {
     match &offline_log.functions {
         Ok(_) => Ok(ToolStatus::Intact),
         Err(reason) => {
-            println!("The functions are missing: {reason}");
+            println!("The functions are missing: {}", one_line(reason));
             Ok(ToolStatus::Incomplete)
         }
     }

@@ -17,6 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::manifest::AofManifest;
+use crate::base::quoting::{escape, quote};
 
 /// Suffix of the original file after the import.
 pub const BACKUP_SUFFIX: &str = ".before-cairn";
@@ -102,12 +103,13 @@ pub fn mark_imported(first_file: &Path) -> io::Result<()> {
 /// In a manifest, the notice keeps the highest old sequence number. If the user enables `appendonly` later,
 /// redis-server continues counting from this number. So its new files cannot overwrite the old ones.
 fn notice_text(first_file: &Path) -> io::Result<String> {
-    let name = first_file.file_name().unwrap_or_default().display();
+    let name = escape(first_file.file_name().unwrap_or_default().as_encoded_bytes(), &[]);
     let failing_name = format!("moved into Cairn, see {name}");
     let failing_entry = if is_manifest(first_file) {
         let old = AofManifest::parse(&fs::read(with_suffix(first_file, BACKUP_SUFFIX))?);
         let sequence = old.map_err(io::Error::other)?.last_sequence;
-        format!("file \"{failing_name}\" seq {sequence} type b\nfile \"{failing_name}\" seq {sequence} type i\n")
+        let file = quote(failing_name.as_bytes());
+        format!("file {file} seq {sequence} type b\nfile {file} seq {sequence} type i\n")
     } else {
         format!("*1\r\n${}\r\n{failing_name}\r\n", failing_name.len())
     };
@@ -134,7 +136,7 @@ mod tests {
     fn each_step_changes_the_state() {
         let directory = std::env::temp_dir().join(format!("cairn-retired-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
-        let first = directory.join("appendonly.aof.manifest");
+        let first = directory.join("a \"name\"\nof two lines.manifest");
         let old = "file a.7.base.rdb seq 7 type b\nfile a.9.incr.aof seq 9 type i\n";
         fs::write(&first, old).unwrap();
         assert_eq!(read_state(&first).unwrap(), ImportState::NotImported);
