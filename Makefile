@@ -46,8 +46,9 @@ check: lint ## Run the lint and the quick tests: the unit tests without the simu
 test: setup-test lint rust-tests compat clients fuzz ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
 
-lint: setup-test ## Check the formatting, the clippy warnings and the imports between layers
+lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, and scripts
 	$(STAGE) 'Lint'
+	tests/lint/run
 	cargo fmt --check
 	cargo fmt --check --manifest-path fuzz/Cargo.toml
 	cargo fmt --check --manifest-path tests/clients/rust/Cargo.toml
@@ -93,7 +94,7 @@ bench: build ## Compare the speed with redis-server and write docs/benchmarks.md
 
 clean: ## Remove the files of builds and tests, but not ./data
 	cargo clean
-	rm -rf redis-tests/.work tests/clients/.work benches/.work fuzz/target fuzz/corpus fuzz/artifacts
+	rm -rf redis-tests/.work tests/clients/.work tests/lint/.work benches/.work fuzz/target fuzz/corpus fuzz/artifacts
 
 setup-build:
 	@tests/setup.sh build
