@@ -17,7 +17,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import background, cluster, collections, disk, families, machine, memory, restart, rows, speed, stall
+from harness import background, cluster, collections, disk, families, machine, memory, publish, restart, rows, speed, stall
 from harness.load import Load, LoadOptions
 from harness.server import HarnessError, Program, Server, pin_self, stop_all_at_exit
 
@@ -25,7 +25,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 WORK = HERE / ".work"
 SECTIONS = ("rows", "control", "workers", "large", "memory", "families", "sizes", "log", "always", "restart", "disk", "background", "stall", "collections",
-            "failover", "reshard", "bus", "cluster_mode")  # fmt: skip
+            "failover", "reshard", "bus", "publish", "cluster_mode")  # fmt: skip
 LARGE_KEYS = 5_000_000
 QUICK_LARGE_KEYS = 1_000_000
 FAILOVERS = 20
@@ -356,6 +356,22 @@ class Comparison:
                 one = result[side] = nodes.idle_load()
             self.say(f"{program.name}: {one['sent_kb']:.1f} KB and {one['cpu_ms']:.2f} ms of CPU time per node and second")
         return result
+
+    def _publish(self) -> list[dict]:
+        found = []
+        with ExitStack() as stack:
+            clusters = {side: stack.enter_context(self._start_cluster(one, 0)) for side, one in self.cluster_programs.items()}
+            for pipeline in publish.LOADS:
+                rounds: dict[str, list[dict[str, float]]] = {side: [] for side in clusters}
+                for _ in range(self.rounds):
+                    for side, nodes in clusters.items():
+                        rounds[side].append(publish.measure(nodes.nodes, pipeline))
+                row = {side: publish.medians(each) for side, each in rounds.items()}
+                for side, one in row.items():
+                    name = self.cluster_programs[side].name
+                    self.say(f"{name}, pipeline {pipeline}: {one['per_s']:,.0f} messages/s, {one['cpu_us']:.2f} us of CPU each")
+                found.append({"pipeline": pipeline, **row})
+        return found
 
     def _cluster_mode(self) -> list[dict]:
         clustered = cluster.with_cluster_mode(self.cairn)

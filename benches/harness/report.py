@@ -29,7 +29,7 @@ def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> N
     parts += [_rows(results), _large(results), _workers(results), _memory(results)]
     parts += [_families(results), _sizes(results)]
     parts += [_log(results), _always(results), _restart(results), _disk(results), _background(results), _stall(results)]
-    parts += [_collections(results), _clusters(results), _bus(results), _cluster_mode(results)]
+    parts += [_collections(results), _clusters(results), _bus(results), _publish(results), _cluster_mode(results)]
     parts += [_control(results), _findings(findings)]
     path.write_text("\n".join(part for part in parts if part))
 
@@ -351,6 +351,22 @@ def _bus(results: dict) -> str:
     for side in CLUSTER_SIDES:
         one = results["bus"][side]
         lines.append(f"| {results[side + '_name']} | {one['sent_kb']:.1f} KB | {one['cpu_ms']:.2f} ms |")
+    return "\n".join(lines) + "\n"
+
+
+def _publish(results: dict) -> str:
+    if "publish" not in results:
+        return ""
+    lines = ["## PUBLISH in a cluster"]
+    lines.append(
+        "redis-benchmark publishes small messages on one of three primaries. A round ends when the other two have received "
+        "all messages. The CPU time is that of all three nodes.\n"
+    )
+    lines += _table_head("server", "pipeline", "messages per second", "CPU per message")
+    for row in results["publish"]:
+        for side in CLUSTER_SIDES:
+            one = row[side]
+            lines.append(f"| {results[side + '_name']} | {row['pipeline']} | {one['per_s']:,.0f} | {one['cpu_us']:.2f} us |")
     return "\n".join(lines) + "\n"
 
 

@@ -77,6 +77,10 @@ def _of_clusters(results: dict) -> list[Verdict]:
             redis, cairn = (results["bus"][side][field] for side in ("first", "second"))
             measure = f"{name} of an idle node among {results['bus']['nodes']}"
             found.append(_ratio(measure, redis, cairn, cairn / redis, 0.25, lambda value: f"{value:.1f} {unit}"))
+    for row in results.get("publish", []):
+        redis, cairn, valkey = (row[side]["per_s"] for side in ("first", "second", "third"))
+        measure, ratio = f"PUBLISH in a cluster of three, pipeline {row['pipeline']}", round(cairn / valkey, 2)
+        found.append(Verdict(measure, f"{redis:,.0f}/s", f"{cairn:,.0f}/s", "at least 1 x Valkey", f"{ratio:.2f} x", ratio >= 1))
     for row in results.get("cluster_mode", []):
         measure = f"cluster mode on against off, CPU per {row['command']}, pipeline {row['pipeline']}"
         one, two = (f"{row[side]['cpu_us']:.3f} us" for side in ("first", "second"))
