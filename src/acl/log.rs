@@ -9,6 +9,9 @@ const GROUPING_ENTRIES_MAX: usize = 10;
 /// A denial is merged into a similar entry only if that entry was updated within this time.
 const GROUPING_MS_MAX: u64 = 60_000;
 
+/// Maximum length of each text of an entry. Clients choose these texts.
+const TEXT_BYTES_MAX: usize = 2048;
+
 /// What was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DenialReason {
@@ -60,6 +63,14 @@ pub struct AclDenial {
     pub client: String,
 }
 
+impl AclDenial {
+    fn shortened(self) -> AclDenial {
+        let shorten = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
+        let client = self.client[..self.client.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        AclDenial { object: shorten(&self.object), username: shorten(&self.username), client, ..self }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclLogEntry {
     pub id: u64,
@@ -95,6 +106,7 @@ struct AclLogState {
 impl AclLog {
     /// Adds a denial. Removes the oldest entries if there are more than `entries_max`.
     pub fn add(&self, denial: AclDenial, now_ms: u64, entries_max: usize) {
+        let denial = denial.shortened();
         let mut state = self.state.lock();
         let similar =
             state.entries.iter().take(GROUPING_ENTRIES_MAX).position(|entry| entry.is_similar(&denial, now_ms));

@@ -36,6 +36,9 @@ pub enum SubscriptionKind {
     ShardChannel = 2,
 }
 
+/// Tables of names keep space for at least this many names.
+const KEPT_NAMES: usize = 128;
+
 type Name = Box<[u8]>;
 /// The subscribers, by client id.
 type Subscribers = HashMap<u64, Arc<ClientHandle>>;
@@ -72,18 +75,29 @@ impl Subscriptions {
 }
 
 #[derive(Default)]
-struct ChannelMap(DashMap<Name, Subscribers>);
+struct ChannelMap {
+    channels: DashMap<Name, Subscribers>,
+    /// Number of channels that were ever removed.
+    removals: AtomicUsize,
+}
 
 impl ChannelMap {
     fn add(&self, name: &[u8], client: &Arc<ClientHandle>) {
-        self.0.entry(name.into()).or_default().insert(client.id, client.clone());
+        self.channels.entry(name.into()).or_default().insert(client.id, client.clone());
     }
 
     fn remove(&self, name: &[u8], client: &ClientHandle) {
-        self.0.remove_if_mut(name, |_, subscribers| {
+        let removed = self.channels.remove_if_mut(name, |_, subscribers| {
             subscribers.remove(&client.id);
             subscribers.is_empty()
         });
+        // The check is rare, because it locks all shards.
+        if removed.is_some()
+            && self.removals.fetch_add(1, Ordering::Relaxed).is_multiple_of(KEPT_NAMES)
+            && is_mostly_empty(self.channels.len(), self.channels.capacity())
+        {
+            self.channels.shrink_to_fit();
+        }
     }
 
     /// Sends a message to the subscribers of a channel, and returns their number. Calls the closure `then` before it
@@ -98,12 +112,17 @@ impl ChannelMap {
     ) -> usize {
         // The entry is locked for writing, although it does not change. Otherwise two publishers could reach the
         // subscribers in different orders.
-        let subscribers = self.0.get_mut(name);
+        let subscribers = self.channels.get_mut(name);
         let sent =
             subscribers.as_ref().map_or(0, |found| send(found, &[message_type.as_bytes(), name, payload], wakes));
         then(wakes);
         sent
     }
+}
+
+/// Returns true if a table must shrink. Otherwise its unused places would count as data for ever.
+fn is_mostly_empty(len: usize, capacity: usize) -> bool {
+    capacity > 8 * len.max(KEPT_NAMES)
 }
 
 /// Sends a message to all these clients. Returns their number.
@@ -170,6 +189,9 @@ impl PubSub {
                     patterns.remove(name);
                 }
             }
+            if is_mostly_empty(patterns.len(), patterns.capacity()) {
+                patterns.shrink_to_fit();
+            }
             self.pattern_count.store(patterns.len(), Ordering::Release);
         } else {
             self.channels(kind).remove(name, client);
@@ -215,11 +237,16 @@ impl PubSub {
     /// Returns the channels that have subscribers and match `pattern`.
     pub fn active_channels(&self, kind: SubscriptionKind, pattern: Option<&[u8]>) -> Vec<Name> {
         let wanted = |name: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, name, false));
-        self.channels(kind).0.iter().filter(|entry| wanted(entry.key())).map(|entry| entry.key().clone()).collect()
+        self.channels(kind)
+            .channels
+            .iter()
+            .filter(|entry| wanted(entry.key()))
+            .map(|entry| entry.key().clone())
+            .collect()
     }
 
     pub fn subscriber_count(&self, kind: SubscriptionKind, channel: &[u8]) -> usize {
-        self.channels(kind).0.get(channel).map_or(0, |subscribers| subscribers.len())
+        self.channels(kind).channels.get(channel).map_or(0, |subscribers| subscribers.len())
     }
 
     /// Calls `visit` for each subscription.
@@ -228,7 +255,7 @@ impl PubSub {
             subscribers.values().for_each(|client| visit(kind, name, client));
         };
         for kind in [SubscriptionKind::Channel, SubscriptionKind::ShardChannel] {
-            self.channels(kind).0.iter().for_each(|entry| visit_all(kind, entry.key(), entry.value()));
+            self.channels(kind).channels.iter().for_each(|entry| visit_all(kind, entry.key(), entry.value()));
         }
         self.patterns
             .read()
@@ -240,7 +267,7 @@ impl PubSub {
     pub fn name_count(&self, kind: SubscriptionKind) -> usize {
         match kind {
             SubscriptionKind::Pattern => self.pattern_count.load(Ordering::Relaxed),
-            kind => self.channels(kind).0.len(),
+            kind => self.channels(kind).channels.len(),
         }
     }
 }

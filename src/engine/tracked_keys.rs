@@ -15,6 +15,11 @@ use crate::base::key_slot::SlotId;
 use crate::base::random;
 
 const SHARDS: usize = 64;
+/// Estimated memory for a key besides its name, and for one client of a key.
+const KEY_OVERHEAD_BYTES: usize = 128;
+const ITEM_BYTES: usize = 16;
+/// A shard keeps space for at least this many keys.
+const KEPT_KEYS: usize = 16;
 
 /// Sorted ids of the clients that read a key. Usually there are only a few.
 pub type Readers = SmallVec<[u64; 2]>;
@@ -34,6 +39,10 @@ impl Shard {
         if let Some((moved, _)) = self.keys.get(position) {
             self.positions.insert(moved.clone(), position);
         }
+        if self.keys.capacity() > 4 * self.keys.len().max(KEPT_KEYS) {
+            self.keys.shrink_to(2 * self.keys.len());
+            self.positions.shrink_to_fit();
+        }
         removed
     }
 }
@@ -43,12 +52,14 @@ pub struct TrackedKeys {
     keys: AtomicUsize,
     /// Number of pairs of a key and a client.
     items: AtomicUsize,
+    /// Total length of all keys.
+    key_bytes: AtomicUsize,
 }
 
 impl Default for TrackedKeys {
     fn default() -> TrackedKeys {
         let shards = (0..SHARDS).map(|_| Mutex::default()).collect();
-        TrackedKeys { shards, keys: AtomicUsize::new(0), items: AtomicUsize::new(0) }
+        TrackedKeys { shards, keys: AtomicUsize::new(0), items: AtomicUsize::new(0), key_bytes: AtomicUsize::new(0) }
     }
 }
 
@@ -65,12 +76,18 @@ impl TrackedKeys {
         self.items.load(Ordering::Relaxed)
     }
 
+    /// Returns an estimate of the memory of the table.
+    pub fn memory_bytes(&self) -> usize {
+        self.key_bytes.load(Ordering::Relaxed) + self.key_count() * KEY_OVERHEAD_BYTES + self.item_count() * ITEM_BYTES
+    }
+
     /// Records that a client read a key.
     pub fn add(&self, key: &[u8], client: u64) {
         let shard = &mut *self.shard(key).lock();
         let position = match shard.positions.get(key) {
             Some(position) => *position,
             None => {
+                self.key_bytes.fetch_add(key.len(), Ordering::Relaxed);
                 let key: Key = key.into();
                 shard.positions.insert(key.clone(), shard.keys.len());
                 shard.keys.push((key, Readers::new()));
@@ -86,7 +103,8 @@ impl TrackedKeys {
         }
     }
 
-    fn subtract_counts(&self, readers: &Readers) {
+    fn subtract_counts(&self, key: &[u8], readers: &Readers) {
+        self.key_bytes.fetch_sub(key.len(), Ordering::Relaxed);
         self.keys.fetch_sub(1, Ordering::Relaxed);
         self.items.fetch_sub(readers.len(), Ordering::Relaxed);
     }
@@ -96,7 +114,7 @@ impl TrackedKeys {
         let shard = &mut *self.shard(key).lock();
         let position = *shard.positions.get(key)?;
         let (_, readers) = shard.remove_at(position);
-        self.subtract_counts(&readers);
+        self.subtract_counts(key, &readers);
         Some(readers)
     }
 
@@ -107,7 +125,7 @@ impl TrackedKeys {
             let shard = &mut *self.shards[(first + step) % SHARDS].lock();
             if !shard.keys.is_empty() {
                 let removed = shard.remove_at(random::below(shard.keys.len() as u64) as usize);
-                self.subtract_counts(&removed.1);
+                self.subtract_counts(&removed.0, &removed.1);
                 return Some(removed);
             }
         }
@@ -117,7 +135,7 @@ impl TrackedKeys {
     pub fn clear(&self) {
         for shard in &self.shards {
             let taken = std::mem::take(&mut *shard.lock());
-            taken.keys.iter().for_each(|(_, readers)| self.subtract_counts(readers));
+            taken.keys.iter().for_each(|(key, readers)| self.subtract_counts(key, readers));
         }
     }
 }

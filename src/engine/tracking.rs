@@ -10,6 +10,7 @@
 //! never gets the old value after the message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -18,13 +19,17 @@ use parking_lot::RwLock;
 use super::clients::{ClientHandle, Clients, flag};
 use super::mailbox::{Message, PendingWakes};
 use super::tracked_keys::TrackedKeys;
+use crate::config::Config;
 use crate::resp::{Protocol, ReplyWriter};
 use crate::store::Keyspace;
 
 /// Channel on which a RESP2 client gets the invalidation messages of another client.
 const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
-/// Largest number of keys that are removed from the table at once.
+/// Largest number of keys that are removed at once because the table has too many keys.
 const EVICTED_AT_ONCE_MAX: usize = 1000;
+/// The table may use this share of `maxmemory`, within the limits of [`TABLE_BYTES`].
+const MAXMEMORY_DIVISOR: u64 = 8;
+const TABLE_BYTES: RangeInclusive<u64> = 256 << 10..=1 << 30;
 const TRACKING_FLAGS: u32 = flag::TRACKING | flag::TRACKING_BROADCAST | flag::TRACKING_NO_LOOP | flag::TRACKING_BROKEN;
 
 type Prefix = Box<[u8]>;
@@ -229,12 +234,16 @@ impl Tracking {
         }
     }
 
-    /// Removes random keys from the table while the table has more than `keys_max` keys. The clients that read such a
-    /// key are notified as if it had changed.
-    pub fn evict_over_limit(&self, clients: &Clients, keys_max: u64, wakes: &mut PendingWakes) {
-        // If `keys_max` is 0, there is no limit.
-        for _ in 0..EVICTED_AT_ONCE_MAX {
-            if keys_max == 0 || self.key_count() as u64 <= keys_max {
+    /// Removes random keys from the table while it has too many keys or uses too much memory. The clients that read
+    /// such a key are notified as if it had changed.
+    pub fn evict_over_limit(&self, clients: &Clients, config: &Config, wakes: &mut PendingWakes) {
+        // For both directives, 0 means no limit.
+        let keys_max = config.tracking_table_max_keys;
+        let share_bytes = if config.maxmemory == 0 { u64::MAX } else { config.maxmemory / MAXMEMORY_DIVISOR };
+        let bytes_max = share_bytes.clamp(*TABLE_BYTES.start(), *TABLE_BYTES.end());
+        for evicted in 0.. {
+            let has_too_many = evicted < EVICTED_AT_ONCE_MAX && keys_max != 0 && self.key_count() as u64 > keys_max;
+            if !has_too_many && self.table.memory_bytes() as u64 <= bytes_max {
                 break;
             }
             let Some((key, readers)) = self.table.remove_random() else { break };

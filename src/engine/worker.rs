@@ -170,8 +170,8 @@ impl Worker {
             // The batch may have changed the limit, so the limit is read from the current configuration.
             let is_old = self.engine.config.generation() != self.config_generation;
             let fresh = is_old.then(|| self.engine.config.load());
-            let keys_max = fresh.as_ref().unwrap_or(&self.config).tracking_table_max_keys;
-            self.engine.tracking.evict_over_limit(&self.engine.clients, keys_max, wakes);
+            let config = fresh.as_ref().unwrap_or(&self.config);
+            self.engine.tracking.evict_over_limit(&self.engine.clients, config, wakes);
         }
         session.write_messages(out);
         wakes.deliver(&self.stats);

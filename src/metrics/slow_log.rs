@@ -9,6 +9,8 @@ use parking_lot::Mutex;
 const ARGUMENTS_MAX: usize = 32;
 /// Maximum number of stored bytes of an argument.
 const ARGUMENT_BYTES_MAX: usize = 128;
+/// Maximum number of stored bytes of a client's name.
+const NAME_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub struct SlowLogEntry {
@@ -44,6 +46,7 @@ impl SlowLog {
         let id = entries.next_id;
         entries.next_id += 1;
         let arguments = shorten_arguments(arguments);
+        let client_name = client_name[..client_name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
         entries.newest_first.push_front(SlowLogEntry { id, unix_seconds, duration_us, arguments, peer, client_name });
         entries.newest_first.truncate(entries_max);
     }

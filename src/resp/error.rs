@@ -75,9 +75,11 @@ impl ReplyError {
         matches!(self, ReplyError::AlreadyCounted(_))
     }
 
-    /// Returns the code, which is the first word of the text.
+    /// Returns the code, which is the first word of the text. If a script has chosen a long word, the code is ERR, as in
+    /// Redis. The statistics keep each code.
     pub fn code(&self) -> &str {
+        const CODE_BYTES_MAX: usize = 32;
         let word = self.bytes().split(|byte| *byte == b' ').next().unwrap_or_default();
-        std::str::from_utf8(word).unwrap_or("ERR")
+        std::str::from_utf8(word).ok().filter(|word| word.len() <= CODE_BYTES_MAX).unwrap_or("ERR")
     }
 }

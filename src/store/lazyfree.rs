@@ -26,6 +26,12 @@ const LAZYFREE_ITEMS_MIN: usize = 64;
 /// If databases have more keys than this in total, they are freed in the background.
 const SYNC_FREE_KEYS_MAX: usize = 1000;
 
+/// While the queue has more bytes than this, callers free their garbage themselves if that is quick. So clients cannot
+/// make garbage faster than the server frees it.
+const BACKLOG_BYTES_MAX: u64 = 32 << 20;
+/// Garbage of at most this size is freed within a few milliseconds. The same is true for a string of any size.
+const QUICK_FREE_BYTES_MAX: usize = 4 << 20;
+
 thread_local! {
     /// The time slice of the lazyfree thread. `None` in all other threads.
     static FREEING: Cell<Option<TimeSlice>> = const { Cell::new(None) };
@@ -56,8 +62,8 @@ struct FreeQueueState {
 /// The only queue of the process.
 pub static LAZYFREE_QUEUE: std::sync::LazyLock<LazyFreeQueue> = std::sync::LazyLock::new(LazyFreeQueue::default);
 
-/// Frees an entry that was removed from its table. A large entry is queued for the background thread, and its size in
-/// bytes is returned. A small entry is freed at once, and 0 is returned.
+/// Frees an entry that was removed from its table. If it is queued for the background thread, returns its size in
+/// bytes. If it is freed at once, returns 0.
 #[inline]
 pub fn free_entry(entry: impl Into<Option<Entry>>) -> usize {
     entry.into().map_or(0, |entry| if is_large_entry(&entry) { queue_entry(entry) } else { 0 })
@@ -104,9 +110,8 @@ pub fn is_slow_to_free(databases: &[Db], hasher: &KeyHasher) -> bool {
 
 #[cold]
 fn queue_entry(entry: Entry) -> usize {
-    let bytes = entry.view().memory_bytes();
-    LAZYFREE_QUEUE.push_sized(Box::new(entry), bytes as u64);
-    bytes
+    let (bytes, is_string) = (entry.view().memory_bytes(), entry.view().is_string());
+    LAZYFREE_QUEUE.push_unless_behind(Box::new(entry), bytes, is_string)
 }
 
 /// Garbage with a function that is called after the garbage was freed.
@@ -126,7 +131,21 @@ impl<F: FnOnce()> Drop for NotifyOnFree<F> {
 
 impl LazyFreeQueue {
     pub fn push(&self, garbage: Garbage) {
-        self.push_sized(garbage, 0);
+        self.enqueue(garbage, 0);
+    }
+
+    /// Queues garbage of a known size, so that it causes no eviction. May free it at once instead.
+    pub fn push_sized(&self, garbage: Garbage, bytes: usize) {
+        self.push_unless_behind(garbage, bytes, false);
+    }
+
+    /// Returns the number of queued bytes: 0 if the garbage was freed at once.
+    fn push_unless_behind(&self, garbage: Garbage, bytes: usize, is_one_allocation: bool) -> usize {
+        if self.pending_bytes() > BACKLOG_BYTES_MAX && (is_one_allocation || bytes <= QUICK_FREE_BYTES_MAX) {
+            return 0;
+        }
+        self.enqueue(garbage, bytes as u64);
+        bytes
     }
 
     /// Queues garbage. The lazyfree thread calls `on_freed` after it has freed the garbage.
@@ -134,7 +153,7 @@ impl LazyFreeQueue {
         self.push(Box::new(NotifyOnFree { garbage: Some(garbage), on_freed: Some(on_freed) }));
     }
 
-    fn push_sized(&self, garbage: Garbage, bytes: u64) {
+    fn enqueue(&self, garbage: Garbage, bytes: u64) {
         // No client waits for a background job, and a job must free its memory on its own thread.
         if memory::is_in_job() {
             return drop(garbage);
@@ -186,5 +205,19 @@ impl LazyFreeQueue {
 
     pub fn reset_freed_count(&self) {
         self.queue.lock().freed_count = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_is_behind_takes_only_garbage_that_is_slow_to_free() {
+        let queue = LazyFreeQueue::default();
+        (0..1000).for_each(|_| queue.push_sized(Box::new(()), 1 << 20));
+        assert_eq!(queue.pending_bytes(), BACKLOG_BYTES_MAX + (1 << 20));
+        assert_eq!(queue.push_unless_behind(Box::new(()), 100 << 20, true), 0);
+        assert_eq!(queue.push_unless_behind(Box::new(()), 100 << 20, false), 100 << 20);
     }
 }

@@ -469,7 +469,7 @@ impl LargeList {
         self.update_end_compression(limits);
         let bytes: usize = garbage.iter().flat_map(|chunk| &chunk.nodes).map(ListNode::buffer_bytes).sum();
         if bytes >= LAZYFREE_BYTES_MIN {
-            LAZYFREE_QUEUE.push(Box::new(garbage));
+            LAZYFREE_QUEUE.push_sized(Box::new(garbage), bytes);
         }
     }
 
