@@ -25,6 +25,7 @@ if [[ $purpose == test ]]; then
     need redis-server redis-server # tests compare its replies
     need redis-cli redis-tools
     need redis-benchmark redis-tools
+    need shellcheck shellcheck
     need tclsh tcl
     need dpkg-source dpkg-dev
     need node nodejs
