@@ -48,6 +48,11 @@ pub fn is_one_word(text: &str) -> bool {
     !text.contains(|character: char| character.is_whitespace() || character.is_control())
 }
 
+/// Returns true for the bytes of IP addresses and host names. No format needs quotes for them.
+pub fn is_address_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte)
+}
+
 /// Returns `bytes` as text for a part of one line. Replaces line ends, other control characters, invalid UTF-8 and the
 /// `separators` of the format by escapes: `\n`, `\x2c`, `\u2028`. A space in `separators` stands for all white space.
 ///

@@ -154,7 +154,7 @@ impl ClusterState {
         for name in names {
             match name.split_once('=')? {
                 ("shard-id", shard_id) => node.shard_id = NodeId::parse(shard_id.as_bytes())?,
-                ("nodename", name) => node.human_name = name.into(),
+                ("nodename", name) if is_one_word(name) => node.human_name = name.into(),
                 _ => {}
             }
         }

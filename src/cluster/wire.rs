@@ -33,6 +33,7 @@ use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
+use crate::base::quoting::is_address_byte;
 
 pub const HEADER_BYTES: usize = 2256;
 /// A receiver needs this many bytes to know the length of a message.
@@ -259,10 +260,6 @@ impl<'m> FieldReader<'m> {
     fn ip(&mut self) -> Option<String> {
         text_until_zero(self.take(IP_BYTES)?).filter(|ip| ip.bytes().all(is_address_byte))
     }
-}
-
-fn is_address_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte)
 }
 
 /// Returns true if the name has no characters that could break the format of nodes.conf or CLUSTER NODES.

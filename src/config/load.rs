@@ -14,7 +14,7 @@ use super::line::split_line;
 use super::table::{Config, DIRECTIVES, IGNORED_DIRECTIVES, find_directive};
 use super::value::{as_text, check_usable};
 use super::{include, text};
-use crate::base::quoting::split_arguments;
+use crate::base::quoting::{one_line, split_arguments};
 
 /// Maximum nesting of included files. The limit also stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
@@ -64,9 +64,9 @@ impl fmt::Display for LoadError {
                 ConfigSource::StandardInput => writeln!(out, "Reading standard input, at line {number}")?,
                 ConfigSource::CommandLine => writeln!(out, "Reading the command line, at directive {number}")?,
             }
-            writeln!(out, ">>> '{line}'")?;
+            writeln!(out, ">>> '{}'", one_line(line))?;
         }
-        write!(out, "{}", self.reason)
+        write!(out, "{}", one_line(&self.reason))
     }
 }
 

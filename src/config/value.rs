@@ -9,7 +9,7 @@ use super::directive::{Directive, DirectiveKind, EMPTY_IS_UNSET, ParseState, Rew
 use super::line::ConfigLine;
 use super::text;
 use crate::base::number::parse_i64;
-use crate::base::quoting::is_one_word;
+use crate::base::quoting::{is_address_byte, is_one_word};
 
 /// The type of a field of `Config`.
 pub trait DirectiveValue: PartialEq + Sized {
@@ -208,14 +208,13 @@ const FILE_NAME_BYTES_MAX: usize = 255;
 ///
 /// CONFIG SET always checks this. A configuration file may have such a value for a feature that is off.
 pub fn check_usable(form: TextFormat, value: &str) -> Result<(), String> {
-    let is_address_byte = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_%".contains(&byte);
     match form {
         TextFormat::NodeAddress if value.len() > NODE_ADDRESS_BYTES_MAX || !value.bytes().all(is_address_byte) => {
             Err(format!("argument must be an IP address or a host name of at most {NODE_ADDRESS_BYTES_MAX} characters"))
         }
         TextFormat::NodeName if !is_one_word(value) || value.contains(',') => Err(INVALID_NODE_NAME.to_string()),
         TextFormat::BaseName
-            if value.len() > FILE_NAME_BYTES_MAX || value.contains('\0') || matches!(value, "." | "..") =>
+            if value.len() > FILE_NAME_BYTES_MAX || value.contains('\0') || matches!(value, "" | "." | "..") =>
         {
             Err("argument is not a valid file name".to_string())
         }

@@ -21,6 +21,7 @@ use super::{cron, logging};
 use crate::base::hash::KeyHasher;
 use crate::base::memory;
 use crate::base::open_files::{self, Reserve};
+use crate::base::quoting::one_line;
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::cluster::SlotSet;
 use crate::commands;
@@ -50,7 +51,10 @@ pub fn main(arguments: &[OsString]) -> i32 {
         .map_err(|error| error.to_string())
         .and_then(|loaded| {
             let lookup = command_names(&loaded.config)?;
-            if check_only { Ok(print("The configuration is valid.\n")) } else { serve(loaded, lookup) }
+            if check_only {
+                return Ok(print("The configuration is valid.\n"));
+            }
+            serve(loaded, lookup).map_err(|reason| one_line(&reason).into_owned())
         });
     match started {
         Ok(code) => code,
@@ -380,14 +384,14 @@ fn example_command(config: &Config) -> String {
 
 fn show_banner(config: &Config) {
     let banner = format!(
-        "\n        /\\\n       /  \\        Cairn {} ({} bit)\n      /____\\\n     \
+        "        /\\\n       /  \\        Cairn {} ({} bit)\n      /____\\\n     \
          (______)      Running in {} mode\n    \
-         (________)     Port: {}\n   (__________)    PID: {}\n\n",
+         (________)     Port: {}\n   (__________)    PID: {}",
         CAIRN_VERSION,
         usize::BITS,
         if config.cluster_enabled { "cluster" } else { "standalone" },
         config.port,
         std::process::id()
     );
-    tracing::info!("{banner}");
+    banner.lines().for_each(|line| tracing::info!("{line}"));
 }

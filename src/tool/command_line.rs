@@ -8,7 +8,7 @@ use clap::{Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
 use super::{ToolStatus, check, cluster, export, import, log, restore};
-use crate::base::quoting::OneLineWriter;
+use crate::base::quoting::{OneLineWriter, one_line};
 use crate::base::{process, timestamp};
 use crate::commands;
 
@@ -60,7 +60,8 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
         ToolCommand::Check(arguments) => check::run(arguments),
         ToolCommand::Log(arguments) => log::run(arguments),
         ToolCommand::Restore(arguments) => restore::run(arguments),
-        ToolCommand::Import(arguments) => import::run(arguments),
+        // The reason may quote a command of the imported file.
+        ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| one_line(&reason).into_owned()),
         ToolCommand::Export(arguments) => export::run(arguments),
         ToolCommand::Cluster(arguments) => cluster::run(arguments),
     };
