@@ -1,0 +1,100 @@
+//! Checks that the parsers of text files accept only what they read back equal after it was written.
+//!
+//! Each check takes arbitrary bytes and returns true if the parser has accepted them. The seeded tests beside this file
+//! and the fuzz target `text_files` run the checks.
+
+use cairn::acl::{self, RuleContext, User};
+use cairn::base::quoting::split_arguments;
+use cairn::cluster::node::flag;
+use cairn::cluster::{ClusterState, Settings};
+use cairn::config::{self, CommandLine, Config, LoadError, RewriteOptions};
+use cairn::execution::acl_check::rule_context;
+
+pub const CONFIGURATION: &str = "\
+    # comment\nbind 127.0.0.1 -::1\nreplicaof host 6379\nrequirepass \"a b\"\nsave 1 2\nsave \"3 4\"\nmaxmemory 1gb\n\
+    user a on ~k\nrename-command get 'g'\nclient-output-buffer-limit pubsub 1mb 2k 3\nshutdown-on-sigint nosave now\n\
+    latency-tracking-info-percentiles 1 99.5\nnotify-keyspace-events KEA\ncluster-announce-human-nodename one\n";
+pub const ACL_FILE: &str = "\
+    user a on >secret %R~r* %W~* ~k &c +@read -get +select|0 (~s &d +set +select|1) (\"~t\" +config|get)\n\
+    user default on nopass ~* &* +@all\n";
+pub const NODES_FILE: &str = "\
+    1111111111111111111111111111111111111111 10.0.0.1:7000@17000,one.example,nodename=one myself,master - 0 0 3 \
+    connected 0-100 [7->-2222222222222222222222222222222222222222]\n\
+    2222222222222222222222222222222222222222 ::1:7000@17000,,nodename=two master,fail - 0 0 4 disconnected 200\n\
+    vars currentEpoch 4 lastVoteEpoch 0\n";
+
+fn load_configuration(mut text: &[u8]) -> Result<Config, LoadError> {
+    config::load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text).map(|loaded| loaded.config)
+}
+
+/// After CONFIG REWRITE, each directive has the same value.
+pub fn configuration(text: &[u8]) -> bool {
+    // `include` would read any file of this machine.
+    let mut lines = text.split(|byte| *byte == b'\n').filter_map(|line| split_arguments(line.trim_ascii()));
+    if lines.any(|words| words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"include"))) {
+        return false;
+    }
+    let Ok(config) = load_configuration(text) else { return false };
+    let written = config::rewrite_content(text, &config, RewriteOptions::default());
+    let read = load_configuration(&written).unwrap_or_else(|error| panic!("{}{error}", written.escape_ascii()));
+    for directive in config::DIRECTIVES {
+        assert_eq!(directive.value_text(&read), directive.value_text(&config), "{}", written.escape_ascii());
+    }
+    assert_eq!((read.bind, read.replicaof, read.user), (config.bind, config.replicaof, config.user));
+    true
+}
+
+fn context() -> RuleContext<'static> {
+    rule_context(&Config::default())
+}
+
+/// The users of an ACL file are the same after ACL SAVE, and after CONFIG REWRITE.
+pub fn acl_file(text: &[u8]) -> bool {
+    acl::file::parse(text, "users.acl", context(), || 1).map(|users| assert_users_survive(&users)).is_ok()
+}
+
+/// The same holds for a user that ACL SETUSER creates with these rules.
+pub fn acl_rules(rules: &[&[u8]]) -> bool {
+    User::new(b"a", 1, context()).with_rules(rules, context()).map(|user| assert_users_survive(&[user])).is_ok()
+}
+
+fn assert_users_survive(users: &[User]) {
+    let shown = |users: &[User]| acl::file::format(users.iter()).escape_ascii().to_string();
+    let saved = acl::file::parse(&acl::file::format(users.iter()), "users.acl", context(), || 1);
+    assert_eq!(saved.map(|users| shown(&users)), Ok(shown(users)));
+
+    let descriptions: Vec<Vec<u8>> = users.iter().map(User::describe).collect();
+    let options = RewriteOptions { users: Some(&descriptions), include_defaults: false };
+    let config = load_configuration(&config::rewrite_content(b"", &Config::default(), options)).expect("a valid file");
+    let read_user = |line: &Vec<Vec<u8>>| {
+        let rules: Vec<&[u8]> = line[1..].iter().map(Vec::as_slice).collect();
+        User::new(&line[0], 1, context()).with_rules(&rules, context()).expect("valid rules")
+    };
+    assert_eq!(shown(&config.user.iter().map(read_user).collect::<Vec<_>>()), shown(users));
+}
+
+/// After nodes.conf was written again, it has the same nodes with the same names, addresses and slots.
+pub fn nodes_file(text: &[u8]) -> bool {
+    let read = |text: &str| ClusterState::from_config_text(text, Settings::default(), 1);
+    let Some(state) = str::from_utf8(text).ok().and_then(|text| read(text).ok()) else { return false };
+    // A node never stores nodes in a handshake.
+    if state.nodes().any(|(_, node)| node.has(flag::HANDSHAKE)) {
+        return false;
+    }
+    let written = state.config_text();
+    let nodes = |state: &ClusterState| -> Vec<_> {
+        let nodes = state.nodes().map(|(_, node)| node);
+        nodes
+            .map(|node| {
+                (
+                    node.id,
+                    node.address.clone(),
+                    [&node.hostname, &node.human_name].map(String::clone),
+                    node.slots.ranges(),
+                )
+            })
+            .collect()
+    };
+    assert_eq!(read(&written).map(|again| nodes(&again)), Ok(nodes(&state)), "{written}");
+    true
+}
