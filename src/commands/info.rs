@@ -195,7 +195,7 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     });
     text.heading("Clients");
     text.field("connected_clients", engine.clients.count().saturating_sub(engine.replication.replicas.count()));
-    text.field("cluster_connections", 0);
+    text.field("cluster_connections", engine.bus_link_count());
     text.field("maxclients", cx.config().maxclients);
     text.field("client_recent_max_input_buffer", input_bytes_max);
     text.field("client_recent_max_output_buffer", output_bytes_max);

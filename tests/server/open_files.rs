@@ -100,6 +100,7 @@ fn connections_do_not_get_the_last_files() {
 fn links_of_the_bus_count_as_clients() {
     let nodes = start_cluster("cc", 2);
     let mut client = nodes[0].server.client();
+    assert_eq!(client.info("clients", "cluster_connections"), "2");
     assert_eq!(client.run("CONFIG SET maxclients 4"), Reply::ok());
     wait_until("there is only one client", || client.info("clients", "connected_clients") == "1");
     let mut second = nodes[0].server.client();

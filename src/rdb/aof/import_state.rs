@@ -17,6 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::manifest::AofManifest;
+use crate::base::directory;
 use crate::base::quoting::{escape, quote};
 
 /// Suffix of the original file after the import.
@@ -82,7 +83,7 @@ pub fn mark_importing(first_file: &Path) -> io::Result<()> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => fs::hard_link(first_file, &backup)?,
     }
-    sync_directory_of(first_file)
+    directory::sync_name(first_file)
 }
 
 /// Records that the import is complete. Call [`mark_importing`] first, and sync the imported data set to disk.
@@ -92,8 +93,7 @@ pub fn mark_imported(first_file: &Path) -> io::Result<()> {
     let mut file = File::create(&new)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    fs::rename(&new, first_file)?;
-    sync_directory_of(first_file)
+    directory::rename(&new, first_file)
 }
 
 /// Returns the notice that replaces `first_file` after the import. The notice has comments for the user, and then an
@@ -121,11 +121,6 @@ fn notice_text(first_file: &Path) -> io::Result<String> {
          # To use the old data, replace this file by {name}{BACKUP_SUFFIX}.\n\
          {failing_entry}"
     ))
-}
-
-fn sync_directory_of(file: &Path) -> io::Result<()> {
-    let directory = file.parent().filter(|path| !path.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]

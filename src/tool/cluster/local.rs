@@ -16,6 +16,7 @@ use super::interrupt::Interrupt;
 use super::members::wait;
 use super::view;
 use super::{NO_CREDENTIALS, UpArguments};
+use crate::base::directory;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
@@ -44,7 +45,7 @@ impl Plan {
     }
 
     fn write(&self, dir: &Path) -> std::io::Result<()> {
-        fs::create_dir_all(dir)?;
+        directory::create(dir)?;
         fs::write(dir.join(PLAN_FILE), format!("{} {} {}\n", self.ports[0], self.ports.len(), self.primaries))
     }
 }
@@ -83,7 +84,7 @@ fn connect(port: u16, node_dir: &Path) -> Result<Option<Client>, String> {
 }
 
 fn start_node(server: &Path, port: u16, node_dir: &Path) -> Result<(), String> {
-    fs::create_dir_all(node_dir).map_err(|error| format!("{}: {error}", node_dir.display()))?;
+    directory::create(node_dir).map_err(|error| format!("{}: {error}", node_dir.display()))?;
     let mut command = Command::new(server);
     command.args(["--port", &port.to_string(), "--bind", HOST, "--cluster-enabled", "yes", "--daemonize", "yes"]);
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);

@@ -15,6 +15,7 @@ use super::client::{Client, split_address};
 use super::members::wait;
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
+use crate::base::directory;
 use crate::resp::write_command;
 use crate::tool::ToolStatus;
 
@@ -115,7 +116,8 @@ fn save_copy(db: &str, key: &[u8], payload: &[u8]) -> std::io::Result<()> {
     write_command(&mut commands, &[b"RESTORE", key, b"0", payload, b"REPLACE"]);
     let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(COPIES_FILE)?;
     file.write_all(&commands)?;
-    file.sync_data()
+    file.sync_data()?;
+    directory::sync_name(COPIES_FILE.as_ref())
 }
 
 impl<'c> Primary<'c> {
