@@ -45,6 +45,7 @@ check: lint ## Run the lint and the quick tests: the unit tests without the simu
 
 test: setup-test lint rust-tests compat clients fuzz ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
+	@tests/rust.sh report
 
 lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, and scripts
 	$(STAGE) 'Lint'
@@ -57,7 +58,8 @@ lint: setup-test ## Check the formatting, the clippy warnings, the imports betwe
 
 rust-tests: setup-test ## Run the unit tests, and the tests that use the server over TCP
 	$(STAGE) 'Rust tests'
-	cargo test --locked
+	tests/rust.sh run
+	@tests/rust.sh report
 
 compat: quick setup-test ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
