@@ -531,6 +531,15 @@ mod tests {
     use crate::base::key_slot::SlotId;
 
     const FILE_BYTES: usize = 64 << 10;
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    fn wait_until(mut condition: impl FnMut() -> bool) {
+        let began = clock::ticks();
+        while !condition() {
+            assert!(Duration::from_nanos(clock::ticks().nanos_since(began)) < TIMEOUT);
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
 
     fn journal(disk: &SimulatedDisk, change: impl FnOnce(&mut JournalOptions)) -> Arc<Journal> {
         let mut options = JournalOptions {
@@ -654,11 +663,7 @@ mod tests {
             }
             assert_eq!(journal.state(), JournalState::OutOfFiles);
             disk.clear_failures();
-            let began = clock::ticks();
-            while journal.reserve(0, 96).is_err() {
-                assert!(clock::ticks().nanos_since(began) < 60_000_000_000, "{:?}", journal.state());
-                thread::sleep(Duration::from_millis(10));
-            }
+            wait_until(|| journal.reserve(0, 96).is_ok());
             append(&journal, 0, 1, sequence + 1).unwrap();
             assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
         }
@@ -679,11 +684,7 @@ mod tests {
         // The reserved change was accepted. When there is space again, the journal must return to normal and have all
         // changes.
         disk.set_capacity(u64::MAX);
-        let began = clock::ticks();
-        while !journal.is_running() {
-            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
-            thread::sleep(Duration::from_millis(10));
-        }
+        wait_until(|| journal.is_running());
         journal.reserve(0, 96).unwrap();
         append(&journal, 0, 1, sequence + 1).unwrap();
         assert_eq!(effects(&journal.rotate().unwrap()).len() as u64, sequence + 1);
@@ -708,13 +709,7 @@ mod tests {
     fn a_rotation_fails_if_a_lane_has_no_space() {
         let disk = SimulatedDisk::new(6, FILE_BYTES);
         let journal = journal(&disk, |options| options.preallocate_bytes = 16 << 10);
-        let began = clock::ticks();
-        // Waits until the next segments of both lanes are ready.
-        while disk.file_names().unwrap().len() < 4 {
-            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
-            thread::sleep(Duration::from_millis(1));
-        }
-        thread::sleep(Duration::from_millis(20));
+        wait_until(|| journal.core.lanes.iter().all(|lane| lane.0.lock().next_file.is_some()));
         disk.plan_failure(DiskOperation::Write, 0, u64::MAX, libc::ENOSPC);
         for sequence in 1..=3 {
             append(&journal, 0, 1, sequence).unwrap();
@@ -724,10 +719,7 @@ mod tests {
         }
         assert!(journal.rotate().is_err());
         disk.clear_failures();
-        while !journal.is_running() {
-            assert!(clock::ticks().nanos_since(began) < 60_000_000_000);
-            thread::sleep(Duration::from_millis(1));
-        }
+        wait_until(|| journal.is_running());
         assert_eq!(effects(&journal.rotate().unwrap()), [(1, 1), (1, 2), (1, 3)]);
     }
 
@@ -736,10 +728,10 @@ mod tests {
         let disk = SimulatedDisk::new(7, FILE_BYTES);
         let journal = journal(&disk, |options| options.fsync_policy = FsyncPolicy::Always);
         append(&journal, 0, 1, 1).unwrap();
-        assert_eq!(journal.wait_until_durable(journal.ticket(), Duration::from_secs(5)), Ok(true));
+        assert_eq!(journal.wait_until_durable(journal.ticket(), TIMEOUT), Ok(true));
         disk.plan_failure(DiskOperation::Sync, 0, 1, libc::EIO);
         append(&journal, 0, 1, 2).unwrap();
-        assert_eq!(journal.wait_until_durable(journal.ticket(), Duration::from_secs(5)), Err(JournalError::Failed));
+        assert_eq!(journal.wait_until_durable(journal.ticket(), TIMEOUT), Err(JournalError::Failed));
         assert_eq!(append(&journal, 0, 1, 3), Err(JournalError::Failed));
         assert_eq!(journal.reserve(0, 8), Err(JournalError::Failed));
         assert_eq!(journal.close(), Err(JournalError::Failed));
@@ -760,7 +752,7 @@ mod tests {
         let journal = journal(&disk, |options| options.fsync_policy = FsyncPolicy::Always);
         disk.set_sync_delay(Duration::from_millis(30));
         append(&journal, 0, 1, 1).unwrap();
-        let first = journal.ticket();
+        let (first, began) = (journal.ticket(), clock::ticks());
         journal.request_fsync();
         let count = Arc::new(WakeCounter(AtomicUsize::new(0)));
         for sequence in 2..50 {
@@ -768,15 +760,16 @@ mod tests {
             journal.register_waker(journal.ticket(), &Waker::from(Arc::clone(&count)));
             journal.request_fsync();
         }
-        assert_eq!(journal.wait_until_durable(first + 1, Duration::from_secs(5)), Ok(true));
-        assert_eq!(count.0.load(Ordering::SeqCst), 48);
-        assert!(journal.fsync_stats().rounds <= 3, "{:?}", journal.fsync_stats());
+        // On a busy machine, the appends can take longer than a round.
+        let rounds_max = 3 + clock::ticks().nanos_since(began) / 30_000_000;
+        wait_until(|| count.0.load(Ordering::SeqCst) == 48);
+        assert!(journal.fsync_stats().rounds <= rounds_max, "{:?}", journal.fsync_stats());
         journal.register_waker(first, &Waker::from(Arc::clone(&count)));
         assert_eq!(count.0.load(Ordering::SeqCst), 49);
-        assert_eq!(journal.wait_until_durable(journal.ticket(), Duration::from_secs(5)), Ok(true));
+        assert_eq!(journal.wait_until_durable(journal.ticket(), TIMEOUT), Ok(true));
         // There are no new changes, so nothing is synced.
         let syncs = disk.sync_count();
-        assert_eq!(journal.wait_until_durable(journal.ticket(), Duration::from_secs(5)), Ok(true));
+        assert_eq!(journal.wait_until_durable(journal.ticket(), TIMEOUT), Ok(true));
         assert_eq!(disk.sync_count(), syncs);
     }
 

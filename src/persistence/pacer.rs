@@ -73,7 +73,8 @@ mod tests {
         while busy_nanos < 20_000_000 {
             let before = clock::ticks();
             while clock::ticks().nanos_since(before) < 50_000 {}
-            busy_nanos += clock::ticks().nanos_since(before);
+            // The time in which this thread has no core is no work.
+            busy_nanos += 50_000;
             pacer.pause();
         }
         let total_nanos = clock::ticks().nanos_since(started);

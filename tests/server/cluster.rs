@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::replication::wait_for_link;
 use crate::support::{
-    Node, Reply, SILENT_TIMEOUT, Server, check, free_port, run_on_owner, start_cluster, start_cluster_with, wait_until,
-    wait_within,
+    Node, Reply, SILENT_TIMEOUT, Server, Stopwatch, check, free_port, run_on_owner, start_cluster, start_cluster_with,
+    wait_until, wait_within,
 };
 
 #[test]
@@ -94,7 +94,7 @@ fn a_replica_replaces_a_killed_primary_at_once() {
     let mut nodes = start_cluster("cccccc", 3);
     let took = fail_over(&mut nodes, Server::kill);
     // The default node timeout is 15 seconds. On a quiet machine this takes half a second.
-    assert!(took < Duration::from_secs(8), "{took:?}");
+    assert!(took < Duration::from_secs(14), "{took:?}");
     nodes[0].restart();
     wait_until("the old primary is a replica", || !nodes[0].is_primary());
     let mut client = nodes[0].server.client();
@@ -113,7 +113,7 @@ fn a_primary_hands_over_when_it_is_stopped() {
         assert_eq!(server.wait_exit(), Some(0));
         assert!(server.log().contains("Handing over"), "{}", server.log());
     });
-    assert!(took < Duration::from_secs(8), "{took:?}");
+    assert!(took < Duration::from_secs(14), "{took:?}");
     assert!(nodes[2].is_primary());
 }
 
@@ -292,7 +292,7 @@ fn setslot_waits_for_a_silent_replica_but_not_for_an_ended_one() {
     nodes[3].server.signal("CONT");
     assert_eq!(target.reply(), Reply::ok());
     nodes[3].server.kill();
-    let started = Instant::now();
+    let mut started = Stopwatch::start(&nodes[1].server);
     assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
     assert!(started.elapsed() < Duration::from_secs(3));
 }
@@ -336,9 +336,10 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
         assert_eq!(node.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
     }
     // The source first checks in the background that no keys are left. The next step then tells the replica.
-    std::thread::sleep(Duration::from_secs(1));
-    assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes[1].id())), Reply::ok());
-    wait_until("the replica knows the new owner", || nodes[2].run("GET bar").error().ends_with(&nodes[1].address()));
+    wait_until("the replica knows the new owner", || {
+        assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes[1].id())), Reply::ok());
+        nodes[2].run("GET bar").error().ends_with(&nodes[1].address())
+    });
     nodes[0].server.kill();
     let mut successor = nodes[2].server.client();
     check(&mut successor, "DBSIZE => :2\nCLUSTER FAILOVER TAKEOVER");

@@ -388,10 +388,10 @@ fn client_pause() {
     assert_eq!(client.reply().text(), "QUEUED");
     assert_eq!(client.reply(), Reply::Array(vec![Reply::ok()]));
     // ALL also delays reads. The pause ends after its timeout.
-    assert_eq!(control.run("CLIENT PAUSE 150 ALL"), Reply::ok());
     let started = Instant::now();
+    assert_eq!(control.run("CLIENT PAUSE 150 ALL"), Reply::ok());
     assert_eq!(client.run("GET key"), Reply::bulk("w"));
-    assert!(started.elapsed() > Duration::from_millis(60) && started.elapsed() < TIMEOUT);
+    assert!(started.elapsed() > Duration::from_millis(140) && started.elapsed() < TIMEOUT);
 }
 
 #[test]
@@ -528,12 +528,16 @@ fn client_tracking_in_resp3() {
     client.run("CLIENT TRACKING ON OPTIN");
     let error = client.run("CLIENT TRACKING ON OPTOUT").error();
     assert!(error.starts_with("ERR You can't switch OPTIN/OPTOUT mode before disabling tracking"), "{error}");
-    other.run("SET short v PX 50");
     other.run("SET unread v");
     client.run("GET unread");
-    check(&mut client, "CLIENT CACHING YES => +OK\nGET short => \"v\"");
     other.run("SET unread w");
-    assert_eq!(invalidated(&mut client), one("short"));
+    // On a busy machine, a key can expire before the client reads it.
+    let short = (0..1000).map(|attempt| format!("short{attempt}")).find(|key| {
+        other.run(&format!("SET {key} v PX 50"));
+        assert_eq!(client.run("CLIENT CACHING YES"), Reply::ok());
+        client.run(&format!("GET {key}")) == Reply::bulk("v")
+    });
+    assert_eq!(invalidated(&mut client), one(&short.expect("a key that was read in time")));
 }
 
 #[test]

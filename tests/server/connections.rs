@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Reply, Server, encode_command, raise_file_limit, wait_until};
+use crate::support::{Client, Reply, Server, Stopwatch, encode_command, raise_file_limit, wait_until};
 
 #[test]
 fn ten_thousand_idle_connections() {
@@ -30,15 +30,12 @@ fn ten_thousand_idle_connections() {
     println!("resident memory per idle connection: {each} bytes");
     assert!(each < 24_000, "an idle connection takes {each} bytes");
     // The idle connections do not slow down the client that sends commands.
-    let mut slowest = Duration::ZERO;
-    let started = Instant::now();
+    let mut watch = Stopwatch::start(&server);
     for _ in 0..2000 {
-        let sent = Instant::now();
         assert_eq!(client.run("GET key"), Reply::bulk("value"));
-        slowest = slowest.max(sent.elapsed());
     }
-    let mean = started.elapsed() / 2000;
-    assert!(mean < Duration::from_millis(2), "a GET takes {mean:?} beside idle connections, {slowest:?} at worst");
+    let mean = watch.elapsed() / 2000;
+    assert!(mean < Duration::from_millis(2), "a GET takes {mean:?} beside idle connections");
     assert_eq!(client.run("CLIENT LIST").text().lines().count(), COUNT + 1);
     // The idle connections still work. Then all of them are closed at once.
     for connection in idle.iter_mut().step_by(97) {
@@ -127,8 +124,8 @@ fn maxclients() {
 fn idle_clients_time_out() {
     let server = Server::start_with(&["--timeout", "1"]);
     let (mut idle, mut busy) = (server.client(), server.client());
-    idle.run("PING");
     let started = Instant::now();
+    idle.run("PING");
     wait_until("the idle connection is closed", || {
         busy.run("PING");
         idle.is_closed()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Protocol, Reply, Server, check};
+use crate::support::{Protocol, Reply, Server, Stopwatch, check};
 
 #[test]
 fn existence() {
@@ -200,8 +200,10 @@ fn expired_keys_do_not_exist() {
         &mut client,
         r#"
         SET lazy v PX 40
+        MULTI
         SET kept v PX 40
         PERSIST kept
+        EXEC                                         => [+OK :1]
         SET shown v PX 60000
         PTTL shown                                   => :50000..60000
         "#,
@@ -377,7 +379,7 @@ fn a_pattern_with_many_stars_is_matched_quickly() {
     let server = Server::start();
     let mut client = server.client();
     client.command(&["SET", &"a".repeat(100), "v"]);
-    let started = std::time::Instant::now();
+    let mut started = Stopwatch::start(&server);
     let pattern = format!("{}b", "a*".repeat(40));
     assert_eq!(client.command(&["KEYS", &pattern]), Reply::Array(vec![]));
     assert!(started.elapsed() < Duration::from_secs(3), "a pattern of many stars took {:?}", started.elapsed());

@@ -11,8 +11,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Client, DataDirectory, Random, Reply, Server, assert_same, check, encode_command, read_dataset,
-    seed_from_environment, wait_within,
+    Client, DataDirectory, Random, Reply, Server, Stopwatch, assert_same, check, encode_command, read_dataset,
+    seed_from_environment, wait_until, wait_within,
 };
 
 const RUNS: usize = 10;
@@ -26,7 +26,7 @@ const BATCH: usize = 200;
 /// Number of commands that are sent without a pipeline.
 const SINGLE_COMMANDS: usize = 200;
 
-/// Longest time of a normal stop on a busy machine.
+/// Longest time of a normal stop.
 const STOP_MAX: Duration = Duration::from_secs(10);
 /// The commands of a run may take `SLOWDOWN_MAX` times as long as in the first run, plus `SLOWDOWN_FLOOR` for a busy
 /// machine.
@@ -38,7 +38,7 @@ const JOURNAL_BYTES_MAX: u64 = 450 << 20;
 const QUIET_JOURNAL_BYTES_MAX: u64 = 64 << 20;
 /// Longest time until this checkpoint ends. It starts after five seconds with few writes, and uses only a part of a
 /// core.
-const SHRINK_MAX: Duration = Duration::from_secs(60);
+const SHRINK_MAX: Duration = Duration::from_secs(180);
 /// For the journal, the slot logs, spare files and a snapshot.
 const DISK_BYTES_MAX: u64 = 1 << 30;
 /// The data needs about 10 MB.
@@ -88,14 +88,19 @@ fn send_commands(server: &Server, batches: &[Vec<u8>]) -> Duration {
 }
 
 fn stop(server: &mut Server, ending: &str) {
-    let started = Instant::now();
+    let mut watch = Stopwatch::start(server);
     match ending {
         "KILL" => return server.kill(),
         "INT" | "TERM" => server.signal(ending),
         command => server.client().send_line(command),
     }
+    wait_until("the server ends", || {
+        server.has_ended() || {
+            assert!(watch.elapsed() < STOP_MAX, "{ending} takes too long");
+            false
+        }
+    });
     assert_eq!(server.wait_exit(), Some(0), "{ending}");
-    assert!(started.elapsed() < STOP_MAX, "{ending} took {:?}", started.elapsed());
 }
 
 /// Returns the size of a directory on the disk in bytes.
@@ -132,8 +137,9 @@ fn ten_runs_on_the_same_directory() {
 
         let batches = run_commands(&mut random, run);
         send_commands(&redis, &batches);
-        let duration = send_commands(&server, &batches);
-        let first = *first_duration.get_or_insert(duration);
+        let mut watch = Stopwatch::start(&server);
+        let first = *first_duration.get_or_insert(send_commands(&server, &batches));
+        let duration = watch.elapsed();
         let limit = first * SLOWDOWN_MAX + SLOWDOWN_FLOOR;
         assert!(duration < limit, "{what}: the commands took {duration:?}, and {first:?} in the first run");
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use cairn::rdb::aof::{AofEvent, AofFiles};
 use cairn::rdb::{RdbDialect, RdbEvent, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey};
 
-use crate::support::{Client, Random, Reply, Server, escape, temporary_directory, wait_until};
+use crate::support::{Client, Random, Reply, Server, check, escape, temporary_directory, wait_until};
 
 const FUTURE_MS: u64 = 4_000_000_000_000;
 /// Databases of the samples. The first one has the values under simple keys, the others have them as keys.
@@ -164,8 +164,8 @@ fn cairn_reads_snapshots_of_redis() {
         // Redis also saves expired keys that are not deleted yet.
         client.run("DEBUG SET-ACTIVE-EXPIRE 0");
         select(&mut client, 0);
-        client.run("SET past v PX 1");
-        let past_ms = client.run("PEXPIRETIME past").integer() as u64;
+        check(&mut client, "MULTI\nSET past v PX 1\nPEXPIRETIME past");
+        let past_ms = client.run("EXEC").items()[1].integer() as u64;
         samples.insert((0, b"past".to_vec()), (b"v".to_vec(), Some(past_ms)));
         std::thread::sleep(std::time::Duration::from_millis(3));
         assert_eq!(client.run("SAVE"), Reply::ok());

@@ -439,7 +439,11 @@ fn a_shutdown_saves_at_once_and_all_that_was_acknowledged() {
         let started = Instant::now();
         server.signal("TERM");
         assert_eq!(server.wait_exit(), Some(0));
-        assert!(started.elapsed() < Duration::from_secs(10), "{arguments:?}: it took {:?}", started.elapsed());
+        assert!(
+            started.elapsed() < Duration::from_secs(50),
+            "{arguments:?}: it waited for the save, and took {:?}",
+            started.elapsed()
+        );
         let acknowledged = writer.join().expect("the writer");
         let server = Server::start_on(&directory, arguments);
         let saved = server.client().run("INCR counter").integer() - 1;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::support::{Protocol, Reply, Server, check};
+use crate::support::{Client, Protocol, Reply, Server, check, wait_until};
 
 #[test]
 fn queue_and_run() {
@@ -307,19 +307,25 @@ fn watch_is_per_database() {
 }
 
 /// The expiry of a watched key counts as a change only if the key had not expired at WATCH.
+/// Watches `key`, which expires at most 30 milliseconds later.
+fn watch_expiring_key(client: &mut Client) {
+    wait_until("the key still exists after WATCH", || {
+        check(client, "UNWATCH\nSET key v PX 30\nWATCH key");
+        client.run("EXISTS key") == Reply::Integer(1)
+    });
+}
+
 #[test]
 fn watch_and_expiry() {
     let server = Server::start();
     let (mut client, mut other) = (server.client(), server.client());
     client.run("DEBUG SET-ACTIVE-EXPIRE 0");
     // The key expires between WATCH and EXEC, and another client reads it. EXEC is aborted.
-    client.run("SET key v PX 30");
-    client.run("WATCH key");
+    watch_expiring_key(&mut client);
     other.wait_for("EXISTS key", &Reply::Integer(0));
     check(&mut client, "MULTI\nPING\nEXEC => nil");
     // The same, but no other client reads the key.
-    client.run("SET key v PX 30");
-    client.run("WATCH key");
+    watch_expiring_key(&mut client);
     client.run("SET clock v PX 60");
     other.wait_for("EXISTS clock", &Reply::Integer(0));
     check(&mut client, "MULTI\nPING\nEXEC => nil");

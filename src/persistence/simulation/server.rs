@@ -34,7 +34,7 @@ pub const FILE_BYTES: usize = FILE_UNITS as usize * 4096;
 const FILE_UNITS: u32 = 160;
 const CHECKPOINT_BYTES: u64 = 4096;
 /// Time limit for everything that the tests wait for.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct SimulatedServer {
     pub engine: Arc<Engine>,

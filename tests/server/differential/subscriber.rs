@@ -7,7 +7,7 @@ use super::{Pair, Servers, format_command};
 use crate::support::{Protocol, Reply, encode_command, escape};
 
 /// Longest delay of a message.
-const DELAY_MAX: Duration = Duration::from_secs(5);
+const DELAY_MAX: Duration = Duration::from_secs(30);
 /// Argument of the PING that is sent after every command. Its reply shows that all replies to the command have arrived.
 const END: &[u8] = b"the end of the replies";
 

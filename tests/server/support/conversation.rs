@@ -11,17 +11,21 @@
 //! - `+status`, `:integer`, `"bulk"`, `="verbatim"`, `,double`, `#t`, `nil`
 //! - `-error`: its text goes to the end of the line. In an array the text needs quotes: `-"text"`.
 //! - `[array]`, `{map}`, `~[set]`, `>[push]`, with spaces between the items
-//! - `:low..high`: any integer in this range
+//! - `:low..high`: any integer in this range. For TTL, PTTL and OBJECT IDLETIME, the range grows by the time that the
+//!   conversation has taken
 //! - `contains "text"`: any string or error that contains the text
 //! - `_`: any reply
 //!
 //! A command without `=>` may return anything but an error. Lines that start with `#` are comments.
+
+use std::time::{Duration, Instant};
 
 use super::client::Client;
 use super::reply::Reply;
 
 /// Runs the commands of a conversation. Panics at the first reply that is not the expected one.
 pub fn check(client: &mut Client, conversation: &str) {
+    let started = Instant::now();
     for (number, line) in conversation.lines().enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
@@ -33,7 +37,7 @@ pub fn check(client: &mut Client, conversation: &str) {
         };
         let reply = client.run(command);
         let matches = match expected {
-            Some(text) => Expectation::parse(text).matches(&reply),
+            Some(text) => Expectation::parse(text).after(started.elapsed(), command).matches(&reply),
             None => !reply.is_error(),
         };
         assert!(
@@ -65,6 +69,23 @@ impl Expectation {
         reader.skip_spaces();
         assert!(reader.at == reader.text.len(), "text after the expected reply: {text}");
         parsed
+    }
+
+    /// Widens the range of a command whose reply changes with the time.
+    fn after(self, passed: Duration, command: &str) -> Expectation {
+        let (seconds, ms) = (passed.as_secs() as i64, passed.as_millis() as i64);
+        match self {
+            Expectation::Between(low, high) if command.starts_with("TTL ") => {
+                Expectation::Between((low - seconds).max(0), high)
+            }
+            Expectation::Between(low, high) if command.starts_with("PTTL ") => {
+                Expectation::Between((low - ms).max(0), high)
+            }
+            Expectation::Between(low, high) if command.starts_with("OBJECT IDLETIME ") => {
+                Expectation::Between(low, high + seconds)
+            }
+            other => other,
+        }
     }
 
     pub fn matches(&self, reply: &Reply) -> bool {

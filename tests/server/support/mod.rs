@@ -4,6 +4,7 @@
 //! - [`start_cluster`]: starts several servers as one cluster.
 //! - [`check`]: runs commands and compares their replies with expected ones.
 //! - [`wait_until`]: polls a condition, with a timeout.
+//! - [`Stopwatch`]: measures a duration without the delays of a busy machine.
 //! - [`Random`]: random numbers from a seed.
 
 mod client;
@@ -14,6 +15,7 @@ mod memory;
 mod process;
 mod random;
 mod reply;
+mod stopwatch;
 
 use std::time::{Duration, Instant};
 
@@ -26,9 +28,10 @@ pub use process::{
 };
 pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
+pub use stopwatch::Stopwatch;
 
 /// Timeout for everything that normally takes no time. It is long because the machine may be busy.
-pub const TIMEOUT: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls until `condition` returns true. Panics with `what` after [`TIMEOUT`].
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {

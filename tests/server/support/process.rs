@@ -101,7 +101,10 @@ fn redis_command() -> Command {
 /// Returns the command that starts valkey-server. Panics if the binary is missing.
 fn valkey_command() -> Command {
     let binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/.work/valkey/bin/valkey-server");
-    assert!(binary.exists(), "{} is missing; run `tests/setup.sh test`, which installs it", binary.display());
+    let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
+    assert!(test.is_none_or(|name| name.contains("valkey")), "tests/rust.sh needs \"valkey\" in the name of this test");
+    let advice = "`make rust-tests` installs it with micromamba, or leaves this test out";
+    assert!(binary.exists(), "{} is missing; {advice}", binary.display());
     Command::new(binary)
 }
 
@@ -311,6 +314,10 @@ impl Server {
             None => false,
         });
         code
+    }
+
+    pub fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("the state of the server process").is_some()
     }
 
     /// Returns true if the process ends by itself within [`TIMEOUT`].
