@@ -2,6 +2,7 @@
 # Checks that the machine has all tools to build (`build`), test (`test`) or measure (`bench`). If packages are missing,
 # root installs them with apt-get. Other users get a message with the names of the packages, and the script fails.
 # For tests and benchmarks, installs Valkey in a directory that git ignores: few distributions have version 9.
+# Without micromamba, mamba or conda, tests go on without Valkey, unless CI is true.
 set -euo pipefail
 purpose=${1:?usage: setup.sh build|test|bench}
 cd "$(dirname "$0")/.."
@@ -82,7 +83,11 @@ fi
 valkey=$PWD/tests/clients/.work/valkey
 if [[ $purpose != build && ! -x $valkey/bin/valkey-server ]]; then
     conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-        echo "Tests and benchmarks need Valkey 9.1 from conda-forge. Install micromamba, then run make again." >&2
+        if [[ $purpose == test && ${CI:-} != true ]]; then
+            echo "micromamba is missing, so Valkey is not installed. The comparisons with Valkey are left out."
+            exit 0
+        fi
+        echo "Benchmarks, and tests with CI=true, need Valkey 9.1 from conda-forge. Install micromamba, then run make again." >&2
         exit 1
     }
     echo "Installing Valkey in $valkey"
