@@ -60,7 +60,7 @@ impl FieldExpiryUnit {
         let time = parse_integer(text)?;
         let time = u64::try_from(time).map_err(|_| ReplyError::new("ERR invalid expire time, must be >= 0"))?;
         let time_ms = if self.is_seconds() { time.checked_mul(1000) } else { Some(time) };
-        let expiry_ms = time_ms.and_then(|time_ms| time_ms.checked_add(self.base_ms(cx.keyspace.now_ms)));
+        let expiry_ms = time_ms.and_then(|time_ms| time_ms.checked_add(self.base_ms(cx.keyspace.wall_ms)));
         expiry_ms
             .filter(|expiry_ms| *expiry_ms < EXPIRY_END_MS)
             .ok_or_else(|| ReplyError::invalid_expire(&cx.command.full_name))

@@ -80,7 +80,7 @@ pub fn pfcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Returns the count of one key. If the cached count in the value is stale, updates it and logs this change. If the log
-/// is full, the cache stays stale.
+/// is full, the cache stays stale. It also stays stale on a replica, which must have the same bytes as its primary.
 fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyError> {
     let Some(bytes) = cx.keyspace.read_string(key)? else { return Ok(0) };
     if let Some(count) = hll::cached_count(check_hyperloglog(bytes)?) {
@@ -88,7 +88,8 @@ fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyEr
     }
     let count = hll::count(bytes)?;
     // PFCOUNT is not a write command, so no log space is reserved for it yet.
-    if reserve_log_space(cx, args, effect_bytes_for_request(key.len(), args.len())).is_ok() {
+    let may_change = !cx.engine().is_replica() || cx.session.must_obey();
+    if may_change && reserve_log_space(cx, args, effect_bytes_for_request(key.len(), args.len())).is_ok() {
         cx.keyspace.edit_string(key, 0, |bytes, _| {
             hll::set_cached_count(bytes, count);
             (1, ())

@@ -112,7 +112,7 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     /// Creates a view for replaying the log. The view propagates nothing, and no key expires. Changed keys get
-    /// `used_ms` as their last access time.
+    /// `used_ms` as their last access time, and commands get it as the current time.
     pub fn for_replay(
         keyspace: &'a Keyspace,
         stats: &'a WorkerStats,
@@ -120,7 +120,9 @@ impl<'a> CommandKeyspace<'a> {
         used_ms: u64,
     ) -> CommandKeyspace<'a> {
         let clock = keyspace.access_clock(used_ms);
-        CommandKeyspace::new(keyspace, stats, db, 0, clock, false, None)
+        let mut view = CommandKeyspace::new(keyspace, stats, db, used_ms, clock, false, None);
+        view.disable_expiry();
+        view
     }
 
     /// Switches expiry off, for the commands that a replica gets from its primary.

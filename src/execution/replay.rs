@@ -131,6 +131,9 @@ impl Replayer {
                 let (Some(first), Some(second)) = (index(first), index(second)) else {
                     return Err(invalid_effect("bad numbers"));
                 };
+                if first.max(second) >= keyspace.database_count() {
+                    return Err(ReplayError::NoSuchDatabase(first.max(second)));
+                }
                 let mut slot = keyspace.lock(slot);
                 let (from_first, from_second) = (slot.take_db(first), slot.take_db(second));
                 slot.put_db(first, from_second);

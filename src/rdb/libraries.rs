@@ -10,7 +10,8 @@ use super::format::{RdbDialect, opcode};
 use super::payload::{FOOTER_BYTES, add_footer, verify};
 use super::primitives::RdbEncoder;
 
-const CODE_BYTES_MAX: u64 = 512 << 20;
+/// FUNCTION LOAD accepts code up to `proto-max-bulk-len`, which can have any value. The payload limits the length.
+const CODE_BYTES_MAX: u64 = u64::MAX;
 
 /// Why a payload is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

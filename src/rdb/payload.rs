@@ -1,14 +1,14 @@
 //! The payload of DUMP and RESTORE: one value.
 //!
 //! ```text
-//! type byte | value | RDB version, 2 bytes | CRC64 of all bytes before it, 8 bytes; both little-endian
+//! type byte | value | [AUX field of a stream] | RDB version, 2 bytes | CRC64 of all bytes before it, 8 bytes; both little-endian
 //! ```
 
 use super::checksum_reader::ChecksumReader;
 use super::error::RdbFault;
 use super::format::{CHECKSUM_BYTES, RdbDialect};
 use super::primitives::RdbEncoder;
-use super::value::{self, RdbValue, ValueBuffer};
+use super::value::{self, ActiveTimes, RdbValue, ValueBuffer};
 use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
 
@@ -45,7 +45,8 @@ pub fn encode(value: RdbValue<'_>, compress: bool) -> Vec<u8> {
 pub fn encode_for(dialect: RdbDialect, value: RdbValue<'_>, compress: bool) -> Vec<u8> {
     let mut encoder = RdbEncoder::new(vec![value.type_byte(dialect)], compress);
     encoder.dialect = dialect;
-    value::write(&mut encoder, &value).expect("writing to memory does not fail");
+    let written = value::write(&mut encoder, &value).and_then(|()| value::write_active_times(&mut encoder, &value));
+    written.expect("writing to memory does not fail");
     add_footer(encoder.out, dialect)
 }
 
@@ -85,7 +86,7 @@ pub fn decode<'a>(
     buffer: &'a mut PayloadBuffer,
 ) -> Result<RdbValue<'a>, PayloadError> {
     let (body, dialect) = verify(payload).ok_or(PayloadError::VersionOrChecksum)?;
-    buffer.0.dialect = dialect;
+    (buffer.0.dialect, buffer.0.active_times) = (dialect, ActiveTimes::AfterValue);
     let mut source = ChecksumReader::from_bytes(body, string_bytes_max);
     let read = source.read_byte().and_then(|type_byte| value::read(&mut source, type_byte, b"", 0, &mut buffer.0));
     read.map_err(|error| match error.fault {

@@ -9,7 +9,7 @@ use std::io::Read;
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
 use super::format::{CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VERSION_WITH_CHECKSUM, opcode};
-use super::value::{self, ValueBuffer};
+use super::value::{self, ACTIVE_TIMES, ActiveTimes, ValueBuffer};
 use crate::base::number::parse_u64;
 use crate::store::encoding_limits::EncodingLimits;
 
@@ -19,8 +19,7 @@ pub struct RdbReadOptions {
     pub limits: EncodingLimits,
     /// Whether to verify the checksum (`rdbchecksum`). Files without a checksum are always accepted.
     pub checksum: bool,
-    /// Maximum length of a string in bytes, so that a damaged length cannot use up all memory. Must be at least the
-    /// `proto-max-bulk-len` of the server that wrote the file.
+    /// Maximum length of a string in bytes.
     pub string_bytes_max: u64,
 }
 
@@ -151,7 +150,10 @@ impl<R: Read> RdbReader<R> {
                 opcode::AUX => {
                     source.read_string(&mut self.name)?;
                     source.read_string(&mut self.aux)?;
-                    return Ok(RdbEvent::Aux { name: &self.name, value: &self.aux });
+                    if self.name != ACTIVE_TIMES {
+                        return Ok(RdbEvent::Aux { name: &self.name, value: &self.aux });
+                    }
+                    self.value.active_times = ActiveTimes::Found(std::mem::take(&mut self.aux));
                 }
                 opcode::SELECT_DB => return Ok(RdbEvent::SelectDb(source.read_length()?)),
                 opcode::RESIZE_DB => {

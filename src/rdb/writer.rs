@@ -81,6 +81,7 @@ impl<W: Write> RdbWriter<W> {
 
     pub fn write_key(&mut self, saved: &SavedKey<'_>) -> io::Result<()> {
         let encoder = &mut self.encoder;
+        value::write_active_times(encoder, &saved.value)?;
         if let Some(expiry_ms) = saved.expiry_ms {
             encoder.write_byte(opcode::EXPIRY_MS)?;
             encoder.out.write_all(&expiry_ms.to_le_bytes())?;

@@ -153,7 +153,7 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     // An entry that is too large must not create a stream, so its size is checked first.
     StreamEntries::check_size(pairs).map_err(append_error)?;
-    let (limits, now_ms) = (parse::block_limits(cx), cx.keyspace.now_ms);
+    let (limits, now_ms) = (parse::block_limits(cx), cx.keyspace.wall_ms);
     let add = |entries: &mut StreamEntries| {
         let id = entries.next_id(options.id, now_ms)?;
         entries.append(id, pairs, limits)?;
@@ -295,7 +295,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     cx.keyspace.edit_stream_state(args[1], |stream| {
         let entries = &mut stream.entries;
-        entries.last_id = last_id;
+        entries.set_last_id(last_id);
         entries.entries_added = added.unwrap_or(entries.entries_added);
         if !max_deleted_id.is_zero() {
             entries.max_deleted_id = max_deleted_id;

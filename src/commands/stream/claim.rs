@@ -1,7 +1,6 @@
 //! Handlers of XCLAIM and XAUTOCLAIM, which assign pending entries to another consumer.
 
-use super::effects::{ConsumerRef, GroupPosition};
-use super::groups::seen_ms;
+use super::effects::{ConsumerRef, GroupPosition, TimesChange, times_after_replayed_claim};
 use super::parse;
 use super::write::{write_entry, write_id};
 use crate::base::number::parse_i64;
@@ -10,7 +9,9 @@ use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;
-use crate::store::stream::{ClaimOptions, ClaimResult, ConsumerGroup, ConsumerId, Stream, StreamEntries, StreamId};
+use crate::store::stream::{
+    ClaimOptions, ClaimResult, ConsumerGroup, ConsumerId, ConsumerTimes, Stream, StreamEntries, StreamId,
+};
 
 /// XAUTOCLAIM checks at most `COUNT * ENTRIES_PER_CLAIM` pending entries.
 const ENTRIES_PER_CLAIM: usize = 10;
@@ -21,7 +22,7 @@ const CLAIMS_DEFAULT: usize = 100;
 /// Changes by XCLAIM or XAUTOCLAIM. `add_effects` converts these changes to effects.
 #[derive(Default)]
 struct ClaimEffects {
-    consumer_created: bool,
+    times: TimesChange,
     claimed: Vec<(StreamId, u64)>,
     deleted: Vec<StreamId>,
     new_position: Option<GroupPosition>,
@@ -31,7 +32,8 @@ struct ClaimEffects {
 impl ClaimEffects {
     fn change_count(&self) -> u64 {
         let entries = self.claimed.len() + self.deleted.len();
-        entries as u64 + u64::from(self.consumer_created) + u64::from(self.new_position.is_some())
+        let count = entries as u64 + u64::from(self.times.creates_consumer()) + u64::from(self.new_position.is_some());
+        count.max(u64::from(self.times.is_change()))
     }
 
     fn add(&mut self, id: StreamId, claimed: ClaimResult) {
@@ -43,7 +45,7 @@ impl ClaimEffects {
     }
 
     fn add_effects(&self, cx: &mut Cx<'_>, consumer_ref: &ConsumerRef<'_>, time_ms: u64) {
-        if self.consumer_created {
+        if self.times.creates_consumer() {
             cx.keyspace.notify(notify::STREAM, "xgroup-createconsumer", consumer_ref.key);
             if self.claimed.is_empty() {
                 consumer_ref.add_create_effect(cx);
@@ -55,16 +57,17 @@ impl ClaimEffects {
             consumer_ref.add_setid_effect(cx, position);
         }
         consumer_ref.add_ack_effects(cx, &self.deleted);
+        consumer_ref.add_times_effect(cx, self.times, (!self.claimed.is_empty()).then_some(time_ms));
     }
 }
 
 /// Returns the consumer that claims the entries. Creates the consumer if it does not exist. Sets its last-seen time to
 /// `seen_ms`.
 fn claiming_consumer(group: &mut ConsumerGroup, name: &[u8], seen_ms: u64, effects: &mut ClaimEffects) -> ConsumerId {
-    let (consumer, made) = group.find_or_add_consumer(name, seen_ms);
-    effects.consumer_created = made;
+    effects.times.before = group.consumer_times(name);
+    let (consumer, _) = group.find_or_add_consumer(name, seen_ms);
     if let Some(consumer) = group.consumer_mut(consumer) {
-        consumer.seen_time_ms = seen_ms;
+        consumer.times.seen_ms = seen_ms;
     }
     consumer
 }
@@ -143,10 +146,20 @@ impl XclaimOptions {
 
     /// Returns the delivery time of the claimed entries. Uses the present time if the given time is in the future,
     /// because the clock of the client may be wrong.
-    fn delivery_time_ms(&self, now_ms: u64) -> u64 {
+    fn delivery_time_ms(&self, now_ms: u64, is_replay: bool) -> u64 {
         let given =
             self.delivery_time_ms.filter(|time_ms| *time_ms != -1).and_then(|time_ms| u64::try_from(time_ms).ok());
-        given.filter(|time_ms| *time_ms <= now_ms || parse::is_replay(now_ms)).unwrap_or(now_ms)
+        given.filter(|time_ms| *time_ms <= now_ms || is_replay).unwrap_or(now_ms)
+    }
+
+    /// Returns the times that the consumer had on the server that wrote this effect, if the effect shows them.
+    fn replayed_times(&self, ids: &[StreamId], effects: &ClaimEffects) -> Option<ConsumerTimes> {
+        let time_ms = self.delivery_time_ms.and_then(|time_ms| u64::try_from(time_ms).ok())?;
+        match ids {
+            [StreamId::MIN] => Some(ConsumerTimes { seen_ms: time_ms, active_ms: self.delivery_count }),
+            _ if effects.claimed.is_empty() => None,
+            _ => Some(times_after_replayed_claim(effects.times.before, time_ms)),
+        }
     }
 }
 
@@ -157,14 +170,14 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_group(cx, consumer_ref.key, consumer_ref.group)?;
     let min_idle_ms = parse_min_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
-    let now_ms = cx.keyspace.now_ms;
+    let (now_ms, is_replay) = (cx.keyspace.wall_ms, parse::is_replay(cx.keyspace.now_ms));
     let options = XclaimOptions::parse(&args[5 + ids.len()..], now_ms)?;
     reserve_log_space(cx, args, consumer_ref.effect_bytes(ids.len(), true))?;
 
     let claim = ClaimOptions {
-        now_ms: seen_ms(now_ms),
+        now_ms,
         min_idle_ms,
-        delivery_time_ms: options.delivery_time_ms(now_ms),
+        delivery_time_ms: options.delivery_time_ms(now_ms, is_replay),
         delivery_count: options.delivery_count,
         just_id: options.just_id,
         force: options.force,
@@ -185,6 +198,10 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 write_claimed(reply, entries, *id, claim.just_id);
             }
         }
+        if is_replay && let Some(times) = options.replayed_times(&ids, &effects) {
+            group.set_consumer_times(consumer_ref.consumer, times);
+        }
+        effects.times.after = group.consumer_times(consumer_ref.consumer);
         effects
     };
     let outcomes = cx.keyspace.edit_stream_state(consumer_ref.key, |stream| {
@@ -225,7 +242,7 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         .map_or(0, ConsumerGroup::pending_count);
     reserve_log_space(cx, args, consumer_ref.effect_bytes(count_max.min(pending), true))?;
 
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.wall_ms;
     let claim =
         ClaimOptions { now_ms, min_idle_ms, delivery_time_ms: now_ms, delivery_count: None, just_id, force: false };
     cx.reply.array(3);
@@ -240,6 +257,7 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 write_claimed(reply, entries, id, just_id);
             }
         });
+        effects.times.after = group.consumer_times(consumer_ref.consumer);
         (next, effects)
     };
     let claimed = cx.keyspace.edit_stream_state(consumer_ref.key, |stream| {

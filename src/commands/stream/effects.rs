@@ -4,10 +4,13 @@
 //!
 //! - A delivered entry becomes XCLAIM with FORCE, which sets the consumer, the delivery time and the delivery count.
 //! - A pending entry that was deleted from the stream becomes XACK, because XCLAIM works only for existing entries.
+//! - The times of a consumer follow from the delivery time in such an XCLAIM. If they do not, another XCLAIM contains
+//!   them: `XCLAIM key group consumer 0 0-0 TIME seen RETRYCOUNT active JUSTID`. No entry has the ID 0-0, so Redis
+//!   accepts this command and claims nothing.
 
 use crate::base::number::DecimalText;
 use crate::execution::Cx;
-use crate::store::stream::{ConsumerGroup, StreamId, StreamIdText};
+use crate::store::stream::{ConsumerGroup, ConsumerTimes, StreamId, StreamIdText};
 
 /// Maximum number of IDs in one effect.
 const IDS_PER_EFFECT_MAX: usize = 500;
@@ -37,11 +40,34 @@ impl GroupPosition {
     }
 }
 
+/// The times of a consumer before and after a command. `None` if the consumer does not exist.
+#[derive(Clone, Copy, Default)]
+pub struct TimesChange {
+    pub before: Option<ConsumerTimes>,
+    pub after: Option<ConsumerTimes>,
+}
+
+impl TimesChange {
+    pub fn is_change(self) -> bool {
+        self.before != self.after
+    }
+
+    pub fn creates_consumer(self) -> bool {
+        self.before.is_none() && self.after.is_some()
+    }
+}
+
+/// Returns the times of a consumer after the replay of an XCLAIM that gave it entries with this delivery time.
+pub fn times_after_replayed_claim(before: Option<ConsumerTimes>, delivery_time_ms: u64) -> ConsumerTimes {
+    let seen_ms = before.map_or(0, |before| before.seen_ms).max(delivery_time_ms);
+    ConsumerTimes { seen_ms, active_ms: Some(seen_ms) }
+}
+
 impl ConsumerRef<'_> {
     /// Returns the maximum log space in bytes for claiming this number of entries. If `one_each` is true, assumes a
     /// separate logged command for each entry.
     pub fn effect_bytes(&self, entries: usize, one_each: bool) -> usize {
-        let effects = if one_each { entries } else { entries / IDS_PER_EFFECT_MAX } + 3;
+        let effects = if one_each { entries } else { entries / IDS_PER_EFFECT_MAX } + 4;
         let names = self.key.len() + self.group.len() + self.consumer.len();
         entries * ID_BYTES_MAX + effects * (EFFECT_BASE_BYTES + names)
     }
@@ -74,6 +100,20 @@ impl ConsumerRef<'_> {
     pub fn add_create_effect(&self, cx: &mut Cx<'_>) {
         let effect = [&b"XGROUP"[..], b"CREATECONSUMER", self.key, self.group, self.consumer];
         cx.keyspace.effect.add_with_key_index(cx.keyspace.db, 2, &effect);
+    }
+
+    /// Adds the effect that sets the times of the consumer, unless the other effects already result in these times.
+    /// `delivery_time_ms` is the time in the effects of claims, if there are any. Must be called after those are added.
+    pub fn add_times_effect(&self, cx: &mut Cx<'_>, change: TimesChange, delivery_time_ms: Option<u64>) {
+        let replayed = delivery_time_ms.map(|time_ms| times_after_replayed_claim(change.before, time_ms));
+        let Some(times) = change.after.filter(|after| Some(*after) != replayed.or(change.before)) else { return };
+        let seen = DecimalText::new(times.seen_ms as i64);
+        let active = DecimalText::new(times.active_ms.map_or(-1, |time_ms| time_ms as i64));
+        let (key, group, consumer, seen, active) =
+            (self.key, self.group, self.consumer, seen.as_bytes(), active.as_bytes());
+        let effect =
+            [&b"XCLAIM"[..], key, group, consumer, b"0", b"0-0", b"TIME", seen, b"RETRYCOUNT", active, b"JUSTID"];
+        cx.keyspace.effect.add(cx.keyspace.db, &effect);
     }
 
     pub fn add_setid_effect(&self, cx: &mut Cx<'_>, position: GroupPosition) {

@@ -1,10 +1,11 @@
 //! Handlers of XGROUP.
 
+use super::effects::{ConsumerRef, TimesChange};
 use super::parse;
-use crate::base::clock;
 use crate::commands::arguments::parse_integer;
 use crate::commands::command::write_help;
 use crate::engine::notify;
+use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::stream::{ConsumerGroup, Stream, StreamEntries, StreamId};
@@ -18,12 +19,6 @@ const KEY_MUST_EXIST: ReplyError = ReplyError::new(
 /// Returns the error for a missing group.
 pub fn no_such_group(key: &[u8], group: &[u8]) -> ReplyError {
     parse::quote_two(["NOGROUP No such consumer group '", "' for key name '", "'"], group, key)
-}
-
-/// Returns the time to store as the last-seen time of a consumer.
-pub fn seen_ms(now_ms: u64) -> u64 {
-    // Effects do not contain this time, so a replay uses the present time.
-    if parse::is_replay(now_ms) { clock::unix_ms() } else { now_ms }
 }
 
 /// Options of XGROUP CREATE and SETID after the ID.
@@ -149,17 +144,26 @@ pub fn destroy(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// XGROUP CREATECONSUMER key group consumer
 pub fn create_consumer(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (key, name, seen_ms) = (args[2], args[3], seen_ms(cx.keyspace.now_ms));
+    let consumer_ref = ConsumerRef { key: args[2], group: args[3], consumer: args[4] };
+    let (ConsumerRef { key, group: name, consumer }, wall_ms) = (consumer_ref, cx.keyspace.wall_ms);
     check_group(cx, key, name)?;
-    let made = cx.keyspace.edit_stream_state(key, |stream| {
-        let add = |_: &StreamEntries, group: &mut ConsumerGroup| group.find_or_add_consumer(args[4], seen_ms).1;
-        let made = stream.update_group(name, add) == Some(true);
-        (u64::from(made), made)
+    reserve_log_space(cx, args, consumer_ref.effect_bytes(0, false))?;
+    let add = |_: &StreamEntries, group: &mut ConsumerGroup| {
+        let before = group.consumer_times(consumer);
+        group.find_or_add_consumer(consumer, wall_ms);
+        TimesChange { before, after: group.consumer_times(consumer) }
+    };
+    let times = cx.keyspace.edit_stream_state(key, |stream| {
+        let times = stream.update_group(name, add).unwrap_or_default();
+        (u64::from(times.creates_consumer()), times)
     })?;
-    if made == Some(true) {
+    let times = times.unwrap_or_default();
+    if times.creates_consumer() {
         cx.keyspace.notify(notify::STREAM, "xgroup-createconsumer", key);
+        consumer_ref.add_create_effect(cx);
+        consumer_ref.add_times_effect(cx, times, None);
     }
-    cx.reply.integer(i64::from(made == Some(true)));
+    cx.reply.integer(i64::from(times.creates_consumer()));
     Ok(())
 }
 

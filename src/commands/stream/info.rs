@@ -25,8 +25,8 @@ pub fn consumers(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         reply.bulk_text("name");
         reply.bulk(&consumer.name);
         write_number(reply, "pending", consumer.pending_count() as i64);
-        write_number(reply, "idle", since(consumer.seen_time_ms));
-        write_number(reply, "inactive", consumer.active_time_ms.map_or(-1, since));
+        write_number(reply, "idle", since(consumer.times.seen_ms));
+        write_number(reply, "inactive", consumer.times.active_ms.map_or(-1, since));
     }
     Ok(())
 }
@@ -153,8 +153,8 @@ fn write_consumer(reply: &mut ReplyWriter<'_>, group: &ConsumerGroup, consumer: 
     reply.map(5);
     reply.bulk_text("name");
     reply.bulk(&consumer.name);
-    write_number(reply, "seen-time", consumer.seen_time_ms as i64);
-    write_number(reply, "active-time", consumer.active_time_ms.map_or(-1, |time_ms| time_ms as i64));
+    write_number(reply, "seen-time", consumer.times.seen_ms as i64);
+    write_number(reply, "active-time", consumer.times.active_ms.map_or(-1, |time_ms| time_ms as i64));
     write_number(reply, "pel-count", consumer.pending_count() as i64);
     reply.bulk_text("pending");
     let begin = reply.len();

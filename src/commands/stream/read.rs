@@ -1,7 +1,6 @@
 //! Handlers of XREAD and XREADGROUP. They read several streams and can wait for new entries.
 
-use super::effects::{ConsumerRef, GroupPosition};
-use super::groups::seen_ms;
+use super::effects::{ConsumerRef, GroupPosition, TimesChange};
 use super::parse;
 use super::write::{write_entries, write_entry, write_id};
 use crate::engine::notify;
@@ -256,9 +255,10 @@ fn end_streams(reply: &mut ReplyWriter<'_>, begin: usize, served: usize) {
 }
 
 /// Result of reading a stream for a group.
+#[derive(Default)]
 struct GroupReadResult {
     has_entries: bool,
-    consumer_created: bool,
+    times: TimesChange,
     /// Pending entries of the consumer that were returned, each with its number of deliveries.
     claimed: Vec<(StreamId, u64)>,
     /// New position of the group, if it has changed.
@@ -276,20 +276,21 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let consumer_ref = ConsumerRef { key, group, consumer };
         let result = read_for_group(cx, &request, &consumer_ref, *from)?;
         stream_count += usize::from(result.has_entries);
-        if result.consumer_created {
+        if result.times.creates_consumer() {
             cx.keyspace.notify(notify::STREAM, "xgroup-createconsumer", key);
             if result.claimed.is_empty() {
                 consumer_ref.add_create_effect(cx);
             }
         }
-        if !result.claimed.is_empty() {
-            let now_ms = cx.keyspace.now_ms;
+        let delivery_time_ms = (!result.claimed.is_empty()).then_some(cx.keyspace.wall_ms);
+        if let Some(now_ms) = delivery_time_ms {
             let last_id = result.new_position.map_or(StreamId::MIN, |position| position.last_id);
             consumer_ref.add_claim_effects(cx, &result.claimed, now_ms, last_id);
         }
         if let Some(position) = result.new_position {
             consumer_ref.add_setid_effect(cx, position);
         }
+        consumer_ref.add_times_effect(cx, result.times, delivery_time_ms);
     }
     if stream_count == 0 {
         return request.block_or_reply_null(cx, args, &starts);
@@ -305,22 +306,14 @@ fn read_for_group(
     consumer_ref: &ConsumerRef<'_>,
     from: ReadStart,
 ) -> Result<GroupReadResult, ReplyError> {
-    let (reply, seen_ms) = (&mut cx.reply, seen_ms(cx.keyspace.now_ms));
-    let now_ms = cx.keyspace.now_ms;
+    let (reply, now_ms, is_retry) = (&mut cx.reply, cx.keyspace.wall_ms, cx.block_mode == BlockMode::Retry);
     let work = |entries: &StreamEntries, group: &mut ConsumerGroup| {
-        let (consumer, consumer_made) = group.find_or_add_consumer(consumer_ref.consumer, seen_ms);
-        if let Some(consumer) = group.consumer_mut(consumer) {
-            consumer.seen_time_ms = seen_ms;
-        }
+        let times = TimesChange { before: group.consumer_times(consumer_ref.consumer), after: None };
+        let (consumer, _) = group.find_or_add_consumer(consumer_ref.consumer, now_ms);
         let (begin, before) = (reply.len(), group.last_id);
         begin_stream(reply, consumer_ref.key);
         let list = reply.len();
-        let mut result = GroupReadResult {
-            has_entries: true,
-            consumer_created: consumer_made,
-            claimed: Vec::new(),
-            new_position: None,
-        };
+        let mut result = GroupReadResult { has_entries: true, times, ..GroupReadResult::default() };
         let count = match from {
             ReadStart::NewForGroup => {
                 let emit = |item: &StreamEntry<'_>| write_entry(reply, item);
@@ -354,15 +347,21 @@ fn read_for_group(
             true => reply.wrap_in_array(list, count),
             false => reply.truncate(begin),
         }
+        // A client that stays blocked has sent no new command. Otherwise each XADD would log all waiting consumers.
+        if let Some(consumer) = group.consumer_mut(consumer) {
+            if result.has_entries || !is_retry {
+                consumer.times.seen_ms = now_ms;
+            }
+            result.times.after = Some(consumer.times);
+        }
         result
     };
-    let nothing =
-        GroupReadResult { has_entries: false, consumer_created: false, claimed: Vec::new(), new_position: None };
     let given = cx.keyspace.edit_stream_state(consumer_ref.key, |stream| {
-        let given = stream.update_group(consumer_ref.group, work).unwrap_or(nothing);
-        let changes =
-            given.claimed.len() as u64 + u64::from(given.consumer_created) + u64::from(given.new_position.is_some());
-        (changes, given)
+        let given = stream.update_group(consumer_ref.group, work).unwrap_or_default();
+        let changes = given.claimed.len() as u64
+            + u64::from(given.times.creates_consumer())
+            + u64::from(given.new_position.is_some());
+        (changes.max(u64::from(given.times.is_change())), given)
     })?;
     given.ok_or(ReplyError::NoSuchKey)
 }

@@ -169,20 +169,21 @@ fn effects_have_the_exact_results() {
             "end".into(),
         ]
     );
-    run_all(&mut server, &["XREADGROUP GROUP g amy STREAMS s >", "XREADGROUP GROUP g amy STREAMS s >"]);
-    assert_eq!(server.effects(), ["XGROUP CREATECONSUMER s g amy"]);
-    run_all(&mut server, &["XDEL s 5-0", "XAUTOCLAIM s g amy 0 0", "XREADGROUP GROUP g amy STREAMS s 0"]);
+    run_all(&mut server, &["XREADGROUP GROUP g amy STREAMS s >"]);
+    let effects = server.effects();
+    let times = format!("XCLAIM s g amy 0 0-0 TIME {} RETRYCOUNT -1 JUSTID", time(&effects[2]));
+    assert_eq!(effects, ["begin", "XGROUP CREATECONSUMER s g amy", &times, "end"]);
+    // The commands of a transaction have the same time. So only the first one changes the times of the consumer.
+    run_all(&mut server, &["XDEL s 5-0", "MULTI", "XAUTOCLAIM s g amy 0 0", "XREADGROUP GROUP g amy STREAMS s 0"]);
+    run_all(&mut server, &["XCLAIM s g amy 0 9-0 LASTID 7-0", "XREADGROUP GROUP g amy BLOCK 0 STREAMS s >"]);
+    run_all(&mut server, &["XADD s 8-0 f v", "EXEC"]);
     let effects = server.effects();
     let claim = |count, effect: &str, last: &str| {
         format!("XCLAIM s g amy 0 6-0 TIME {} RETRYCOUNT {count} FORCE JUSTID LASTID {last}", time(effect))
     };
     assert_eq!(effects[..2], ["XDEL s 5-0", "begin"]);
-    assert_eq!(effects[2..5], [claim(2, &effects[2], "6-0"), "XACK s g 5-0".into(), "end".into()]);
-    assert_eq!(effects[5..], [claim(3, &effects[5], "0-0")]);
-    run_all(&mut server, &["XCLAIM s g amy 0 9-0 LASTID 7-0"]);
-    assert_eq!(server.effects(), ["XGROUP SETID s g 7-0 ENTRIESREAD 6"]);
-    run_all(&mut server, &["MULTI", "XREADGROUP GROUP g amy BLOCK 0 STREAMS s >", "XADD s 8-0 f v", "EXEC"]);
-    assert_eq!(server.effects(), ["XADD s 8-0 f v"]);
+    assert_eq!(effects[2..5], [claim(2, &effects[2], "6-0"), "XACK s g 5-0".into(), claim(3, &effects[4], "0-0")]);
+    assert_eq!(effects[5..], ["XGROUP SETID s g 7-0 ENTRIESREAD 6", "XADD s 8-0 f v", "end"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::combine::store_zset;
 use super::replies::{self, limits, read_zset};
+use crate::base::number::DecimalText;
 use crate::commands::arguments::{ArgumentReader, parse_integer};
 use crate::engine::notify;
 use crate::execution::context::{CommandResult, Cx};
@@ -232,6 +233,12 @@ pub fn zremrangebylex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     remove_range(cx, args, RangeBy::Lex, "zremrangebylex")
 }
 
+/// Returns true if the scores differ. Then a range of members depends on the encoding, which can be another in a copy.
+fn has_different_scores(zset: ZsetRef<'_>) -> bool {
+    let score_at = |rank: u64| zset.range(rank..rank + 1, false).next().map(|(_, score)| score);
+    score_at(0) != score_at(zset.len() - 1)
+}
+
 fn remove_range(cx: &mut Cx<'_>, args: &[&[u8]], by: RangeBy, event: &'static str) -> CommandResult {
     let bounds = RangeSpec::parse(by, args[2], args[3])?;
     let (key, limits) = (args[1], limits(cx));
@@ -239,10 +246,16 @@ fn remove_range(cx: &mut Cx<'_>, args: &[&[u8]], by: RangeBy, event: &'static st
         let mut zset = ZsetMut::new(entry, limits);
         let ranks = bounds.ranks(zset.view(), false);
         let count = ranks.end - ranks.start;
-        zset.remove_ranks(ranks);
-        (count, count)
+        let is_ambiguous = matches!(by, RangeBy::Lex) && count > 0 && has_different_scores(zset.view());
+        zset.remove_ranks(ranks.clone());
+        (count, (ranks, is_ambiguous))
     })?;
-    let removed = removed.unwrap_or(0);
+    let (ranks, is_ambiguous) = removed.unwrap_or_default();
+    let removed = ranks.end - ranks.start;
+    if is_ambiguous {
+        let [first, last] = [ranks.start, ranks.end - 1].map(|rank| DecimalText::new(rank as i64));
+        cx.keyspace.effect.set(cx.keyspace.db, &[b"ZREMRANGEBYRANK", key, first.as_bytes(), last.as_bytes()]);
+    }
     if removed > 0 {
         cx.keyspace.notify_edit(notify::ZSET, event, key);
     }

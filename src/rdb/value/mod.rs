@@ -12,9 +12,10 @@ mod zset;
 
 use std::io::{self, Read, Write};
 
+pub(super) use self::stream::{ACTIVE_TIMES, ActiveTimes};
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
-use super::format::RdbDialect;
+use super::format::{RdbDialect, opcode};
 use super::primitives::RdbEncoder;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::{CollectionValue, EntryRef, ValueType};
@@ -91,6 +92,7 @@ pub struct ValueBuffer {
     limits: EncodingLimits,
     /// Dialect of the file or payload.
     pub(super) dialect: RdbDialect,
+    pub(super) active_times: ActiveTimes,
 }
 
 impl ValueBuffer {
@@ -117,6 +119,7 @@ pub(super) fn read<'a, R: Read>(
     offset: u64,
     buffer: &'a mut ValueBuffer,
 ) -> Result<RdbValue<'a>, RdbError> {
+    let active_times = std::mem::take(&mut buffer.active_times);
     match type_byte {
         STRING => string::read(source, &mut buffer.bytes),
         list::ELEMENTS | list::ZIPLIST | list::ZIPLISTS | list::NODES => {
@@ -133,7 +136,7 @@ pub(super) fn read<'a, R: Read>(
         | hash::EXPIRING_PRE_GA..=hash::EXPIRING_LISTPACK => {
             hash::read(source, type_byte, buffer.dialect, &mut buffer.bytes, buffer.limits.hash)
         }
-        stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 => stream::read(source, type_byte),
+        stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 => stream::read(source, type_byte, active_times),
         _ => {
             let key = key.to_vec();
             let fault = match type_name(type_byte) {
@@ -164,6 +167,14 @@ fn item_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> 
         0 => Err(source.error(RdbFault::Empty)),
         count => Ok(count),
     }
+}
+
+/// Writes the AUX field [`ACTIVE_TIMES`], if the value is a stream that needs it.
+pub(super) fn write_active_times<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>) -> io::Result<()> {
+    let Some(times) = stream::active_times(value) else { return Ok(()) };
+    encoder.write_byte(opcode::AUX)?;
+    encoder.write_string(ACTIVE_TIMES)?;
+    encoder.write_string(&times)
 }
 
 /// Writes a value without its type byte.

@@ -20,6 +20,11 @@
 //! ```
 //! Ids of 16 bytes are big-endian. Times are little-endian, in Unix milliseconds. The reader checks everything: it
 //! returns a valid stream or an error.
+//!
+//! Redis 7.0 cannot read type 21. So Cairn writes type 19, and puts the active times into the AUX field
+//! [`ACTIVE_TIMES`]: 8 bytes for each consumer of each group, in the order above. In a file, this field comes before its
+//! key. In a payload, it comes after the value. Redis ignores it in both places. If all active times equal the seen
+//! times, there is no such field.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -27,11 +32,12 @@ use std::io::{self, Read, Write};
 use super::RdbValue;
 use crate::rdb::checksum_reader::ChecksumReader;
 use crate::rdb::error::{RdbError, RdbFault};
+use crate::rdb::format::opcode;
 use crate::rdb::primitives::RdbEncoder;
-use crate::store::CollectionValue;
 use crate::store::stream::{
-    COUNT_MAX, Consumer, ConsumerGroup, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
+    COUNT_MAX, Consumer, ConsumerGroup, ConsumerTimes, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
 };
+use crate::store::{CollectionValue, ValueType};
 
 pub const LISTPACKS: u8 = 15;
 /// Type byte of the second stream format, which Cairn writes. It adds the counters `entries_added` and `entries_read`.
@@ -39,10 +45,28 @@ pub const LISTPACKS_2: u8 = 19;
 /// Type byte of the third stream format. It adds the last active time of each consumer.
 pub const LISTPACKS_3: u8 = 21;
 
+/// Name of the AUX field with the active times of the consumers of a stream.
+pub const ACTIVE_TIMES: &[u8] = b"cairn-active-times";
+
 const ID_BYTES: usize = 16;
 const UNKNOWN: u64 = u64::MAX;
 
-pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, type_byte: u8) -> Result<RdbValue<'a>, RdbError> {
+/// Where the field [`ACTIVE_TIMES`] of the next value is.
+#[derive(Default)]
+pub enum ActiveTimes {
+    #[default]
+    Missing,
+    /// The reader of a file has found this field before the key.
+    Found(Vec<u8>),
+    /// The value is that of a payload. The field may follow it.
+    AfterValue,
+}
+
+pub fn read<'a, R: Read>(
+    source: &mut ChecksumReader<R>,
+    type_byte: u8,
+    active_times: ActiveTimes,
+) -> Result<RdbValue<'a>, RdbError> {
     let mut entries = read_blocks(source)?;
     if source.read_length()? != entries.len() {
         return Err(source.error(RdbFault::Damaged("a wrong number of stream entries")));
@@ -51,10 +75,10 @@ pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, type_byte: u8) -> Resul
         return Err(source.error(RdbFault::Damaged("a stream entry with the id 0-0")));
     }
     let last_id = read_id(source)?;
-    if last_id < entries.last_id {
+    if Some(last_id) < entries.last_entry_id() {
         return Err(source.error(RdbFault::Damaged("a stream entry after the last id")));
     }
-    entries.last_id = last_id;
+    entries.set_last_id(last_id);
     entries.entries_added = entries.len();
     if type_byte >= LISTPACKS_2 {
         // Skips the stream's first id. It is already known from the entries.
@@ -70,12 +94,30 @@ pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, type_byte: u8) -> Resul
             return Err(source.error(RdbFault::Damaged("a duplicate consumer group")));
         }
     }
+    let field = match active_times {
+        ActiveTimes::Missing => None,
+        ActiveTimes::Found(field) => Some(field),
+        ActiveTimes::AfterValue => read_trailing_field(source),
+    };
+    if field.is_some_and(|field| !set_active_times(&mut stream, &field)) {
+        return Err(source.error(RdbFault::Damaged("a wrong number of active times")));
+    }
     Ok(RdbValue::Decoded(CollectionValue::Large(Box::new(stream))))
 }
 
 /// Reads a count and caps it at [`COUNT_MAX`]. Files of Redis can contain larger counts.
 fn read_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
     Ok(source.read_length()?.min(COUNT_MAX))
+}
+
+/// Converts a time of a file. Times before 1970 become 0, because effects cannot contain them.
+fn to_time_ms(bytes: [u8; 8]) -> u64 {
+    u64::try_from(i64::from_le_bytes(bytes)).unwrap_or(0)
+}
+
+/// Converts an active time of a file. A negative time means that the consumer was never active.
+fn to_active_ms(bytes: [u8; 8]) -> Option<u64> {
+    u64::try_from(i64::from_le_bytes(bytes)).ok()
 }
 
 fn read_id<R: Read>(source: &mut ChecksumReader<R>) -> Result<StreamId, RdbError> {
@@ -114,7 +156,7 @@ fn read_group<R: Read>(
     let mut pending = BTreeMap::new();
     for _ in 0..source.read_length()? {
         let id = StreamId::from_bytes(source.read_array()?);
-        let delivery_time_ms = u64::from_le_bytes(source.read_array()?);
+        let delivery_time_ms = to_time_ms(source.read_array()?);
         if pending.insert(id, (delivery_time_ms, read_count(source)?)).is_some() {
             return Err(source.error(RdbFault::Damaged("a duplicate pending entry")));
         }
@@ -136,18 +178,18 @@ fn read_consumer<R: Read>(
 ) -> Result<(), RdbError> {
     let mut name = Vec::new();
     source.read_string(&mut name)?;
-    let seen_time_ms = u64::from_le_bytes(source.read_array()?);
+    let seen_time_ms = to_time_ms(source.read_array()?);
     let (consumer, is_new) = group.find_or_add_consumer(&name, seen_time_ms);
     if !is_new {
         return Err(source.error(RdbFault::Damaged("a duplicate consumer")));
     }
     let active_time_ms = match type_byte {
-        LISTPACKS_3 => Some(u64::from_le_bytes(source.read_array()?)).filter(|time_ms| *time_ms != UNKNOWN),
+        LISTPACKS_3 => to_active_ms(source.read_array()?),
         // Older types do not have the last active time. The last seen time replaces it.
         _ => Some(seen_time_ms),
     };
     if let Some(consumer) = group.consumer_mut(consumer) {
-        consumer.active_time_ms = active_time_ms;
+        consumer.times.active_ms = active_time_ms;
     }
     for _ in 0..source.read_length()? {
         let id = StreamId::from_bytes(source.read_array()?);
@@ -157,6 +199,44 @@ fn read_consumer<R: Read>(
         group.set_pending(id, PendingEntry { consumer, delivery_time_ms, delivery_count });
     }
     Ok(())
+}
+
+/// Returns the value of the field [`ACTIVE_TIMES`], or `None` if `value` needs no such field.
+pub fn active_times(value: &RdbValue<'_>) -> Option<Vec<u8>> {
+    let RdbValue::Stored(entry) = value else { return None };
+    let stream = (entry.value_type() == ValueType::Stream).then(|| entry.downcast_large::<Stream>())?;
+    let times = || stream.groups().flat_map(|(_, group)| group.consumers()).map(|consumer| consumer.times);
+    let is_needed = times().any(|times| times.active_ms != Some(times.seen_ms));
+    is_needed.then(|| times().flat_map(|times| times.active_ms.unwrap_or(UNKNOWN).to_le_bytes()).collect())
+}
+
+/// Sets the active times of the consumers from the field [`ACTIVE_TIMES`]. Returns false if the field does not fit the
+/// stream.
+fn set_active_times(stream: &mut Stream, field: &[u8]) -> bool {
+    let (times, rest) = field.as_chunks::<8>();
+    let count: usize = stream.groups().map(|(_, group)| group.consumer_count()).sum();
+    if times.len() != count || !rest.is_empty() {
+        return false;
+    }
+    let mut times = times.iter().copied().map(to_active_ms);
+    let groups: Vec<Box<[u8]>> = stream.groups().map(|(name, _)| name.into()).collect();
+    for name in groups {
+        stream.update_group(&name, |_, group| {
+            let consumers: Vec<_> = group.consumers().map(|one| (one.name.clone(), one.times.seen_ms)).collect();
+            for ((name, seen_ms), active_ms) in consumers.into_iter().zip(&mut times) {
+                group.set_consumer_times(&name, ConsumerTimes { seen_ms, active_ms });
+            }
+        });
+    }
+    true
+}
+
+/// Reads the field [`ACTIVE_TIMES`] after the stream of a payload. Returns `None` if anything else follows the stream.
+fn read_trailing_field<R: Read>(source: &mut ChecksumReader<R>) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    source.read_byte().ok().filter(|byte| *byte == opcode::AUX)?;
+    source.read_string(&mut bytes).ok().filter(|()| bytes == ACTIVE_TIMES)?;
+    source.read_string(&mut bytes).ok().map(|()| bytes)
 }
 
 pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
@@ -196,7 +276,7 @@ fn write_group<W: Write>(encoder: &mut RdbEncoder<W>, name: &[u8], group: &Consu
 
 fn write_consumer<W: Write>(encoder: &mut RdbEncoder<W>, group: &ConsumerGroup, consumer: &Consumer) -> io::Result<()> {
     encoder.write_string(&consumer.name)?;
-    encoder.out.write_all(&consumer.seen_time_ms.to_le_bytes())?;
+    encoder.out.write_all(&consumer.times.seen_ms.to_le_bytes())?;
     encoder.write_length(consumer.pending_count() as u64)?;
     let id = group.find_consumer(&consumer.name);
     let mut pending = id.into_iter().flat_map(|id| group.consumer_pending_range(id, ..));

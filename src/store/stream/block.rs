@@ -330,6 +330,19 @@ impl StreamBlock {
         self.entries(base).advance_back().map(|entry| entry.id)
     }
 
+    /// Returns a copy without the deleted entries. `base` is the id of both blocks. Returns `None` if no entry remains.
+    pub fn without_deleted(&self, base: StreamId) -> Option<StreamBlock> {
+        let mut copy = None;
+        for entry in self.entries(base) {
+            let texts: Vec<_> = entry.pairs().flat_map(|(field, value)| [field.text(), value.text()]).collect();
+            let pairs: Vec<&[u8]> = texts.iter().map(|text| &text[..]).collect();
+            let block = copy.get_or_insert_with(|| StreamBlock::with_fields(&pairs));
+            let header = BlockHeader::read_counts(Listpack::new(&block.bytes))?;
+            block.append_entry(&header, base, entry.id, &pairs);
+        }
+        copy
+    }
+
     /// Appends an entry. Returns false and changes nothing if the block is full. `base` is the id of the block, `pairs`
     /// contains alternating fields and values, and `bytes` is their total length.
     #[inline]

@@ -54,7 +54,7 @@ impl ConsumerGroup {
         let pending = PendingEntry { consumer, delivery_time_ms: claim.delivery_time_ms, delivery_count };
         self.set_pending(id, pending);
         if let Some(consumer) = self.consumer_mut(consumer) {
-            consumer.active_time_ms = Some(claim.now_ms);
+            consumer.times.active_ms = Some(claim.now_ms);
         }
         ClaimResult::Claimed(pending)
     }

@@ -182,6 +182,21 @@ impl StreamEntries {
         Ok(())
     }
 
+    /// Sets the last id, which must not be below the id of an existing entry. Drops deleted entries with larger ids,
+    /// because the ids in the blocks must ascend.
+    pub fn set_last_id(&mut self, id: StreamId) {
+        self.last_id = id;
+        while let Some((base, block)) = self.open.take_if(|(base, block)| block.last_id(*base) > Some(id)) {
+            self.bytes -= block.memory_bytes();
+            if let Some(cleaned) = block.without_deleted(base) {
+                self.bytes += cleaned.memory_bytes();
+                self.open = Some((base, cleaned));
+                return;
+            }
+            self.open = self.sealed.pop_last();
+        }
+    }
+
     // ---- reading ------------------------------------------------------------------------------------------------
 
     /// Iterates over the blocks that may contain entries from `start` to `end`.

@@ -23,13 +23,19 @@ pub struct PendingEntry {
     pub delivery_count: u64,
 }
 
+/// The times of a consumer, in Unix milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ConsumerTimes {
+    /// Time of the consumer's last command.
+    pub seen_ms: u64,
+    /// Time when the consumer last received an entry. `None` if it never did.
+    pub active_ms: Option<u64>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Consumer {
     pub name: Box<[u8]>,
-    /// Time of the consumer's last command, in Unix milliseconds.
-    pub seen_time_ms: u64,
-    /// Time when the consumer last received an entry, in Unix milliseconds. `None` if it never did.
-    pub active_time_ms: Option<u64>,
+    pub times: ConsumerTimes,
     pending: BTreeSet<StreamId>,
 }
 
@@ -104,12 +110,24 @@ impl ConsumerGroup {
         }
         let id = ConsumerId(self.next_consumer);
         self.next_consumer += 1;
-        let consumer =
-            Consumer { name: name.into(), seen_time_ms: now_ms, active_time_ms: None, pending: BTreeSet::new() };
+        let times = ConsumerTimes { seen_ms: now_ms, active_ms: None };
+        let consumer = Consumer { name: name.into(), times, pending: BTreeSet::new() };
         self.consumers.insert(id, consumer);
         self.consumer_ids.insert(name.into(), id);
         self.names_bytes += 2 * name.len();
         (id, true)
+    }
+
+    /// Returns the times of the consumer with this name, if it exists.
+    pub fn consumer_times(&self, name: &[u8]) -> Option<ConsumerTimes> {
+        Some(self.consumer(self.find_consumer(name)?)?.times)
+    }
+
+    /// Sets the times of the consumer with this name, if it exists.
+    pub fn set_consumer_times(&mut self, name: &[u8], times: ConsumerTimes) {
+        if let Some(consumer) = self.find_consumer(name).and_then(|id| self.consumer_mut(id)) {
+            consumer.times = times;
+        }
     }
 
     /// Removes a consumer and its pending entries. Returns the number of these entries, or `None` if there is no such

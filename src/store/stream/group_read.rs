@@ -26,15 +26,18 @@ impl ConsumerGroup {
             ids.push(entry.id);
         }
         if let Some(consumer) = self.consumer_mut(consumer).filter(|_| !ids.is_empty()) {
-            consumer.active_time_ms = Some(now_ms);
+            consumer.times.active_ms = Some(now_ms);
         }
         ids
     }
 
     /// Sets the last id that the group has read. Updates `entries_read`, which becomes `None` if the number is unknown.
     fn advance_to(&mut self, entries: &StreamEntries, id: StreamId) {
+        // A trim or XDEL may have removed entries between the last id of the group and `id`.
+        let has_gap = self.last_id < entries.first_id()
+            || self.last_id.next().is_some_and(|next| entries.has_tombstones_from(next));
         self.entries_read = match self.entries_read {
-            Some(read) if !entries.has_tombstones_from(id) => Some(super::increment_count(read)),
+            Some(read) if !has_gap => Some(super::increment_count(read)),
             read if entries.entries_added == 0 => read,
             _ => entries.entries_added_up_to(id),
         };
@@ -73,8 +76,12 @@ impl ConsumerGroup {
 
     /// Returns the number of entries that the group has not read yet, or `None` if this is unknown.
     pub fn lag(&self, entries: &StreamEntries) -> Option<i64> {
-        if entries.entries_added == 0 {
+        if entries.entries_added == 0 || entries.is_empty() {
             return Some(0);
+        }
+        // The group has read none of the existing entries. `entries_read` does not count those that were trimmed.
+        if self.last_id < entries.first_id() && !entries.has_tombstones_from(self.last_id) {
+            return Some(entries.len() as i64);
         }
         let read = match self.entries_read {
             Some(read) if !entries.has_tombstones_from(self.last_id) => read,
@@ -87,7 +94,8 @@ impl ConsumerGroup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::stream::StreamBlockLimits;
+    use crate::base::random::Rng;
+    use crate::store::stream::{StreamBlockLimits, TrimOptions, TrimStrategy};
 
     fn filled(count: u64) -> StreamEntries {
         let mut entries = StreamEntries::default();
@@ -110,7 +118,7 @@ mod tests {
         assert_eq!(group.read_new(&entries, bob, 0, true, 8, |_| ()).len(), 3);
         assert_eq!((group.entries_read, group.lag(&entries)), (Some(5), Some(0)));
         assert_eq!(group.read_new(&entries, bob, 0, false, 8, |_| ()), []);
-        assert_eq!(group.consumer(bob).unwrap().active_time_ms, Some(8));
+        assert_eq!(group.consumer(bob).unwrap().times.active_ms, Some(8));
 
         entries.delete(ids[0]);
         let mut again = Vec::new();
@@ -120,6 +128,35 @@ mod tests {
         assert_eq!(delivered, [(ids[1], PendingEntry { consumer: bob, delivery_time_ms: 9, delivery_count: 2 })]);
         assert_eq!(group.pending(ids[1]), Some(delivered[0].1));
         assert_eq!(group.pending(ids[0]).unwrap().delivery_time_ms, 7);
+    }
+
+    /// The lag is either unknown, or the number of entries that the group can still read.
+    #[test]
+    fn a_known_lag_is_exact() {
+        for seed in 0..300 {
+            let (mut random, mut entries) = (Rng::from_seed(seed), filled(3));
+            let mut group = ConsumerGroup::new(StreamId::MIN, Some(0));
+            let (bob, _) = group.find_or_add_consumer(b"bob", 1);
+            let deletes = seed % 2 == 1;
+            for _ in 0..60 {
+                let next_ms = entries.last_id.ms + 1;
+                match random.below(8) {
+                    0 => {
+                        let strategy = TrimStrategy::MaxLen(random.below(5));
+                        entries.trim(TrimOptions { strategy, whole_blocks: false, removed_max: 0 });
+                    }
+                    1 if deletes => drop(entries.delete(StreamId::new(next_ms.saturating_sub(random.below(6)), 0))),
+                    2 | 3 => drop(group.read_new(&entries, bob, 1, true, 1, |_| ())),
+                    _ => {
+                        let limits = StreamBlockLimits { bytes_max: 0, entries_max: 3 };
+                        entries.append(StreamId::new(next_ms, 0), &[b"f", b"v"], limits).unwrap();
+                    }
+                }
+                let unread = entries.range(group.last_id.next().unwrap(), StreamId::MAX).count() as i64;
+                let lag = group.lag(&entries);
+                assert!(lag == Some(unread) || deletes && lag.is_none(), "seed {seed}: {lag:?} instead of {unread}");
+            }
+        }
     }
 
     #[test]

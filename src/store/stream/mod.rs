@@ -16,7 +16,7 @@ mod value;
 pub use block::{StreamBlock, StreamBlockLimits, StreamEntry};
 pub use claim::{ClaimOptions, ClaimResult};
 pub use entries::{StreamAppendError, StreamEntries, TrimOptions, TrimStrategy};
-pub use group::{Consumer, ConsumerGroup, ConsumerId, PendingEntry};
+pub use group::{Consumer, ConsumerGroup, ConsumerId, ConsumerTimes, PendingEntry};
 pub use id::{NewId, StreamId, StreamIdText};
 pub use value::Stream;
 

@@ -98,8 +98,7 @@ impl Stream {
         true
     }
 
-    /// Adds the whole stream to the digest, except `seen_time_ms` and `active_time_ms` of the consumers. These
-    /// times are not replicated.
+    /// Adds the whole stream to the digest, except the times of the consumers. Redis does not replicate these times.
     pub fn digest(&self, digest: &mut Digest) {
         let entries = &self.entries;
         for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
