@@ -103,8 +103,9 @@ fn the_redis_conf_of_debian_loads() {
 #[test]
 fn defaults_agree_with_redis_server() {
     // These defaults differ on purpose, or the test sets the directive.
-    const DIFFERENT: [&str; 8] = [
+    const DIFFERENT: [&str; 9] = [
         "appendonly",
+        "propagation-error-behavior",
         "io-threads",
         "dir",
         "port",
@@ -129,6 +130,7 @@ fn defaults_agree_with_redis_server() {
     // redis-server 7.0 knows all other directives, except these: they are new in Redis 7.2 or
     // later, or belong to Valkey or Cairn.
     let newer = [
+        "aof-load-skip-errors",
         "log-format",
         "log-retention",
         "log-checkpoint-bytes",

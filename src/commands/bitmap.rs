@@ -24,7 +24,7 @@ pub(super) fn parse_bit_offset(cx: &Cx<'_>, argument: &[u8], field_bits: Option<
         _ => parse_i64(argument),
     };
     let offset = offset.and_then(|offset| u64::try_from(offset).ok());
-    offset.filter(|offset| offset / 8 < cx.config().proto_max_bulk_len).ok_or(BAD_OFFSET)
+    offset.filter(|offset| offset / 8 < cx.string_bytes_max()).ok_or(BAD_OFFSET)
 }
 
 pub fn getbit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {

@@ -15,6 +15,9 @@ use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
 
 const TARGET_EXISTS: ReplyError = ReplyError::new("BUSYKEY Target key name already exists.");
+/// Length up to which RESTORE accepts a string of a payload, even with a lower `proto-max-bulk-len`. Such a string can
+/// be compressed, or contain many elements.
+const UNPACKED_BYTES_MAX: u64 = 1 << 30;
 
 /// DUMP key
 pub fn dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -111,7 +114,8 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         .load(Ordering::Relaxed)
         .then(|| payload::with_valid_checksum(args[3]));
     let payload = corrected.as_deref().unwrap_or(args[3]);
-    let value = payload::decode(payload, cx.config().proto_max_bulk_len, &mut buffer).map_err(payload_error)?;
+    let string_bytes_max = cx.string_bytes_max().max(UNPACKED_BYTES_MAX);
+    let value = payload::decode(payload, string_bytes_max, &mut buffer).map_err(payload_error)?;
 
     // If the sum overflows, the expiry time is in the past, as in Redis.
     let base_ms = if options.absolute_ttl { 0 } else { cx.keyspace.wall_ms as i64 };

@@ -16,6 +16,7 @@ use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::engine::clients::flag;
+use crate::engine::copy_failure::LinkFault;
 use crate::engine::persistence_state::JobKind;
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::replica_role::{LinkState, ReplicaStatus};
@@ -544,6 +545,11 @@ fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
     }
     if !is_linked {
         text.field("master_link_down_since_seconds", since_s(status.down_since_ms));
+    }
+    let fault = cx.engine().link_fault();
+    text.field("master_link_stopped", u8::from(matches!(fault, Some(LinkFault::Stopped(_)))));
+    if let Some(LinkFault::Stopped(reason) | LinkFault::Retrying(reason)) = fault {
+        text.field("master_link_error", reason);
     }
     text.field("slave_priority", config.replica_priority);
     text.field("slave_read_only", u8::from(config.replica_read_only));

@@ -198,7 +198,10 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let port = parse_i64(args[2]).and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(ReplyError::new("ERR Invalid master port"))?;
     let primary = PrimaryAddress { host: String::from_utf8_lossy(args[1]).into_owned(), port };
-    if engine.replication.role.status().is_some_and(|status| status.primary == primary) {
+    if engine.is_replication_stopped() {
+        // After a partial sync, the replica would stop at the same command again.
+        engine.require_full_sync();
+    } else if engine.replication.role.status().is_some_and(|status| status.primary == primary) {
         cx.reply.raw(b"+OK Already connected to specified master\r\n");
         return Ok(());
     }

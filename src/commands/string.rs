@@ -317,7 +317,7 @@ pub fn setrange(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Returns the sum of `len` and the length of `more`. Fails if a string of this length would be too long.
 fn checked_total_len(cx: &Cx<'_>, len: u64, more: &[u8]) -> Result<usize, ReplyError> {
-    let total = len.checked_add(more.len() as u64).filter(|total| *total <= cx.config().proto_max_bulk_len);
+    let total = len.checked_add(more.len() as u64).filter(|total| *total <= cx.string_bytes_max());
     total.map(|total| total as usize).ok_or(TOO_LONG)
 }
 

@@ -70,7 +70,7 @@ choices! {
     /// How a cluster node names other nodes to clients.
     EndpointType { Ip = "ip", Hostname = "hostname", UnknownEndpoint = "unknown-endpoint" }
     /// What a replica does when a replicated command fails.
-    PropagationError { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas" }
+    PropagationError { Ignore = "ignore", Panic = "panic", PanicOnReplicas = "panic-on-replicas", Stop = "stop" }
 }
 
 impl ProtectedAction {

@@ -333,6 +333,9 @@ section "Log of changes" {
     /// Start if the end of the log, or of an imported append-only file, is incomplete. The incomplete change is dropped
     /// and a warning is logged. If it is no, the server does not start.
     aof_load_truncated: bool = true, "aof-load-truncated", Bool, [MUTABLE], Supported;
+    /// Only in Cairn: leave out the commands of imported append-only files that fail, and log them. If it is no, the
+    /// server does not start.
+    aof_load_skip_errors: bool = false, "aof-load-skip-errors", Bool, [MUTABLE], Supported;
     /// Start a rewritten append-only file with a snapshot.
     aof_use_rdb_preamble: bool = true, "aof-use-rdb-preamble", Bool, [MUTABLE], NO_REWRITE;
     /// Write timestamps to the append-only file.
@@ -434,9 +437,11 @@ section "Replication" {
     /// Maximum lag in seconds of the replicas that count for min-replicas-to-write. 0 disables min-replicas-to-write.
     min_replicas_max_lag: u32 = 10, "min-replicas-max-lag" | "min-slaves-max-lag", Integer(0, INT_MAX), [MUTABLE],
         Supported;
-    /// What a replica does when a command from its primary fails.
-    propagation_error_behavior: PropagationError = PropagationError::Ignore, "propagation-error-behavior",
-        Enum(PropagationError::NAMES), [MUTABLE], NoEffect("A replica always logs the error and continues.");
+    /// What a replica does when a command from its primary fails. stop: it closes the link and acknowledges nothing
+    /// more, but still serves reads. ignore: it logs the error and continues with different data. panic and
+    /// panic-on-replicas: the process ends, unless the replica is writable, which stops instead.
+    propagation_error_behavior: PropagationError = PropagationError::Stop, "propagation-error-behavior",
+        Enum(PropagationError::NAMES), [MUTABLE], Supported;
 }
 
 section "Shutdown" {

@@ -156,8 +156,10 @@ impl Engine {
             let is_current = |NodeAddress { ip, port, .. }: &NodeAddress| {
                 ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port)
             };
-            // A replica that cannot write its log no longer receives changes.
-            primary.is_some_and(is_current) && self.effect_sink().is_none_or(|log| log.is_running())
+            // A replica that cannot write its log or run a command of its primary no longer receives changes.
+            primary.is_some_and(is_current)
+                && !self.is_replication_stopped()
+                && self.effect_sink().is_none_or(|log| log.is_running())
         });
         let has_shard_data = primary.is_none() || status.as_ref().is_some_and(|status| status.has_primary_data);
         let has_earlier_data = status.is_some_and(|status| status.has_earlier_data);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use super::blocking::BlockedClient;
 use super::clients::{ClientHandle, flag};
+use super::copy_failure::CommandFailure;
 use super::mailbox::MessageBuffer;
 use super::persistence_state::PendingJobResult;
 use super::pubsub::Subscriptions;
@@ -151,6 +152,10 @@ pub struct Session {
     /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
     /// transaction is complete. `Some` only if the client is the primary.
     pub relay_buffer: Option<Vec<u8>>,
+    /// The commands of the current request that have failed. Only used for the primary and for a file.
+    pub failures: Vec<CommandFailure>,
+    /// True if the primary or a file has selected a database that this server does not have.
+    pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
     /// True if the next write was already delayed once, because checkpoints are slower than the writes.
     pub throttled: bool,
@@ -199,6 +204,8 @@ impl Session {
             push_messages: Vec::new(),
             is_loading_file: false,
             relay_buffer: None,
+            failures: Vec::new(),
+            lacks_database: false,
             blocked_on: None,
             throttled: false,
             slot_reservation: None,
@@ -208,8 +215,18 @@ impl Session {
     }
 
     pub fn select(&mut self, db: DbIndex) {
-        self.db = db;
+        (self.db, self.lacks_database) = (db, false);
         self.handle.db.store(db, Ordering::Relaxed);
+    }
+
+    /// Returns the database that the replication stream has selected. No server has the database `DbIndex::MAX`.
+    pub fn stream_db(&self) -> DbIndex {
+        if self.lacks_database { DbIndex::MAX } else { self.db }
+    }
+
+    /// Selects the database in which the replication stream continues.
+    pub fn select_stream_db(&mut self, db: DbIndex, database_count: DbIndex) {
+        if db < database_count { self.select(db) } else { self.lacks_database = true }
     }
 
     /// Returns true if the commands come from a file or from the primary. Such commands run without checks, because

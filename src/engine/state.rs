@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::clients::{Clients, flag};
 use super::cluster::Cluster;
+use super::copy_failure::LastLinkFault;
 use super::eviction::{self, OverLimitTimer, SharedKeyCounts};
 use super::failover::Failover;
 use super::feeds::Feeds;
@@ -88,6 +89,7 @@ pub struct Replication {
     pub replicas: Replicas,
     /// The primary of this server, if it is a replica.
     pub role: ReplicaRole,
+    pub last_link_fault: LastLinkFault,
     /// The replication ids of this data set.
     pub ids: Mutex<ReplicationIds>,
     pub stream_positions: StreamPositions,

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
+use super::copy_check;
 use super::registry::{self, Command, CommandId};
 use super::scripts;
 use super::spec::{
@@ -106,6 +107,7 @@ impl Admission<'_> {
         if self.worker.config().min_replicas_to_write > 0
             && command.has(WRITE | RUNS_QUEUE)
             && is_write(session, command)
+            && !session.must_obey()
         {
             check_good_replicas(self.worker)?;
         }
@@ -124,6 +126,7 @@ impl Admission<'_> {
     }
 
     fn admit_queued(self, session: &mut Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+        copy_check::check_database(session, command)?;
         let engine = &self.worker.engine;
         if !session.is_user_current(&engine.users) {
             session.refresh_user(&engine.users);
@@ -206,12 +209,12 @@ impl Admission<'_> {
         if !must_obey && !command.has(STALE) && is_stale_replica(self.worker) {
             return Err(ReplyError::new("ERR Can not execute the command on a stale replica"));
         }
-        if limits.has_written {
+        if limits.has_written || must_obey {
             return Ok(());
         }
         if command.has(WRITE) {
             let is_replica = restrictions & restriction::IS_REPLICA != 0;
-            if !must_obey && is_replica && self.worker.config().replica_read_only {
+            if is_replica && self.worker.config().replica_read_only {
                 return Err(ReplyError::new(READ_ONLY_REPLICA));
             }
             if restrictions & restriction::SAVE_FAILED != 0 {
@@ -257,6 +260,10 @@ impl Admission<'_> {
         }
         if restrictions & restriction::LOADING != 0 && needs_data_set(command, args) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));
+        }
+        // In a transaction, a queued SELECT can still change the database. So EXEC checks it.
+        if session.transaction.is_none() {
+            copy_check::check_database(session, command)?;
         }
         if restrictions & restriction::IS_REPLICA != 0 && !session.must_obey() {
             self.check_replica_state(session, command, args)?;

@@ -3,7 +3,7 @@
 
 use super::context::Cx;
 use super::panic_guard::PanicGuard;
-use super::{effects, key_events};
+use super::{copy_check, effects, key_events};
 
 /// Runs the handler of `cx.command` and propagates its effect. Writes an error as the reply. Returns true if the
 /// command failed.
@@ -31,6 +31,8 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
         Err(error) => {
             cx.reply.truncate(start);
             cx.reply.error(&error);
+            let has_changed = changes > 0 || cx.in_exec || copy_check::runs_other_commands(cx.command);
+            copy_check::note_failure(cx.session, Some(cx.command), args, &error, has_changed);
             if !error.is_counted() {
                 cx.engine().statistics.count_error(error.code());
             }

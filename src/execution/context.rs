@@ -58,6 +58,12 @@ impl<'a> Cx<'a> {
         self.worker.config()
     }
 
+    /// Returns the length in bytes up to which a command may extend a string. A primary, or the server that wrote an
+    /// imported file, has already checked its own limit.
+    pub fn string_bytes_max(&self) -> u64 {
+        if self.session.must_obey() { i64::MAX as u64 } else { self.config().proto_max_bulk_len }
+    }
+
     /// Returns the maximum length of a reply in bytes. With a longer reply, the client would be disconnected.
     pub fn reply_bytes_max(&self) -> usize {
         match self.config().client_output_buffer_limit.normal.hard_bytes {

@@ -124,6 +124,7 @@ impl BatchRunner<'_> {
     fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
         match error.code() {
             "MISCONF" => self.may_wait_for_space(session),
+            "BUSY" => session.relay_buffer.is_some(),
             "LOADING" => self.may_wait_for_load(session),
             "READONLY" => self.engine.is_becoming_primary(),
             "CLUSTERDOWN" if !session.waits_for_locks => {

@@ -14,6 +14,7 @@ use super::admission::{Admission, Caller, is_write};
 use super::blocking;
 use super::call::run_handler;
 use super::context::{BlockMode, Cx};
+use super::copy_check;
 use super::delays::{DelayReason, SLOTS_BUSY};
 use super::key_events;
 use super::lookup::{CommandLookup, UnknownCommand};
@@ -254,7 +255,7 @@ impl<'e> BatchRunner<'e> {
     }
 
     /// Sends the commands of the primary to the replicas of this server. A transaction is sent as a whole when it is
-    /// complete.
+    /// complete. A request that has failed is sent only if this server continues without it.
     #[inline]
     fn relay_from_primary(self, session: &mut Session, bytes: &[u8]) {
         if session.relay_buffer.is_some() {
@@ -264,13 +265,17 @@ impl<'e> BatchRunner<'e> {
 
     #[cold]
     fn relay_to_sub_replicas(self, session: &mut Session, bytes: &[u8]) {
+        if !session.failures.is_empty() {
+            copy_check::handle_failures_on_replica(self.worker, session);
+        }
+        let stream_db = session.stream_db();
         let Some(relay) = &mut session.relay_buffer else { return };
         relay.extend_from_slice(bytes);
         if session.transaction.is_some() || session.close_mode != CloseMode::KeepOpen || relay.is_empty() {
             return;
         }
         self.engine.feeds.replication_stream.relay(relay);
-        self.engine.replication.role.selected_db.store(session.db, Ordering::Relaxed);
+        self.engine.replication.role.selected_db.store(stream_db, Ordering::Relaxed);
         relay.clear();
         relay.shrink_to(RELAY_BUFFER_BYTES_MAX);
     }
@@ -324,11 +329,6 @@ impl<'e> BatchRunner<'e> {
                 clock::ticks()
             }
         };
-        if session.relay_buffer.is_some() && out.get(before) == Some(&b'-') {
-            let name = String::from_utf8_lossy(args[0]).into_owned();
-            let error = String::from_utf8_lossy(&out[before + 1..]).trim_end().to_owned();
-            tracing::warn!("The command {name} of the primary fails here: {error}");
-        }
         if session.is_asking
             && session.transaction.is_none()
             && !resolved.command.is_ok_and(|command| command.has(ASKS))
@@ -406,11 +406,7 @@ impl<'e> BatchRunner<'e> {
             }
         }
         self.engine.statistics.count_error(error.code());
-        if session.relay_buffer.is_some() && error.code() == "MISCONF" {
-            // If this replica left out a command of its primary, the data sets would differ. So the replica closes the
-            // connection. After it has connected again, the primary sends the command again.
-            session.close_mode = CloseMode::CloseAfterReply;
-        }
+        copy_check::note_failure(session, command.ok(), args, error, false);
         let mut reply = ReplyWriter::new(out, session.protocol);
         if command.is_ok_and(|command| command.has(RUNS_QUEUE)) && !redirect::is_redirect(error) {
             let text = error.text();

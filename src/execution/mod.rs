@@ -10,6 +10,7 @@ pub mod blocking;
 pub mod call;
 pub mod client_info;
 pub mod context;
+pub mod copy_check;
 pub mod delays;
 pub mod dispatch;
 #[cfg(test)]

@@ -231,6 +231,7 @@ fn refusal_error(engine: &Engine, slot: SlotId) -> Option<ReplyError> {
 pub fn reply_busy(cx: &mut Cx<'_>) -> bool {
     let error = scripts::busy_error(cx.engine());
     cx.reply.error(&error);
+    super::copy_check::note_failure(cx.session, Some(cx.command), &[], &error, false);
     cx.engine().statistics.count_error(error.code());
     true
 }

@@ -5,7 +5,7 @@ use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::registry::{self, CommandId};
-use super::{effects, statistics};
+use super::{copy_check, effects, statistics};
 use crate::base::clock;
 use crate::engine::effect::Effect;
 use crate::engine::session::Transaction;
@@ -58,6 +58,7 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
         if let Err(error) = admission.admit(Caller::Exec, cx.session, cx.command, &args) {
             cx.engine().statistics.count_error(error.code());
             cx.reply.error(&error);
+            copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);
             continue;
         }
         let started = clock::ticks();

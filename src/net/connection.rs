@@ -106,7 +106,9 @@ impl Connection {
         let mut session = Session::trusted(handle);
         session.relay_buffer = Some(Vec::new());
         session.reply_mode = ReplyMode::Off;
-        session.select(shared.borrow().executor.worker.engine.replication.role.selected_db.load(Ordering::Relaxed));
+        let engine = shared.borrow().executor.worker.engine.clone();
+        let selected_db = engine.replication.role.selected_db.load(Ordering::Relaxed);
+        session.select_stream_db(selected_db, engine.keyspace.database_count());
         Connection::with_session(socket, session, shared, first_bytes)
     }
 

@@ -1,7 +1,8 @@
 //! Imports the data set of a Redis server into the keyspace: a snapshot file or append-only files.
 //!
 //! Every key is also propagated to the log and the replicas, like the write of a client. If something in the files is
-//! unknown, the import fails and reports the file and the position. Nothing is skipped silently.
+//! unknown or a command fails, the import fails and reports the file and the position. With `aof-load-skip-errors`, it
+//! logs and counts such commands, and continues.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
@@ -20,13 +21,14 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::config::Config;
 use crate::engine::clients::{ClientHandle, Peer};
+use crate::engine::copy_failure::{CommandFailure, FailureCause};
 use crate::engine::expiry::ExpiryCycle;
 use crate::engine::feeds::Propagator;
 use crate::engine::rdb_convert::from_rdb_value;
 use crate::engine::script::library::LibrarySet;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::rebuild_commands::emit_rebuild_commands;
-use crate::execution::{CommandLookup, Executor, RequestBatch};
+use crate::execution::{CommandLookup, Executor, RequestBatch, copy_check};
 use crate::log::checkpoint::NoPacer;
 use crate::log::directory_lock;
 use crate::log::fsync::FsyncPolicy;
@@ -53,6 +55,8 @@ pub struct ImportStats {
     /// Number of keys that were left out because their collections were empty.
     pub empty: u64,
     pub commands: u64,
+    /// Number of commands that failed and were left out.
+    pub skipped: u64,
     /// True if the append-only file ended within a command or a transaction. This part was left out.
     pub is_truncated: bool,
 }
@@ -62,12 +66,15 @@ fn read_options(config: &Config) -> RdbReadOptions {
     RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
-        string_bytes_max: config.proto_max_bulk_len.max(512 << 20),
+        // The writer of the file can have had any `proto-max-bulk-len`. A damaged length needs no memory in advance.
+        string_bytes_max: u64::MAX,
     }
 }
 
 /// Maximum number of empty keys whose names are logged.
 const LOGGED_EMPTY_KEYS_MAX: u64 = 10;
+/// Maximum number of failed commands that are logged.
+const LOGGED_SKIPPED_MAX: u64 = 100;
 
 /// Finds the data set of Redis in a directory, with the file names in the configuration. If `appendonly` is on, prefers
 /// append-only files to a snapshot, like Redis. Exception: the snapshot wins if it was started after the last change of
@@ -335,7 +342,12 @@ impl std::fmt::Display for ImportStats {
                 write!(out, ", {count} {what} ones left out")?;
             }
         }
-        if self.commands > 0 { write!(out, ", {} commands", self.commands) } else { Ok(()) }
+        for (count, what) in [(self.commands, "commands"), (self.skipped, "failed commands left out")] {
+            if count > 0 {
+                write!(out, ", {count} {what}")?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -367,12 +379,21 @@ impl<R: Read> Read for CountingReader<'_, R> {
     }
 }
 
-/// Reads a snapshot to its end and checks it. Changes nothing.
+/// Returns the index of a database of a snapshot. Fails if this server does not have the database.
+fn database_index(number: u64, config: &Config) -> Result<DbIndex, String> {
+    let databases = DbIndex::try_from(config.databases).unwrap_or(DbIndex::MAX);
+    let db = DbIndex::try_from(number).ok().filter(|db| *db < databases);
+    db.ok_or_else(|| format!("it has a database {number}, but there are only {databases}: raise \"databases\""))
+}
+
+/// Reads a snapshot to its end, and checks that it is intact and that the server has its databases. Changes nothing.
 pub fn check_snapshot(snapshot: impl Read, config: &Config) -> Result<(), String> {
     let mut reader = RdbReader::new(snapshot, read_options(config)).map_err(|error| error.to_string())?;
     loop {
-        if let RdbEvent::End = reader.next().map_err(|error| error.to_string())? {
-            return Ok(());
+        match reader.next().map_err(|error| error.to_string())? {
+            RdbEvent::End => return Ok(()),
+            RdbEvent::SelectDb(number) => drop(database_index(number, config)?),
+            _ => {}
         }
     }
 }
@@ -382,7 +403,9 @@ pub fn check_snapshot(snapshot: impl Read, config: &Config) -> Result<(), String
 pub fn flush_all(engine: &Arc<Engine>) -> Result<(), String> {
     // Put refused (damaged) slots back into service first, because they block FLUSHALL. The flush removes the damage.
     engine.slots.accept_all(&engine.keyspace);
-    Importer::new(engine).run_command(&[b"FLUSHALL", b"ASYNC"])?;
+    if let Some(failure) = Importer::new(engine).run_command(&[b"FLUSHALL", b"ASYNC"]).pop() {
+        return Err(failure.text);
+    }
     engine.scripting.libraries.update(|set| {
         *set = LibrarySet::default();
         Ok(())
@@ -452,7 +475,9 @@ impl<'e> Importer<'e> {
                 AofEvent::Command(command) => {
                     let arguments: Vec<&[u8]> = command.arguments().collect();
                     done += arguments.iter().map(|argument| argument.len() as u64).sum::<u64>();
-                    self.run_command(&arguments).map_err(|error| format!("{place}: {error}"))?;
+                    for failure in self.run_command(&arguments) {
+                        self.skip_or_fail(&failure, &place)?;
+                    }
                     self.engine.persistence.load_progress.loaded_bytes.store(done, Ordering::Relaxed);
                 }
                 AofEvent::Time(_) | AofEvent::FileEnd => {}
@@ -479,11 +504,7 @@ impl<'e> Importer<'e> {
     fn handle_event(&mut self, event: RdbEvent<'_>) -> Result<(), String> {
         match event {
             RdbEvent::SelectDb(number) => {
-                let databases = self.engine.keyspace.database_count();
-                let db = DbIndex::try_from(number).ok().filter(|db| *db < databases);
-                self.db = db.ok_or(format!(
-                    "it has a database {number}, but there are only {databases}: raise \"databases\""
-                ))?;
+                self.db = database_index(number, &self.config)?;
                 Ok(())
             }
             RdbEvent::Key(saved) => self.insert_key(saved),
@@ -495,7 +516,7 @@ impl<'e> Importer<'e> {
                 Ok(())
             }
             RdbEvent::Aux { name, value } if name == REPL_STREAM_DB => {
-                self.selected_db = parse_u64(value).and_then(|db| DbIndex::try_from(db).ok()).unwrap_or(0);
+                self.selected_db = parse_u64(value).map_or(0, |db| DbIndex::try_from(db).unwrap_or(DbIndex::MAX));
                 Ok(())
             }
             RdbEvent::Library(code) => functions::load_library(self.engine, code),
@@ -503,7 +524,9 @@ impl<'e> Importer<'e> {
         }
     }
 
-    fn insert_key(&mut self, saved: SavedKey<'_>) -> Result<(), String> {
+    fn insert_key(&mut self, mut saved: SavedKey<'_>) -> Result<(), String> {
+        // In the effect RESTORE, the time 0 would mean that the key never expires.
+        saved.expiry_ms = saved.expiry_ms.map(|expiry_ms| expiry_ms.max(1));
         if !self.keep_expired && saved.expiry_ms.is_some_and(|expiry_ms| expiry_ms < self.now_ms) {
             self.stats.expired += 1;
             return Ok(());
@@ -511,7 +534,7 @@ impl<'e> Importer<'e> {
         if self.config.key_load_delay > 0 {
             std::thread::sleep(Duration::from_micros(self.config.key_load_delay as u64));
         }
-        let used_ms = self.now_ms.saturating_sub(saved.idle_seconds.unwrap_or(0) * 1000);
+        let used_ms = self.now_ms.saturating_sub(saved.idle_seconds.unwrap_or(0).saturating_mul(1000));
         let (keyspace, id) = (&self.engine.keyspace, SlotId::of_key(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();
         let entry = from_rdb_value(saved.key, saved.value, saved.expiry_ms, access);
@@ -543,21 +566,34 @@ impl<'e> Importer<'e> {
         Ok(())
     }
 
-    /// Runs a command of an append-only file. Ignores error replies, as Redis does. Fails only if this server cannot
-    /// run the command at all.
-    fn run_command(&mut self, arguments: &[&[u8]]) -> Result<(), String> {
+    /// Runs a command of an append-only file. Returns its failures. EXEC and scripts can have several.
+    fn run_command(&mut self, arguments: &[&[u8]]) -> Vec<CommandFailure> {
         let mut reply = Vec::new();
         let batch = RequestBatch { arguments, request_ends: &[arguments.len()], raw: None };
         // Nobody would retry the command later. So it waits here for the locks that it needs.
         self.session.waits_for_locks = true;
         self.executor.run(&mut self.session, &batch, &mut reply);
         self.stats.commands += 1;
-        let unknown = [&b"-ERR unknown command"[..], b"-EXECABORT", b"-MISCONF", b"-ERR DB index"];
-        if unknown.iter().any(|text| reply.starts_with(text)) {
-            let name = String::from_utf8_lossy(arguments.first().copied().unwrap_or_default()).into_owned();
-            let reason = String::from_utf8_lossy(&reply[1..]).trim_end().to_owned();
-            return Err(format!("the command {name} cannot be run: {reason}"));
+        copy_check::take_failures(&mut self.session)
+    }
+
+    /// Counts a failed command of the file `place` as skipped, if the user has allowed this. Otherwise fails.
+    fn skip_or_fail(&mut self, failure: &CommandFailure, place: &str) -> Result<(), String> {
+        let text = format!("{place}: {} (command {} of the import)", failure.text, self.stats.commands);
+        match failure.cause {
+            FailureCause::ServerState => Err(text),
+            FailureCause::Command if !self.config.aof_load_skip_errors => Err(format!(
+                "{text}. To import the data without such commands, start the server with \"aof-load-skip-errors yes\", \
+                 or use \"cairn import --skip-errors\"."
+            )),
+            FailureCause::Command => {
+                if self.stats.skipped < LOGGED_SKIPPED_MAX {
+                    tracing::warn!("{text}. It is left out.");
+                }
+                self.stats.skipped += 1;
+                self.engine.statistics.totals.unexpected_error_replies.add(1);
+                Ok(())
+            }
         }
-        Ok(())
     }
 }

@@ -3,3 +3,4 @@
 
 pub mod primary;
 pub mod replica;
+pub mod sync_retry;

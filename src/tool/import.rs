@@ -39,10 +39,13 @@ pub struct ImportArguments {
     /// The data directory. It is created if it does not exist
     #[arg(long, value_name = "DIR", default_value = ".")]
     into: PathBuf,
+    /// Leave out the commands of append-only files that fail, and end with exit code 1 if there are any
+    #[arg(long)]
+    skip_errors: bool,
 }
 
 pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
-    let config = lenient_config();
+    let config = Config { aof_load_skip_errors: arguments.skip_errors, ..lenient_config() };
     let source = match (&arguments.rdb, &arguments.aof) {
         (Some(file), _) => {
             fs::metadata(file).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -69,11 +72,14 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
         stats.expired,
         stats.commands
     );
+    if stats.skipped > 0 {
+        println!("{} commands failed and were left out.", stats.skipped);
+    }
     let databases = required_databases(&engine);
     if databases > Config::default().databases {
         println!("The server needs \"databases {databases}\".");
     }
-    Ok(if stats.is_truncated { ToolStatus::Incomplete } else { ToolStatus::Intact })
+    Ok(if stats.is_truncated || stats.skipped > 0 { ToolStatus::Incomplete } else { ToolStatus::Intact })
 }
 
 /// Returns the source for `--aof`: a directory, a manifest or a single file.

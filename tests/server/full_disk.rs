@@ -293,6 +293,26 @@ fn a_server_stops_on_a_full_disk() {
     assert_complete(&server, &counts);
 }
 
+/// Each full sync costs the primary a snapshot. So a replica asks for the next one only when it has more space.
+#[test]
+fn a_replica_with_a_full_disk_waits_for_space() {
+    let Some(disk) = small_disk("a_replica_with_a_full_disk_waits_for_space", IMAGE_BYTES) else { return };
+    // Without compression, the snapshot needs as much space as the values.
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"]);
+    let (messages, path) = (DataDirectory::new(), disk.path(""));
+    let replica = Server::start_on(&messages, &arguments(&path).each_ref().map(String::as_str));
+    let (mut at_primary, mut at_replica) = (primary.client(), replica.client());
+    check(&mut at_primary, "SETRANGE large 2000000 x");
+    disk.fill_up_to(1 << 20);
+    check(&mut at_replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_until("the full sync has failed", || at_replica.run("INFO replication").text().contains("No space left"));
+    assert!(at_replica.info("replication", "master_link_error").ends_with("within 60 seconds."));
+    disk.empty();
+    check(&mut at_primary, "WAIT 1 19000 => :1");
+    assert_eq!(at_primary.info("stats", "sync_full"), "2");
+    check(&mut at_replica, "STRLEN large => :2000001");
+}
+
 /// The log could not be turned on, because the disk was full. It must be turned on as soon as there is space.
 #[test]
 fn a_log_that_could_not_be_turned_on_is_tried_again() {

@@ -24,8 +24,8 @@ use crate::execution::context::Cx;
 use crate::execution::keys::{self, KeyPositions, KeyRefs};
 use crate::execution::registry::Command;
 use crate::execution::spec::{ADMIN, MAY_REPLICATE, PUBSUB, SCANS_SLOTS, WRITE};
-use crate::execution::{effects, redirect, statistics};
-use crate::resp::{Protocol, ReplyWriter};
+use crate::execution::{copy_check, effects, redirect, statistics};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::SlotState;
 
 /// Interval at which a busy script lets its worker serve other clients.
@@ -128,12 +128,21 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
     }
 
     /// Returns the error for a rejected command. Counts the rejected command and the error.
-    fn refuse_command(&self, command: Option<&Command>, text: impl Into<Cow<'static, str>>) -> CallResult {
+    fn refuse_command(&mut self, command: Option<&Command>, text: impl Into<Cow<'static, str>>) -> CallResult {
         let text = text.into();
         let engine = self.cx.engine();
         engine.statistics.count_error(text.split(' ').next().unwrap_or_default());
         if let Some(command) = command {
             self.cx.worker.stats.commands[command.id.index()].rejected_calls.add(1);
+        }
+        if self.cx.session.must_obey() {
+            copy_check::note_failure(
+                self.cx.session,
+                command,
+                &[b"in a script"],
+                &ReplyError::Text(text.clone()),
+                true,
+            );
         }
         CallResult::Rejected(text)
     }

@@ -56,7 +56,9 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
              scripts are blocked. Use 'no-writes' flag for read only scripts.",
         ));
     }
-    check_good_replicas(cx.worker)?;
+    if !must_obey {
+        check_good_replicas(cx.worker)?;
+    }
     if is_read_only(cx.command) {
         return Err(ReplyError::new("ERR Can not execute a script with write flag using *_ro command."));
     }

@@ -3,14 +3,14 @@
 //! 1. Connect, and do the handshake. `replication::replica` defines its messages.
 //! 2. If the primary offers a full sync, receive the RDB file and load it.
 //! 3. Give the connection to a worker. The worker runs the commands of the primary like those of a client.
-//! 4. Send acknowledgements until the link breaks. Then start again.
+//! 4. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
 //!
 //! This runs on a thread of its own, because a full sync can take a long time. `engine::replica_role` has the address
 //! of the primary. If the address changes, the thread stops the current attempt and starts again.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -22,20 +22,26 @@ use tokio::time::timeout;
 
 use crate::base::{clock, supervisor};
 use crate::config::Config;
-use crate::config::choices::AppendFsync;
+use crate::config::choices::{AppendFsync, PropagationError};
 use crate::engine::Engine;
+use crate::engine::copy_failure::LinkFault;
 use crate::engine::mailbox::Message;
 use crate::engine::replica_role::{IncomingSyncProgress, LinkState, PrimaryAddress};
 use crate::engine::replicas::full_sync::unlinked_file;
+use crate::log::disk::Disk;
+use crate::log::storage::Storage;
 use crate::net::listener::Acceptor;
 use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
 use crate::replication::replica::{Handshake, HandshakeAction, IncomingRdb, ReplicaInfo};
+use crate::replication::sync_retry::{SyncFault, SyncPause};
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
 /// Time between two checks if a replica can take over, after the command FAILOVER.
 const FAILOVER_POLL: Duration = Duration::from_millis(10);
+/// Time between two checks if a replica that waits may connect again.
+const RESUME_POLL: Duration = Duration::from_millis(100);
 /// Time between two keepalive bytes to the primary while a full sync is loaded.
 const KEEPALIVE_MS: u64 = 1000;
 /// Maximum length of a line that the primary sends before the replication stream.
@@ -69,8 +75,28 @@ struct ConnectAttempt<'l> {
     config: Arc<Config>,
 }
 
+/// The reason why an attempt has failed.
+struct AttemptError {
+    text: String,
+    /// Set if the primary has sent a full sync that this server could not use.
+    sync_fault: Option<SyncFault>,
+}
+
+impl<T: Into<String>> From<T> for AttemptError {
+    fn from(text: T) -> AttemptError {
+        AttemptError { text: text.into(), sync_fault: None }
+    }
+}
+
+/// Returns the free space in the data directory, in bytes. Returns 0 if it is unknown.
+fn free_disk_bytes() -> u64 {
+    Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes()).unwrap_or(0)
+}
+
 impl PrimaryLink {
     async fn run(&self) {
+        // The last pause after a failed full sync, with its role generation.
+        let mut last_pause = None;
         loop {
             let target = self.engine.replication.role.link_target();
             let Some(primary) = target.primary else {
@@ -89,15 +115,46 @@ impl PrimaryLink {
                 linked = attempt.run() => linked,
                 () = attempt.wait_until_outdated() => continue,
             };
+            let mut pause = None;
             match linked {
-                Ok(()) => self.send_acks().await,
-                Err(error) => tracing::warn!("{}: {error}", attempt.primary_name()),
+                Ok(()) => {
+                    last_pause = None;
+                    self.send_acks().await;
+                }
+                Err(AttemptError { mut text, sync_fault }) => {
+                    if let Some(fault) = sync_fault {
+                        let previous = last_pause.filter(|(generation, _)| *generation == attempt.generation);
+                        let next = SyncPause::after(fault, previous.map(|(_, pause)| pause), free_disk_bytes());
+                        text += &format!(". The next full sync starts within {} seconds.", next.length.as_secs());
+                        (pause, last_pause) = (Some(next), Some((attempt.generation, next)));
+                    }
+                    tracing::warn!("{}: {text}", attempt.primary_name());
+                    attempt.set_fault(Some(LinkFault::Retrying(text)));
+                }
             }
             self.engine.replication.role.set_link_state(attempt.generation, LinkState::Connect);
             tokio::select! {
-                () = next_attempt => {}
+                () = async { tokio::join!(next_attempt, self.wait_until_ready(pause)).0 } => {}
                 () = attempt.wait_until_outdated() => {}
             }
+        }
+    }
+
+    /// Waits until a new link makes sense: `pause` is over, the log has space, and no failed command stops replication.
+    async fn wait_until_ready(&self, pause: Option<SyncPause>) {
+        let (engine, started_ms) = (&self.engine, clock::steady_ms());
+        let is_ready = || {
+            // A log that has failed does not recover, but a full sync replaces it.
+            let is_log_full = engine.effect_sink().is_some_and(|log| !log.is_running() && !log.has_failed());
+            let ignores_errors = engine.config.load().propagation_error_behavior == PropagationError::Ignore;
+            !is_log_full
+                && (ignores_errors || !engine.is_replication_stopped())
+                && pause.is_none_or(|pause| {
+                    pause.is_over(Duration::from_millis(clock::steady_ms() - started_ms), free_disk_bytes())
+                })
+        };
+        while !is_ready() {
+            tokio::time::sleep(RESUME_POLL).await;
         }
     }
 
@@ -186,6 +243,10 @@ impl ConnectAttempt<'_> {
         self.link.engine.replication.role.set_link_state(self.generation, link_state);
     }
 
+    fn set_fault(&self, fault: Option<LinkFault>) {
+        self.link.engine.replication.last_link_fault.set(self.generation, fault);
+    }
+
     fn is_current(&self) -> bool {
         self.link.engine.replication.role.is_current(self.generation)
     }
@@ -201,7 +262,7 @@ impl ConnectAttempt<'_> {
     }
 
     /// Connects, synchronizes and gives the connection to a worker.
-    async fn run(&self) -> Result<(), String> {
+    async fn run(&self) -> Result<(), AttemptError> {
         self.set_link_state(LinkState::Connecting);
         tracing::info!("Connecting to primary {}:{}", self.primary.host, self.primary.port);
         let mut socket = self.connect().await?;
@@ -220,7 +281,8 @@ impl ConnectAttempt<'_> {
         }
         let first_bytes = socket.buffer().to_vec();
         let socket = socket.into_inner().into_std().map_err(|error| error.to_string())?;
-        self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(|error| error.to_string())
+        self.set_fault(None);
+        self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(|error| error.to_string().into())
     }
 
     async fn connect(&self) -> Result<PrimarySocket, String> {
@@ -319,14 +381,18 @@ impl ConnectAttempt<'_> {
         id: &str,
         offset: u64,
         shared_offset: Option<u64>,
-    ) -> Result<(), String> {
+    ) -> Result<(), AttemptError> {
         let mut incoming = loop {
             if let Some(incoming) = IncomingRdb::parse_header(&self.read_line(socket).await?)? {
                 break incoming;
             }
         };
         let path = PathBuf::from(format!("temp-primary-{}.rdb", std::process::id()));
-        let failed = |error: io::Error| format!("{}: {error}", path.display());
+        let failed = |error: io::Error| {
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            let fault = if is_full { SyncFault::DiskFull } else { SyncFault::NotLoaded };
+            AttemptError { text: format!("{}: {error}", path.display()), sync_fault: Some(fault) }
+        };
         let mut file = unlinked_file(&path).map_err(failed)?;
         while !incoming.is_complete() {
             let filled = timeout(self.timeout(), socket.fill_buf()).await;
@@ -352,8 +418,8 @@ impl ConnectAttempt<'_> {
                 last_keepalive_ms: 0,
             })
         };
-        let selected_db =
-            self.link.service.load_full_sync(self.generation, incoming.read_bytes, shared_offset, open)?;
+        let loaded = self.link.service.load_full_sync(self.generation, incoming.read_bytes, shared_offset, open);
+        let selected_db = loaded.map_err(|text| AttemptError { text, sync_fault: Some(SyncFault::NotLoaded) })?;
         let engine = &self.link.engine;
         engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
         if engine.begin_relay(self.generation, id, offset) { Ok(()) } else { Err(OUTDATED.into()) }

@@ -1,0 +1,71 @@
+//! Commands of a primary or of an imported file that failed on this server, and what a replica does about them.
+//!
+//! ```text
+//!              a command fails                      REPLICAOF, or a new primary in a cluster
+//! following ---------------------> stopped --------------------------------------------------> following
+//!                                     +------------ propagation-error-behavior ignore -------->
+//! ```
+//! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
+//! it acknowledges only writes that it has. Its clients can still read.
+
+use parking_lot::Mutex;
+
+use super::replicas::replication_ids::ReplicationIds;
+use super::state::Engine;
+
+/// A command that succeeded on the source of the data set, but failed here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandFailure {
+    /// The name of the command and its error, as one line of printable characters.
+    pub text: String,
+    pub cause: FailureCause,
+    /// True if the command, its transaction or its script may have changed keys. Then it must not run again.
+    pub may_have_changed: bool,
+}
+
+/// The reason why a command failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureCause {
+    /// The state of this server, for example a full disk. The command can succeed later.
+    ServerState,
+    /// The command itself, for example an option that this server does not know.
+    Command,
+}
+
+/// The reason why a replica does not receive the changes of its primary.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LinkFault {
+    /// A command has failed. The replica does not connect again by itself.
+    Stopped(String),
+    /// The last attempt has failed. The replica tries again.
+    Retrying(String),
+}
+
+/// The last fault of the link to the primary, with its role generation. A new primary starts without a fault.
+#[derive(Default)]
+pub struct LastLinkFault(Mutex<Option<(u64, LinkFault)>>);
+
+impl LastLinkFault {
+    pub fn set(&self, generation: u64, fault: Option<LinkFault>) {
+        *self.0.lock() = fault.map(|fault| (generation, fault));
+    }
+}
+
+impl Engine {
+    /// Returns why this replica does not follow its current primary.
+    pub fn link_fault(&self) -> Option<LinkFault> {
+        let (generation, fault) = self.replication.last_link_fault.0.lock().clone()?;
+        self.replication.role.is_current(generation).then_some(fault)
+    }
+
+    /// Returns true if this server is a replica that has stopped at a failed command.
+    pub fn is_replication_stopped(&self) -> bool {
+        matches!(self.link_fault(), Some(LinkFault::Stopped(_)))
+    }
+
+    /// Gives the data set a new replication id. Then this server needs a full sync, and so do its replicas.
+    pub fn require_full_sync(&self) {
+        *self.replication.ids.lock() = ReplicationIds::default();
+        self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
+    }
+}

@@ -1,0 +1,128 @@
+//! Finds the commands of a primary or of an imported file that fail on this server.
+//!
+//! Such commands have succeeded on their source. So after an error, the data set here is no longer a copy. Each place
+//! that reports an error to a client also calls [`note_failure`], even inside a transaction or script. After the request,
+//! the replica or the import takes the failures from the session and decides whether to continue.
+
+use super::keys::KeyPositions;
+use super::registry::Command;
+use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use crate::config::choices::PropagationError;
+use crate::engine::copy_failure::{CommandFailure, FailureCause, LinkFault};
+use crate::engine::session::CloseMode;
+use crate::engine::{Session, Worker};
+use crate::resp::ReplyError;
+
+/// Codes of errors that depend on the state of the server, and not on the command.
+const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
+/// Codes of errors that depend only on the data. If a script catches one here, it has also caught it on the source.
+const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
+/// Maximum number of bytes of a command name or an error in the text of a failure.
+const QUOTED_BYTES_MAX: usize = 200;
+
+/// Records that a command has failed, if it comes from the primary or from a file. `command` is `None` for an unknown
+/// command. `has_changed` is true if the command or its transaction may have changed keys.
+#[cold]
+pub fn note_failure(
+    session: &mut Session,
+    command: Option<&Command>,
+    args: &[&[u8]],
+    error: &ReplyError,
+    has_changed: bool,
+) {
+    if !session.must_obey() || session.in_script && DATA_CODES.contains(&error.code()) {
+        return;
+    }
+    let cause =
+        if SERVER_STATE_CODES.contains(&error.code()) { FailureCause::ServerState } else { FailureCause::Command };
+    let name = match command {
+        Some(command) => command.full_name.as_bytes(),
+        None => args.first().copied().unwrap_or_default(),
+    };
+    // The text for an unknown command quotes its arguments. They can be data of users.
+    let reason = if command.is_none() { b"ERR unknown command" } else { error.bytes() };
+    let text = format!("the command {} cannot be run: {}", quote(&name.to_ascii_uppercase()), quote(reason));
+    // Messages and commands for the cluster change no data.
+    if cause == FailureCause::Command && command.is_some_and(|one| one.has(ADMIN | PUBSUB) && !one.has(WRITE)) {
+        return tracing::warn!("No data is affected, but {text}");
+    }
+    if cause == FailureCause::Command && name == b"select" && !session.in_script {
+        session.lacks_database = true;
+    }
+    session.failures.push(CommandFailure { text, cause, may_have_changed: has_changed || session.in_script });
+}
+
+/// Returns true if a failed call of this command may have run other commands.
+pub fn runs_other_commands(command: &Command) -> bool {
+    command.has(RUNS_QUEUE | RUNS_SCRIPT)
+}
+
+fn quote(bytes: &[u8]) -> String {
+    let printable = |byte: &u8| if byte.is_ascii_graphic() { char::from(*byte) } else { ' ' };
+    bytes.iter().take(QUOTED_BYTES_MAX).map(printable).collect()
+}
+
+/// Rejects a command that is meant for a database that this server lacks. It would change another database.
+#[inline]
+pub fn check_database(session: &Session, command: &Command) -> Result<(), ReplyError> {
+    let uses_database = || {
+        !matches!(command.key_positions, KeyPositions::None) && !command.has(PUBSUB) || command.full_name == "flushdb"
+    };
+    if session.lacks_database && uses_database() {
+        Err(ReplyError::new("ERR DB index is out of range"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Takes the failures of the last request. If it was rejected inside a transaction, the other commands of the
+/// transaction can still run.
+pub fn take_failures(session: &mut Session) -> Vec<CommandFailure> {
+    if let Some(transaction) = &mut session.transaction {
+        transaction.has_error = false;
+    }
+    std::mem::take(&mut session.failures)
+}
+
+/// Handles the failures of the last request of the primary, as `propagation-error-behavior` says. If the replica must
+/// not continue, closes the link. Then the request does not count for the replication offset.
+#[cold]
+pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
+    let (engine, config) = (&worker.engine, worker.config());
+    let failures = take_failures(session);
+    let temporary = failures.iter().find(|failure| failure.cause == FailureCause::ServerState);
+    let Some(CommandFailure { text, .. }) = temporary.or(failures.first()) else { return };
+    if temporary.is_none() {
+        engine.statistics.totals.unexpected_error_replies.add(failures.len() as u64);
+    }
+    let fault = match config.propagation_error_behavior {
+        _ if temporary.is_some() => {
+            tracing::warn!("Closing the link to the primary for now, because {text}");
+            LinkFault::Retrying(text.clone())
+        }
+        PropagationError::Ignore => {
+            return tracing::warn!("This replica now differs from its primary, because {text}");
+        }
+        PropagationError::Panic | PropagationError::PanicOnReplicas if config.replica_read_only => {
+            tracing::error!("This replica ends, as propagation-error-behavior demands, because {text}");
+            std::process::exit(1)
+        }
+        PropagationError::Stop | PropagationError::Panic | PropagationError::PanicOnReplicas => {
+            tracing::error!(
+                "Replication has stopped, because {text}. Send REPLICAOF or restart this replica for a full sync. To \
+                 continue without such commands, set propagation-error-behavior to ignore."
+            );
+            LinkFault::Stopped(text.clone())
+        }
+    };
+    session.close_mode = CloseMode::CloseAfterReply;
+    let role = &engine.replication.role;
+    let generation = role.link_target().generation;
+    // After a REPLICAOF, this link is no longer the link to the primary.
+    if role.link().is_some_and(|link| link.id == session.handle.id) {
+        if failures.iter().any(|failure| failure.may_have_changed) {
+            engine.require_full_sync();
+        }
+        engine.replication.last_link_fault.set(generation, Some(fault));
+    }
+}
