@@ -16,9 +16,9 @@ use super::functions;
 use super::log_directory::{LogDirectory, NewLog};
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::snapshot::DATA_IN_LOG;
-use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
+use crate::base::{clock, directory};
 use crate::config::Config;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::copy_failure::{CommandFailure, FailureCause};
@@ -239,7 +239,7 @@ fn link_backup(snapshot: &Path) -> std::io::Result<PathBuf> {
         match std::fs::hard_link(snapshot, &kept) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists && identity(&kept)? != identity(snapshot)? => {}
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => return Ok(kept),
+            _ => return directory::sync_name(&kept).map(|()| kept),
         }
     }
     Err(ErrorKind::AlreadyExists.into())

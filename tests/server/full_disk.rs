@@ -77,9 +77,12 @@ impl Drop for SmallDisk {
 
 /// Mounts a small disk for a test. If this fails, prints that the test does not run.
 fn small_disk(test: &str, image_bytes: u64) -> Option<SmallDisk> {
-    SmallDisk::mount(image_bytes)
-        .inspect_err(|reason| eprintln!("NOT RUN: {test} needs a small disk to fill: {reason}"))
-        .ok()
+    // The test harness would hide the output of `eprintln!`.
+    let report = |reason: &String| {
+        let line = format!("NOT RUN: {test} needs a small disk to fill: {reason}\n");
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).expect("standard error");
+    };
+    SmallDisk::mount(image_bytes).inspect_err(report).ok()
 }
 
 fn run(program: &str, arguments: &[&OsStr]) -> Result<(), String> {
