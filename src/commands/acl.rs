@@ -74,7 +74,7 @@ fn close_subscribers(cx: &mut Cx<'_>, user: &User) {
     if user.selectors().any(Selector::allows_all_channels) {
         return;
     }
-    let name = String::from_utf8_lossy(&user.name);
+    let name = &user.name[..];
     let mut closed = BTreeSet::new();
     cx.engine().pubsub.for_each(|kind, channel, client| {
         if !user.allows_channel(channel, kind == SubscriptionKind::Pattern) && client.names.lock().user == name {
@@ -95,8 +95,7 @@ pub fn deluser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     for name in &args[2..] {
         if cx.engine().users.remove(name) {
             removed += 1;
-            let name = String::from_utf8_lossy(name);
-            close_clients(cx, |client| client.names.lock().user == name);
+            close_clients(cx, |client| client.names.lock().user == *name);
         }
     }
     cx.reply.integer(removed);
@@ -215,7 +214,7 @@ pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     check_acl_file(cx)?;
     acl_check::load_file(cx.engine(), cx.config())
         .map_err(|reason| ReplyError::Bytes(format!("ERR {reason}").into_bytes()))?;
-    close_clients(cx, |client| client.names.lock().user.as_bytes() != DEFAULT_NAME);
+    close_clients(cx, |client| client.names.lock().user != DEFAULT_NAME);
     cx.reply.ok();
     Ok(())
 }

@@ -1,6 +1,5 @@
 //! Handlers of CLIENT: lists, closes, pauses and configures connections.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::command::write_help;
@@ -145,7 +144,7 @@ struct KillFilter<'a> {
     local_address: Option<&'a [u8]>,
     client_type: Option<ClientType>,
     id: Option<u64>,
-    user: Option<Cow<'a, str>>,
+    user: Option<&'a [u8]>,
     skip_self: bool,
 }
 
@@ -170,7 +169,7 @@ impl<'a> KillFilter<'a> {
                 b"user" if users.get(value).is_none() => {
                     return Err(ReplyError::with_quoted_bytes("ERR No such user '", value, "'"));
                 }
-                b"user" => filter.user = Some(String::from_utf8_lossy(value)),
+                b"user" => filter.user = Some(value),
                 b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.skip_self = true,
                 b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skip_self = false,
                 _ => return Err(ReplyError::Syntax),
@@ -186,7 +185,7 @@ impl<'a> KillFilter<'a> {
             && self.local_address.is_none_or(|address| is_same(client.peer.local_address(), address))
             && self.client_type.is_none_or(|class| ClientType::of(client) == class)
             && self.id.is_none_or(|id| client.id == id)
-            && self.user.as_ref().is_none_or(|user| client.names.lock().user == *user)
+            && self.user.is_none_or(|user| client.names.lock().user == user)
             && !(self.skip_self && client.id == own_id)
     }
 }

@@ -189,7 +189,8 @@ pub struct ClientNames {
     pub name: String,
     pub library_name: String,
     pub library_version: String,
-    pub user: String,
+    /// Name of the ACL user, which may have any bytes.
+    pub user: Vec<u8>,
 }
 
 /// Estimated memory of a subscription or of a tracked prefix, in bytes. The size of its name is not included.

@@ -337,7 +337,7 @@ impl Session {
     }
 
     fn become_user(&mut self, user: SharedUser) {
-        self.handle.names.lock().user = String::from_utf8_lossy(&user.name).into_owned();
+        self.handle.names.lock().user = user.name.to_vec();
         self.set_user(user);
     }
 

@@ -65,7 +65,7 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], now_ms: u64, cli
         client.memory_bytes() + argument_bytes,
         if output_bytes > 0 { "rw" } else { "r" },
         command,
-        field_value(names.user.as_bytes()),
+        field_value(&names.user),
         redirect,
         client.protocol.load(Ordering::Relaxed),
         names.library_name,

@@ -245,6 +245,21 @@ fn texts_stay_in_their_fields_of_client_list_and_monitor() {
 }
 
 #[test]
+fn user_names_that_are_not_utf8_stay_distinct() {
+    let server = Server::start();
+    let [mut removed, mut killed, mut other] = [b"\xfd", b"\xfe", b"\xff"].map(|name| {
+        let mut client = server.client();
+        assert_eq!(client.command(&[b"ACL", &b"SETUSER"[..], name, b"on", b"nopass", b"+@all"]), Reply::ok());
+        assert_eq!(client.command(&[b"AUTH", &name[..], b"any"]), Reply::ok());
+        client
+    });
+    assert_eq!(other.command(&[b"CLIENT", &b"KILL"[..], b"USER", b"\xfe"]), Reply::Integer(1));
+    assert_eq!(other.command(&[b"ACL", &b"DELUSER"[..], b"\xfd"]), Reply::Integer(1));
+    wait_until("both connections are closed", || removed.is_closed() && killed.is_closed());
+    assert!(other.run("CLIENT INFO").text().contains(" user=\\xff "));
+}
+
+#[test]
 fn a_line_end_does_not_end_an_error_or_a_status() {
     let server = Server::start();
     let mut client = server.client();
