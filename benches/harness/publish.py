@@ -14,7 +14,7 @@ POLL_S = 0.002
 
 
 def measure(nodes: list[Server], pipeline: int) -> dict[str, float]:
-    """Publishes small messages on the first node. Returns messages per second, and the CPU time of all nodes per message."""
+    """Publishes small messages on the first node. Returns messages per second, and all nodes' CPU time for each."""
     clients, count = LOADS[pipeline]
     expected = [_received(node) + count for node in nodes[1:]]
     cpu_before_ns, began = _cpu_ns(nodes), time.monotonic()
