@@ -195,8 +195,11 @@ fn test_replication(is_cairn_primary: bool) {
         let command = [b"DEBUG", &b"DIGEST-VALUE"[..], key.bytes()].map(Vec::from);
         assert_eq!(writer.command(&command), reader.command(&command), "{key:?}");
     }
-    let failed =
-        replica.log().lines().find(|line| line.contains("CRITICAL") || line.contains("fails here")).map(str::to_owned);
+    let failed = replica
+        .log()
+        .lines()
+        .find(|line| line.contains("CRITICAL") || line.contains("cannot be run"))
+        .map(str::to_owned);
     assert_eq!(failed, None, "a replicated command failed on the replica");
 }
 

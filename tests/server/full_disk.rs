@@ -314,6 +314,20 @@ fn a_replica_with_a_full_disk_waits_for_space() {
     check(&mut at_primary, "WAIT 1 19000 => :1");
     assert_eq!(at_primary.info("stats", "sync_full"), "2");
     check(&mut at_replica, "STRLEN large => :2000001");
+
+    // Now the log becomes full while the replica receives the replication stream.
+    disk.fill_up_to(0);
+    let mut counts = [0; WRITERS];
+    wait_until("the replica has closed its link", || {
+        for number in counts[0]..counts[0] + 20 {
+            assert_eq!(at_primary.command(&["SET", &format!("0:{number}"), &value_of(0, number)]), Reply::ok());
+        }
+        counts[0] += 20;
+        at_replica.run("INFO replication").text().contains("MISCONF")
+    });
+    disk.empty();
+    check(&mut at_primary, "WAIT 1 19000 => :1");
+    assert_complete(&replica, &counts);
 }
 
 /// The log could not be turned on, because the disk was full. It must be turned on as soon as there is space.

@@ -3,6 +3,9 @@
 //!
 //! CAIRN_REPLICATION_SEED sets the seed of the commands. The order between connections still varies.
 
+mod copies;
+mod copy_failures;
+
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -61,7 +64,7 @@ fn test_with_redis_primary(replica: &Server) {
     assert_eq!(sync_counts(&mut writer).0, before.0);
     assert_eq!(reader.run("EXISTS old"), Reply::Integer(0));
     assert_same_as_redis(&mut reader, &primary, describe_replicated);
-    let error = replica.log().lines().find(|line| line.contains("fails here")).map(str::to_owned);
+    let error = replica.log().lines().find(|line| line.contains("cannot be run")).map(str::to_owned);
     assert_eq!(error, None, "a replicated command failed on the replica");
 }
 
