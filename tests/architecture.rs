@@ -55,7 +55,9 @@ const UNSAFE_FILES: &[&str] = &[
     "engine/global_lock.rs",
     "scripting/c_interface.rs",
     "scripting/scoped_host.rs",
+    "scripting/stateful.rs",
     "scripting/string_limits.rs",
+    "scripting/string_table.rs",
     "server/boot.rs",
     "server/title.rs",
 ];

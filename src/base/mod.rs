@@ -13,6 +13,7 @@ pub mod lock_order;
 pub mod long_double;
 pub mod lzf;
 pub mod memory;
+pub mod memory_limit;
 pub mod number;
 pub mod open_files;
 pub mod process;

@@ -430,6 +430,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     let exceeded_us = engine.memory.over_limit_timer.elapsed_us();
     text.field("evicted_keys", shared.evicted_keys.get());
     text.field("evicted_clients", shared.evicted_clients.get());
+    text.field("evicted_scripts", shared.evicted_scripts.get());
     text.field("total_eviction_exceeded_time", (shared.eviction_exceeded_us.get() + exceeded_us) / 1000);
     text.field("current_eviction_exceeded_time", exceeded_us / 1000);
     text.field("keyspace_hits", engine.statistics.worker_total(|stats| stats.keyspace_hits.get()));

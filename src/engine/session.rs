@@ -133,9 +133,6 @@ pub struct Session {
     pub is_monitor: bool,
     /// The current command was called by a script.
     pub in_script: bool,
-    /// The next script runs for the second time. The first run was stopped before it changed anything, because it
-    /// needed more slots.
-    pub is_script_restart: bool,
     subscriptions: Option<Box<Subscriptions>>,
     /// The client has subscriptions and uses RESP2. Then it may run only a few commands, because it could not
     /// distinguish replies from messages.
@@ -196,7 +193,6 @@ impl Session {
             reads_replicas: false,
             is_monitor: false,
             in_script: false,
-            is_script_restart: false,
             subscriptions: None,
             in_pubsub_mode: false,
             replica: None,

@@ -12,6 +12,8 @@
 //! busy slot is free. Similarly, a client that needs all slots first waits for the running batches. Other clients
 //! continue during this wait.
 //!
+//! The serial lock of scripts has a queue like a slot.
+//!
 //! If the command of a client was short, all clients behind this client leave the queue and try again at once.
 //!
 //! The bit `restriction::SLOTS_RESERVED` is set while there is a queue. So the queues cost nothing while they are
@@ -33,10 +35,28 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 /// Commands faster than this count as short. After a short command, all clients queued behind it retry at once.
 const SHORT_NS: u64 = 1_000_000;
 
+/// A lock that has its own queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum QueuedLock {
+    Slot(SlotId),
+    Serial,
+}
+
+impl QueuedLock {
+    /// Returns the word and the bit of this lock in `SlotReservations::has_queue`.
+    fn word_and_bit(self) -> (usize, u64) {
+        let index = match self {
+            QueuedLock::Slot(slot) => slot.index(),
+            QueuedLock::Serial => SLOT_COUNT,
+        };
+        (index / 64, 1 << (index % 64))
+    }
+}
+
 pub struct SlotReservations {
     queues: Mutex<QueueState>,
-    /// One bit for each slot, set if the slot has a queue. Can be read without the lock.
-    has_queue: [AtomicU64; SLOT_COUNT / 64],
+    /// One bit for each `QueuedLock`, set if it has a queue. Can be read without the lock.
+    has_queue: [AtomicU64; SLOT_COUNT / 64 + 1],
     /// True if clients wait for all slots. Can be read without the lock.
     has_all_slots_queue: AtomicBool,
 }
@@ -44,7 +64,7 @@ pub struct SlotReservations {
 #[derive(Default)]
 struct QueueState {
     last_ticket: u64,
-    by_slot: HashMap<SlotId, Vec<QueuePosition>>,
+    by_lock: HashMap<QueuedLock, Vec<QueuePosition>>,
     /// The queue of the clients that need all slots.
     all_slots: Vec<QueuePosition>,
     /// Clients that sleep until the clients in `all_slots` have run, by ticket.
@@ -69,7 +89,7 @@ enum BlocksFrom {
 /// A queue in which another client is ahead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueueAhead {
-    Slot(SlotId),
+    Lock(QueuedLock),
     AllSlots,
 }
 
@@ -94,16 +114,20 @@ fn insert_by_ticket(queue: &mut Vec<QueuePosition>, position: QueuePosition) {
 
 impl QueueState {
     /// Returns a queue in which `ticket` must wait for an earlier client. Checks the queue for all slots, and then the
-    /// queues of `slots`.
-    fn find_queue_ahead(&self, engine: &Engine, ticket: u64, slots: &[SlotId]) -> Option<QueueAhead> {
+    /// queues of `locks`.
+    fn find_queue_ahead(
+        &self,
+        engine: &Engine,
+        ticket: u64,
+        mut locks: impl Iterator<Item = QueuedLock>,
+    ) -> Option<QueueAhead> {
         let is_blocked = |queue: &[QueuePosition]| {
             queue.iter().take_while(|position| position.ticket < ticket).any(|position| position.blocks_others(engine))
         };
         if is_blocked(&self.all_slots) {
             return Some(QueueAhead::AllSlots);
         }
-        let mut slots = slots.iter().copied();
-        slots.find(|slot| self.by_slot.get(slot).is_some_and(|queue| is_blocked(queue))).map(QueueAhead::Slot)
+        locks.find(|lock| self.by_lock.get(lock).is_some_and(|queue| is_blocked(queue))).map(QueueAhead::Lock)
     }
 }
 
@@ -111,20 +135,22 @@ impl Default for SlotReservations {
     fn default() -> SlotReservations {
         SlotReservations {
             queues: Mutex::default(),
-            has_queue: [const { AtomicU64::new(0) }; SLOT_COUNT / 64],
+            has_queue: [const { AtomicU64::new(0) }; SLOT_COUNT / 64 + 1],
             has_all_slots_queue: AtomicBool::new(false),
         }
     }
 }
 
 impl SlotReservations {
-    fn has_queue(&self, slot: SlotId) -> bool {
-        self.has_queue[slot.index() / 64].load(Ordering::Relaxed) & 1 << (slot.index() % 64) != 0
+    fn has_queue(&self, lock: QueuedLock) -> bool {
+        let (word, bit) = lock.word_and_bit();
+        self.has_queue[word].load(Ordering::Relaxed) & bit != 0
     }
 
-    /// Records if a slot has a queue. The caller must have locked `queues`.
-    fn set_has_queue(&self, slot: SlotId, exists: bool) {
-        let (word, bit) = (&self.has_queue[slot.index() / 64], 1 << (slot.index() % 64));
+    /// Records if a lock has a queue. The caller must have locked `queues`.
+    fn set_has_queue(&self, lock: QueuedLock, exists: bool) {
+        let (word, bit) = lock.word_and_bit();
+        let word = &self.has_queue[word];
         if exists {
             word.fetch_or(bit, Ordering::Relaxed)
         } else {
@@ -135,21 +161,21 @@ impl SlotReservations {
     /// Updates the flags that show if there are queues. The caller must have locked `queues`.
     fn update_flags(&self, queues: &QueueState, engine: &Engine) {
         self.has_all_slots_queue.store(!queues.all_slots.is_empty(), Ordering::Relaxed);
-        let any = !queues.by_slot.is_empty() || !queues.all_slots.is_empty();
+        let any = !queues.by_lock.is_empty() || !queues.all_slots.is_empty();
         engine.persistence.set_restriction(restriction::SLOTS_RESERVED, any);
     }
 
-    /// Returns true if another client must use one of these slots first. For clients that have no reservation.
-    pub fn must_queue(&self, engine: &Engine, slots: &[SlotId]) -> bool {
-        let may_be = self.has_all_slots_queue.load(Ordering::Relaxed) || slots.iter().any(|slot| self.has_queue(*slot));
-        may_be && self.queues.lock().find_queue_ahead(engine, u64::MAX, slots).is_some()
+    /// Returns true if another client must use one of these locks first. For clients that have no reservation.
+    pub fn must_queue(&self, engine: &Engine, locks: impl Iterator<Item = QueuedLock> + Clone) -> bool {
+        let may_be = self.has_all_slots_queue.load(Ordering::Relaxed) || locks.clone().any(|lock| self.has_queue(lock));
+        may_be && self.queues.lock().find_queue_ahead(engine, u64::MAX, locks).is_some()
     }
 
     /// Wakes all clients that wait for slots. Called when a script becomes busy, because then these clients get an
     /// error.
     pub fn wake_all(&self) {
         let queues = self.queues.lock();
-        let positions = queues.by_slot.values().flatten().chain(&queues.all_slots);
+        let positions = queues.by_lock.values().flatten().chain(&queues.all_slots);
         positions
             .map(|position| &position.client)
             .chain(queues.behind_all_slots.values())
@@ -162,9 +188,9 @@ pub struct SlotReservation {
     engine: Arc<Engine>,
     client: Arc<ClientHandle>,
     ticket: u64,
-    /// The slots whose queues the client has joined. Another client may already have removed this client from some of
+    /// The locks whose queues the client has joined. Another client may already have removed this client from some of
     /// these queues.
-    slots: SmallVec<[SlotId; 4]>,
+    locks: SmallVec<[QueuedLock; 4]>,
     /// The batches that ran when the client reserved all slots. `None` if it did not reserve all slots.
     batches: Option<RunningBatches>,
     was_short: bool,
@@ -178,7 +204,7 @@ impl SlotReservation {
         let ticket = queues.last_ticket;
         drop(queues);
         let (engine, client) = (engine.clone(), client.clone());
-        SlotReservation { engine, client, ticket, slots: SmallVec::new(), batches: None, was_short: false }
+        SlotReservation { engine, client, ticket, locks: SmallVec::new(), batches: None, was_short: false }
     }
 
     fn new_position(&self, blocks_from: BlocksFrom) -> QueuePosition {
@@ -187,14 +213,23 @@ impl SlotReservation {
 
     /// Joins the queues of all slots that a command needs. `busy` is the slot that a long command holds.
     pub fn reserve_slots(&mut self, busy: SlotId, needed: &[SlotId]) {
+        let blocks_from = |slot| if slot == busy { BlocksFrom::Now } else { BlocksFrom::SlotFree(busy) };
+        self.reserve(needed.iter().map(|slot| (QueuedLock::Slot(*slot), blocks_from(*slot))));
+    }
+
+    /// Joins the queue of the serial lock, which a long script holds.
+    pub fn reserve_serial_lock(&mut self) {
+        self.reserve([(QueuedLock::Serial, BlocksFrom::Now)].into_iter());
+    }
+
+    fn reserve(&mut self, locks: impl Iterator<Item = (QueuedLock, BlocksFrom)>) {
         let engine = self.engine.clone();
         let mut queues = engine.slot_reservations.queues.lock();
-        for slot in needed.iter().copied() {
-            let blocks_from = if slot == busy { BlocksFrom::Now } else { BlocksFrom::SlotFree(busy) };
-            insert_by_ticket(queues.by_slot.entry(slot).or_default(), self.new_position(blocks_from));
-            engine.slot_reservations.set_has_queue(slot, true);
-            if !self.slots.contains(&slot) {
-                self.slots.push(slot);
+        for (lock, blocks_from) in locks {
+            insert_by_ticket(queues.by_lock.entry(lock).or_default(), self.new_position(blocks_from));
+            engine.slot_reservations.set_has_queue(lock, true);
+            if !self.locks.contains(&lock) {
+                self.locks.push(lock);
             }
         }
         engine.slot_reservations.update_flags(&queues, &engine);
@@ -215,18 +250,18 @@ impl SlotReservation {
         self.batches.as_ref().map(|batches| self.engine.global_lock.are_finished(batches))
     }
 
-    /// Returns true if another client must use one of these slots first. Then this client queues behind the other
+    /// Returns true if another client must use one of these locks first. Then this client queues behind the other
     /// client, and is woken when it may try again.
-    pub fn queue_if_not_first(&mut self, slots: &[SlotId]) -> bool {
+    pub fn queue_if_not_first(&mut self, locks: impl Iterator<Item = QueuedLock>) -> bool {
         let reservations = &self.engine.slot_reservations;
         let mut queues = reservations.queues.lock();
-        match queues.find_queue_ahead(&self.engine, self.ticket, slots) {
+        match queues.find_queue_ahead(&self.engine, self.ticket, locks) {
             None => return false,
             Some(QueueAhead::AllSlots) => drop(queues.behind_all_slots.insert(self.ticket, self.client.clone())),
-            Some(QueueAhead::Slot(slot)) => {
-                insert_by_ticket(queues.by_slot.entry(slot).or_default(), self.new_position(BlocksFrom::Now));
-                if !self.slots.contains(&slot) {
-                    self.slots.push(slot);
+            Some(QueueAhead::Lock(lock)) => {
+                insert_by_ticket(queues.by_lock.entry(lock).or_default(), self.new_position(BlocksFrom::Now));
+                if !self.locks.contains(&lock) {
+                    self.locks.push(lock);
                 }
             }
         }
@@ -236,8 +271,8 @@ impl SlotReservation {
     /// Returns true if the client's command may be tried now. That is also the case if a script is busy: then the
     /// command gets an error.
     pub fn can_run(&mut self) -> bool {
-        let slots = self.slots.clone();
-        self.engine.scripting.busy.is_busy() || !self.queue_if_not_first(&slots)
+        let locks = self.locks.clone();
+        self.engine.scripting.busy.is_busy() || !self.queue_if_not_first(locks.into_iter())
     }
 
     /// Leaves all queues after the command has run.
@@ -251,8 +286,8 @@ impl Drop for SlotReservation {
         let (engine, reservations) = (&self.engine, &self.engine.slot_reservations);
         let mut woken = Vec::new();
         let mut queues = reservations.queues.lock();
-        for slot in &self.slots {
-            let Some(queue) = queues.by_slot.get_mut(slot) else { continue };
+        for lock in &self.locks {
+            let Some(queue) = queues.by_lock.get_mut(lock) else { continue };
             let at = queue.partition_point(|position| position.ticket < self.ticket);
             if queue.get(at).is_some_and(|position| position.ticket == self.ticket) {
                 queue.remove(at);
@@ -268,8 +303,8 @@ impl Drop for SlotReservation {
                 );
             }
             if queue.is_empty() {
-                queues.by_slot.remove(slot);
-                reservations.set_has_queue(*slot, false);
+                queues.by_lock.remove(lock);
+                reservations.set_has_queue(*lock, false);
             }
         }
         if self.batches.is_some() {
@@ -297,7 +332,7 @@ mod tests {
     }
 
     fn is_reserved(engine: &Engine, number: u16) -> bool {
-        engine.slot_reservations.must_queue(engine, &[slot(number)])
+        engine.slot_reservations.must_queue(engine, [QueuedLock::Slot(slot(number))].into_iter())
     }
 
     #[test]
@@ -318,6 +353,18 @@ mod tests {
         second.finish(1);
         assert!(third.can_run(), "a short command lets all others go");
         assert_eq!((is_reserved(&engine, 7), engine.persistence.restrictions()), (false, 0));
+    }
+
+    #[test]
+    fn a_client_that_waits_for_the_serial_lock_delays_only_later_clients_of_this_lock() {
+        let engine = engine();
+        let client = Arc::new(ClientHandle::placeholder());
+        let [mut first, mut second] = [0; 2].map(|_| SlotReservation::new(&engine, &client));
+        first.reserve_serial_lock();
+        assert!(second.queue_if_not_first([QueuedLock::Serial].into_iter()) && !is_reserved(&engine, 0));
+        assert_eq!([first.can_run(), second.can_run()], [true, false]);
+        first.finish(SHORT_NS);
+        assert!(second.can_run());
     }
 
     #[test]
@@ -347,7 +394,7 @@ mod tests {
         let _next = engine.global_lock.lock_shared(0);
         assert_eq!((reservation.all_slots_ready(), is_reserved(&engine, 1)), (Some(true), true));
         let mut later = SlotReservation::new(&engine, &client);
-        assert!(reservation.can_run() && later.queue_if_not_first(&[slot(1)]));
+        assert!(reservation.can_run() && later.queue_if_not_first([QueuedLock::Slot(slot(1))].into_iter()));
         reservation.finish(SHORT_NS);
         assert!(later.can_run());
         assert_eq!(engine.persistence.restrictions(), 0);

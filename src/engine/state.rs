@@ -22,7 +22,7 @@ use super::replica_role::ReplicaRole;
 use super::replicas::Replicas;
 use super::replicas::replication_ids::ReplicationIds;
 use super::replicas::stream_positions::StreamPositions;
-use super::script::{BusyScripts, Libraries, LockExtension, ScriptEngine, Scripts};
+use super::script::{BusyScripts, Libraries, ScriptEngine, Scripts, SerialLock};
 use super::shutdown::Shutdown;
 use super::slot_reservations::SlotReservations;
 use super::slots::Slots;
@@ -106,8 +106,7 @@ pub struct Scripting {
     pub libraries: Libraries,
     /// Scripts that run longer than `busy-reply-threshold`.
     pub busy: BusyScripts,
-    /// Permission to lock slots of keys that a script has not declared.
-    pub lock_extension: LockExtension,
+    pub serial_lock: SerialLock,
 }
 
 /// Memory use of the process, and the data that eviction needs.

@@ -268,7 +268,6 @@ pub fn with_locked_slots<R>(
         command: registry::by_id(CommandId(0)),
         in_exec: false,
         script: None,
-        retry_with_all_slots: false,
         block_mode: BlockMode::Denied,
     };
     let result = work(&mut cx);

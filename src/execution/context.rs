@@ -35,9 +35,6 @@ pub struct Cx<'a> {
     pub in_exec: bool,
     /// The script that the command runs, if it was already looked up.
     pub script: Option<Runnable>,
-    /// Set by a handler that needs all slots. The handler must not have changed or written anything before. The command
-    /// then runs again with all slots locked.
-    pub retry_with_all_slots: bool,
     pub block_mode: BlockMode,
 }
 

@@ -98,10 +98,10 @@ impl BatchRunner<'_> {
         if matches!(required, RequiredSlots::None) && !command.has(SCANS_SLOTS | RUNS_SCRIPT) {
             return false;
         }
-        let slots = required.slots();
+        let locks = required.locks();
         let may_have_to_wait =
-            session.slot_reservation.is_some() || self.engine.slot_reservations.must_queue(self.engine, slots);
-        may_have_to_wait && session.reserve_slots(&self.worker.engine).queue_if_not_first(slots)
+            session.slot_reservation.is_some() || self.engine.slot_reservations.must_queue(self.engine, locks.clone());
+        may_have_to_wait && session.reserve_slots(&self.worker.engine).queue_if_not_first(locks)
     }
 
     /// Returns the delay in milliseconds if the request writes while checkpoints are behind. Each request is delayed

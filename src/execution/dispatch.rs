@@ -473,7 +473,6 @@ impl<'e> BatchRunner<'e> {
                 command,
                 in_exec: false,
                 script: None,
-                retry_with_all_slots: false,
                 block_mode: BlockMode::Allowed,
             };
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
@@ -497,9 +496,7 @@ impl<'e> BatchRunner<'e> {
                     cx.keyspace.known_keys = keys;
                     self.lock_slots(&mut cx, slots, &mut lock_timeout)
                 }
-                RequiredSlots::AtLeast(slots) => {
-                    self.acquire_extension(&mut cx) && self.lock_slots(&mut cx, slots, &mut lock_timeout)
-                }
+                RequiredSlots::Serial(slots) => self.lock_serial(&mut cx, args, slots, &mut lock_timeout),
                 RequiredSlots::All => self.lock_all_slots(&mut cx, shared_guard, &mut exclusive_guard),
             };
             if !locked && !busy.load(Ordering::Acquire) {
@@ -512,10 +509,7 @@ impl<'e> BatchRunner<'e> {
                 self.check_slots(&mut cx, args)?;
             }
             let before = cx.reply.len();
-            let mut failed = if locked { run_handler(&mut cx, args) } else { reply_busy(&mut cx) };
-            if cx.retry_with_all_slots {
-                failed = self.run_with_all_slots(&mut cx, args, shared_guard, &mut exclusive_guard)?;
-            }
+            let failed = if locked { run_handler(&mut cx, args) } else { reply_busy(&mut cx) };
             if cx.keyspace.notifications.has_ready_keys() {
                 unserved_keys = blocking::serve_blocked_clients(&mut cx);
                 key_events::publish_events(&mut cx);

@@ -167,7 +167,6 @@ impl Replayer {
             command,
             in_exec: false,
             script: None,
-            retry_with_all_slots: false,
             block_mode: BlockMode::Denied,
         };
         (command.spec.handler)(&mut cx, args).map_err(|error| invalid_effect(&error.text()))

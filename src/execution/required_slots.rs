@@ -6,11 +6,12 @@ use super::keys::{self, KeyPositions};
 use super::prefetch::Prefetcher;
 use super::registry::{self, Command, CommandId};
 use super::request::Request;
-use super::scripts;
+use super::scripts::{self, ScriptRef};
 use super::spec::{RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
-use crate::engine::script::{KeyScope, Runnable};
+use crate::engine::script::{Isolation, Runnable};
+use crate::engine::slot_reservations::QueuedLock;
 use crate::engine::{Engine, Session, Worker};
 
 /// Maximum number of keys that are prefetched for one request.
@@ -22,20 +23,21 @@ pub(super) enum RequiredSlots {
     One(KeyLocation),
     /// Only these slots. Also contains the locations of the keys, if they are already computed.
     Several(SmallVec<[SlotId; 16]>, KnownKeys),
-    /// These slots, and the permission to lock more slots while the command runs (`LockExtension`). Used for the first
-    /// run of a script, because it may access undeclared keys.
-    AtLeast(SmallVec<[SlotId; 16]>),
+    /// These slots and the serial lock, for a script that may lock more slots while it runs.
+    Serial(SmallVec<[SlotId; 16]>),
     All,
 }
 
 impl RequiredSlots {
-    /// Returns the slots in the list. Empty for `None` and `All`.
-    pub fn slots(&self) -> &[SlotId] {
-        match self {
+    /// Returns the single locks. Returns nothing for `None` and `All`.
+    pub fn locks(&self) -> impl Iterator<Item = QueuedLock> + Clone {
+        let slots: &[SlotId] = match self {
             RequiredSlots::None | RequiredSlots::All => &[],
             RequiredSlots::One(location) => std::slice::from_ref(&location.slot),
-            RequiredSlots::Several(slots, _) | RequiredSlots::AtLeast(slots) => slots,
-        }
+            RequiredSlots::Several(slots, _) | RequiredSlots::Serial(slots) => slots,
+        };
+        let serial = matches!(self, RequiredSlots::Serial(_)).then_some(QueuedLock::Serial);
+        slots.iter().copied().map(QueuedLock::Slot).chain(serial)
     }
 }
 
@@ -67,31 +69,31 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
         return slots_of_transaction(worker, session);
     }
     match command.key_positions {
-        KeyPositions::None if changes_data_outside_slots(worker, command) => RequiredSlots::All,
+        KeyPositions::None if changes_data_outside_slots(command) => RequiredSlots::All,
         KeyPositions::None => RequiredSlots::None,
         KeyPositions::Range(_) => locate_keys(&worker.engine, command, args),
         _ => slots_of_keys(command, args),
     }
 }
 
-/// Returns true for a write without keys, such as FUNCTION LOAD, while the replication stream is active. Such a command
-/// must lock all slots, so that replicas get it in the correct order.
-fn changes_data_outside_slots(worker: &Worker, command: &Command) -> bool {
-    command.key_positions == KeyPositions::None
-        && command.has(WRITE)
-        && worker.engine.feeds.replication_stream.accepts_effects()
+/// Returns true for a write without keys, such as FUNCTION LOAD. Such a command must lock all slots. Then replicas get
+/// it in the correct order, and no function changes after a transaction has chosen its locks.
+fn changes_data_outside_slots(command: &Command) -> bool {
+    command.key_positions == KeyPositions::None && command.has(WRITE)
 }
 
 /// Returns the slots that a script needs, as far as they are known before it runs.
 fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]]) -> RequiredSlots {
-    match scripts::key_scope(script, command, args) {
-        KeyScope::DeclaredKeys => slots_of_keys(command, args),
-        KeyScope::Unknown => {
+    match script.map(Runnable::isolation) {
+        Some(Isolation::Parallel) => slots_of_keys(command, args),
+        Some(Isolation::Exclusive) => RequiredSlots::All,
+        // Only EVAL brings its own code. The other commands fail without running anything.
+        None if scripts::script_ref(command) != ScriptRef::Body => slots_of_keys(command, args),
+        Some(Isolation::Serial | Isolation::Stateful) | None => {
             let mut slots = SmallVec::new();
             keys::add_slots(command, args, &mut slots);
-            RequiredSlots::AtLeast(slots)
+            RequiredSlots::Serial(slots)
         }
-        KeyScope::AllSlots => RequiredSlots::All,
     }
 }
 
@@ -121,24 +123,25 @@ fn locate_keys(engine: &Engine, command: &Command, args: &[&[u8]]) -> RequiredSl
 /// other keys than those in its arguments.
 fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
     let mut slots: SmallVec<[SlotId; 16]> = session.watched_keys().map(|(_, key)| SlotId::of_key(key)).collect();
-    let mut has_unknown_script = false;
+    let mut needs_serial_lock = false;
     for queued in session.transaction.iter().flat_map(|transaction| &transaction.queue) {
         let command = registry::by_id(CommandId(queued.command));
         let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-        if command.has(SCANS_SLOTS) || command.needs_all_slots(&args) || changes_data_outside_slots(worker, command) {
+        if command.has(SCANS_SLOTS) || command.needs_all_slots(&args) || changes_data_outside_slots(command) {
             return RequiredSlots::All;
         }
         if command.has(RUNS_SCRIPT) {
-            match scripts::key_scope(scripts::find(worker, command, &args).as_ref(), command, &args) {
-                KeyScope::DeclaredKeys => {}
-                KeyScope::Unknown => has_unknown_script = true,
-                KeyScope::AllSlots => return RequiredSlots::All,
+            match scripts::find(worker, command, &args).as_ref().map(Runnable::isolation) {
+                Some(Isolation::Parallel) => {}
+                // A script that is unknown now can exist when its turn comes.
+                Some(Isolation::Serial | Isolation::Stateful) | None => needs_serial_lock = true,
+                Some(Isolation::Exclusive) => return RequiredSlots::All,
             }
         }
         keys::add_slots(command, &args, &mut slots);
     }
     match slots.is_empty() {
-        _ if has_unknown_script => RequiredSlots::AtLeast(slots),
+        _ if needs_serial_lock => RequiredSlots::Serial(slots),
         true => RequiredSlots::None,
         false => RequiredSlots::Several(slots, KnownKeys::default()),
     }

@@ -2,11 +2,9 @@
 //! not serve.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::call::run_handler;
 use super::context::Cx;
 use super::delays::{DelayReason, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
@@ -18,11 +16,9 @@ use crate::engine::Engine;
 use crate::engine::global_lock::{ExclusiveGuard, SharedGuard};
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
+use crate::engine::script::{Isolation, Runnable};
 use crate::resp::ReplyError;
 use crate::store::SlotState;
-
-/// Maximum time that a script waits for the permission to lock undeclared slots. Then its request is retried later.
-const EXTENSION_TIMEOUT: Duration = Duration::from_micros(200);
 
 impl<'e> BatchRunner<'e> {
     /// Locks the global lock shared. Returns `None` if a busy script holds it.
@@ -67,20 +63,28 @@ impl<'e> BatchRunner<'e> {
         }
     }
 
-    /// Gets the permission to lock more slots later, for a script that may access undeclared keys. Returns false if
-    /// another script holds this permission for too long.
-    pub fn acquire_extension(self, cx: &mut Cx<'e>) -> bool {
-        let has_reservation = cx.session.slot_reservation.is_some();
-        loop {
-            let timeout = if has_reservation { Duration::ZERO } else { EXTENSION_TIMEOUT };
-            if cx.keyspace.slots.acquire_extension(&self.engine.scripting.lock_extension, timeout) {
-                return true;
-            }
-            if !cx.session.waits_for_locks {
-                cx.session.reserve_slots(&self.worker.engine);
-                return false;
-            }
+    /// Takes the serial lock and then the slots. If a long command holds one of these, puts the client into the queue
+    /// and returns false. A new script is compiled first, because it may need no serial lock.
+    #[inline(never)]
+    pub fn lock_serial(
+        self,
+        cx: &mut Cx<'e>,
+        args: &[&[u8]],
+        slots: SmallVec<[SlotId; 16]>,
+        lock_timeout: &mut LockTimeout<'e>,
+    ) -> bool {
+        if cx.script.is_none() && !cx.command.has(RUNS_QUEUE) {
+            // If the script does not compile, the handler tries again and returns the error.
+            cx.script = scripts::compile_script(cx, args[1]).ok().map(Runnable::Script);
         }
+        let is_parallel = cx.script.as_ref().is_some_and(|script| script.isolation() == Isolation::Parallel);
+        if !is_parallel
+            && !cx.keyspace.slots.lock_serial(&self.engine.scripting.serial_lock, || lock_timeout.keep_waiting())
+        {
+            cx.session.reserve_slots(&self.worker.engine).reserve_serial_lock();
+            return false;
+        }
+        self.lock_slots(cx, slots, lock_timeout)
     }
 
     /// Locks the global lock exclusively, so that the command can use all slots. Returns false if long commands prevent
@@ -120,27 +124,6 @@ impl<'e> BatchRunner<'e> {
             cx.session.reserve_slots(&self.worker.engine).reserve_all_slots();
         }
         exclusive_guard.is_some()
-    }
-
-    /// Locks all slots and runs the handler again, because the handler needs all slots. Returns true if the command
-    /// failed.
-    #[cold]
-    pub fn run_with_all_slots(
-        self,
-        cx: &mut Cx<'_>,
-        args: &[&[u8]],
-        shared_guard: &mut Option<SharedGuard<'e>>,
-        exclusive_guard: &mut Option<ExclusiveGuard<'e>>,
-    ) -> Result<bool, NotRun> {
-        cx.retry_with_all_slots = false;
-        cx.keyspace.slots.unlock_all();
-        if self.lock_all_slots(cx, shared_guard, exclusive_guard) {
-            Ok(run_handler(cx, args))
-        } else if self.engine.scripting.busy.is_busy() {
-            Ok(reply_busy(cx))
-        } else {
-            Err(NotRun::Delayed(SLOTS_BUSY))
-        }
     }
 
     // ---- slots that are not served -------------------------------------------------------------------------------

@@ -113,6 +113,7 @@ pub struct SharedStats {
     pub used_memory_peak_bytes: SharedCounter,
     pub evicted_keys: SharedCounter,
     pub evicted_clients: SharedCounter,
+    pub evicted_scripts: SharedCounter,
     /// Total time with memory above its limit. A period is added only when it ends.
     pub eviction_exceeded_us: SharedCounter,
     pub full_syncs: SharedCounter,
@@ -140,6 +141,7 @@ impl SharedStats {
             &self.total_error_replies,
             &self.evicted_keys,
             &self.evicted_clients,
+            &self.evicted_scripts,
             &self.eviction_exceeded_us,
             &self.full_syncs,
             &self.partial_syncs,

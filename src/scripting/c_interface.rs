@@ -27,7 +27,9 @@ use std::slice;
 use mlua::{Function, Lua, Table, Value, ffi};
 use smallvec::SmallVec;
 
+use super::budget::Growth;
 use super::native::format_number;
+use super::output::TOO_LARGE;
 use super::scoped_host::ScopedHost;
 use crate::base::number::parse_i64;
 use crate::engine::script::{CallResult, Interrupt};
@@ -53,8 +55,9 @@ pub struct SharedState {
     replies: RefCell<Vec<Vec<u8>>>,
     /// True if the running script got a large reply or uses much memory. Lua then collects garbage more often.
     pub has_large_values: Cell<bool>,
-    /// Memory of the state after the last complete collection.
-    pub collected_bytes: Cell<usize>,
+    /// Memory limit of the Lua state that runs on this thread.
+    pub memory_limit_bytes: Cell<usize>,
+    pub growth: Growth,
 }
 
 impl SharedState {
@@ -71,6 +74,11 @@ thread_local! {
 /// Returns the shared data of the calling thread.
 pub fn shared_state() -> Rc<SharedState> {
     SHARED.with(Rc::clone)
+}
+
+/// Returns true if the running script may grow its state to `state_bytes`.
+pub fn may_grow_to(state_bytes: usize) -> bool {
+    SHARED.try_with(|shared| shared.growth.try_grow_to(state_bytes)).unwrap_or(true)
 }
 
 // ---- from scripts to the server: redis.call and redis.pcall -------------------------------------------------------
@@ -196,6 +204,12 @@ unsafe fn execute_command(state: *mut ffi::lua_State, buffer: &mut Vec<u8>) -> C
                 Ok(arguments) => arguments,
                 Err(text) => return write_failure(buffer, text, false),
             };
+            // One string can be many arguments, and the command copies each of them.
+            if arguments.spilled()
+                && arguments.iter().map(|one| one.len()).sum::<usize>() > shared.memory_limit_bytes.get() / 2
+            {
+                return write_failure(buffer, &format!("ERR {TOO_LARGE}"), false);
+            }
             let called = shared.host.with(|host| match shared.stop.get() {
                 Some(stop) => CallResult::Interrupted(stop),
                 None => host.call(&arguments, &mut |reply| buffer.extend_from_slice(reply)),
@@ -216,7 +230,7 @@ unsafe fn execute_command(state: *mut ffi::lua_State, buffer: &mut Vec<u8>) -> C
     ran.unwrap_or_else(|panic| {
         let _ = SHARED.try_with(|shared| {
             shared.panic.set(Some(panic));
-            shared.stop.set(Some(Interrupt::Restart));
+            shared.stop.set(Some(Interrupt::Killed));
         });
         CallOutcome::Stopped
     })

@@ -1,6 +1,6 @@
-//! Runs scripts and functions in the Lua state of the calling thread.
+//! Runs scripts and functions: in the Lua state of the calling thread, or in the one state for stateful code.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,117 +8,102 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mlua::Value;
 use parking_lot::Mutex;
 
-use super::c_interface::RunTarget;
+use super::analysis::find_isolation;
+use super::budget::room_bytes;
+use super::c_interface::{RunTarget, shared_state};
 use super::lua_state::{LuaState, error_message};
 use super::native::strict_number;
+use super::output::TOO_LARGE;
 use super::script_reply;
+use super::settings::ServerSettings;
+use super::stateful::StatefulLua;
+use crate::base::memory;
 use crate::engine::script::interface::RegisteredFunction;
 use crate::engine::script::library::LibraryCode;
-use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptHost, ScriptResult};
-
-/// Number of runs after which all garbage is collected and the memory is measured. Lua also collects garbage by itself.
-const RUNS_PER_COLLECTION: u32 = 2000;
+use crate::engine::script::{CodeKind, Isolation, Runnable, ScriptEngine, ScriptHost, ScriptResult};
+use crate::execution::CommandLookup;
 
 thread_local! {
-    static STATE: RefCell<Option<ThreadState>> = const { RefCell::new(None) };
-}
-
-/// The Lua state of a thread.
-#[derive(Clone)]
-struct ThreadState {
-    state: Rc<LuaState>,
-    allow_deprecated: bool,
-    /// Memory of the state in bytes. Other threads read it.
-    bytes: Arc<AtomicU64>,
-    runs: Rc<Cell<u32>>,
+    static STATE: RefCell<Option<Rc<LuaState>>> = const { RefCell::new(None) };
 }
 
 pub struct LuaEngine {
     /// `lua-enable-deprecated-api`.
     allow_deprecated: bool,
-    /// Memory of each thread's state in bytes.
+    lookup: Arc<CommandLookup>,
+    settings: Arc<ServerSettings>,
+    stateful: StatefulLua,
+    /// Memory of each state in bytes.
     states_bytes: Mutex<Vec<Arc<AtomicU64>>>,
 }
 
-impl ThreadState {
-    /// Collects garbage and measures the memory after every 2000 runs, and after a run with large values.
-    fn collect_garbage(&self) {
-        self.runs.set(self.runs.get() + 1);
-        if self.state.end_large_values() || self.runs.get() % RUNS_PER_COLLECTION == 1 {
-            self.bytes.store(self.state.collect_garbage() as u64, Ordering::Relaxed);
-        }
-    }
-}
-
 impl LuaEngine {
+    /// Creates an engine for a server without renamed commands.
     pub fn new(allow_deprecated: bool) -> LuaEngine {
-        LuaEngine { allow_deprecated, states_bytes: Mutex::default() }
+        LuaEngine::with_lookup(allow_deprecated, Arc::new(CommandLookup::with_default_names()))
+    }
+
+    /// Creates an engine whose scripts call commands by the names in `lookup`.
+    pub fn with_lookup(allow_deprecated: bool, lookup: Arc<CommandLookup>) -> LuaEngine {
+        let (settings, stateful, states_bytes) = Default::default();
+        LuaEngine { allow_deprecated, lookup, settings, stateful, states_bytes }
+    }
+
+    fn new_state(&self) -> Result<LuaState, Vec<u8>> {
+        let state = LuaState::new(self.allow_deprecated, self.settings.clone());
+        let state = state.map_err(|error| format!("ERR {error}").into_bytes())?;
+        self.states_bytes.lock().push(state.collected_bytes.clone());
+        Ok(state)
     }
 
     /// Returns the state of the calling thread. Creates it if necessary.
-    fn thread_state(&self) -> Result<ThreadState, Vec<u8>> {
-        STATE.with_borrow_mut(|thread_state| match thread_state {
-            Some(thread_state) if thread_state.allow_deprecated == self.allow_deprecated => Ok(thread_state.clone()),
-            _ => {
-                let state =
-                    LuaState::new(self.allow_deprecated).map_err(|error| format!("ERR {error}").into_bytes())?;
-                let bytes = Arc::new(AtomicU64::new(0));
-                self.states_bytes.lock().push(bytes.clone());
-                let new_state = ThreadState {
-                    state: Rc::new(state),
-                    allow_deprecated: self.allow_deprecated,
-                    bytes,
-                    runs: Rc::default(),
-                };
-                *thread_state = Some(new_state.clone());
-                Ok(new_state)
-            }
+    fn thread_state(&self) -> Result<Rc<LuaState>, Vec<u8>> {
+        STATE.with_borrow_mut(|state| match state {
+            Some(state) if Arc::ptr_eq(&state.settings.server, &self.settings) => Ok(state.clone()),
+            _ => Ok(state.insert(Rc::new(self.new_state()?)).clone()),
         })
+    }
+
+    /// Returns the state of the calling thread, with the memory limit for work outside of a run.
+    fn state_for_loading(&self) -> Result<Rc<LuaState>, Vec<u8>> {
+        let state = self.thread_state()?;
+        state.set_room(&shared_state(), room_bytes(memory::used_bytes()));
+        Ok(state)
     }
 }
 
 impl ScriptEngine for LuaEngine {
-    fn compile(&self, script: &Arc<Script>) -> Result<(), Vec<u8>> {
-        self.thread_state()?.state.compile(script)
+    fn analyze(&self, code: &[u8], kind: CodeKind) -> Result<Isolation, Vec<u8>> {
+        let state = self.state_for_loading()?;
+        let dump = state.compile_chunk(code, kind)?.dump(true);
+        Ok(match find_isolation(&dump, kind, &self.lookup) {
+            // With `setfenv` and `newproxy`, any code that reaches them can leave something behind in its Lua state.
+            Isolation::Serial | Isolation::Exclusive if self.allow_deprecated => Isolation::Stateful,
+            isolation => isolation,
+        })
     }
 
     fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>> {
-        self.thread_state()?.state.load(library, timeout_ms)
+        self.state_for_loading()?.load(library, timeout_ms, false)
     }
 
     fn run(&self, runnable: &Runnable, keys: &[&[u8]], args: &[&[u8]], host: &mut dyn ScriptHost) -> ScriptResult {
-        let failed = |text: Vec<u8>| ScriptResult::Failed { text, is_counted: false };
-        let thread = match self.thread_state() {
-            Ok(thread) => thread,
-            Err(error) => return failed(error),
+        let mut run = |state: &LuaState| run_in_state(state, runnable, keys, args, host);
+        let result = match runnable.isolation() {
+            Isolation::Parallel | Isolation::Serial | Isolation::Exclusive => {
+                self.thread_state().map(|state| run(&state))
+            }
+            Isolation::Stateful => self.stateful.with(|| self.new_state(), run),
         };
-        let state = &thread.state;
-        let ready = match runnable {
-            Runnable::Script(script) => state.compile(script).map_err(|message| [&b"ERR "[..], &message].concat()),
-            Runnable::Function(function) => state.ensure_loaded(&function.library),
-        };
-        if let Err(error) = ready {
-            return failed(error);
+        result.unwrap_or_else(failed)
+    }
+
+    fn after_removal(&self, kind: CodeKind) {
+        // As in Redis, only SCRIPT FLUSH resets options.
+        if kind == CodeKind::Script {
+            self.settings.reset_json_options(kind);
         }
-        state.shared.stop.set(None);
-        let outcome = state.shared.host.scope(host, || run_target(state, runnable, keys, args));
-        let result = match (state.shared.stop.take(), &outcome) {
-            (Some(stop), _) => ScriptResult::Interrupted(stop),
-            (None, Ok((true, value))) => match script_reply::as_error(value) {
-                Some((text, counted)) => ScriptResult::Failed { text, is_counted: counted },
-                None => {
-                    let protocol = host.protocol();
-                    host.write_reply(&mut |reply| script_reply::write_reply(reply, value, protocol));
-                    ScriptResult::Replied
-                }
-            },
-            (None, Ok((false, failure))) => error_result(failure, runnable_name(runnable)),
-            (None, Err(error)) => failed(format!("ERR {}", error_message(error)).into_bytes()),
-        };
-        // Drop the result of the script first, so that its memory can be freed, too.
-        drop(outcome);
-        thread.collect_garbage();
-        result
+        self.stateful.free_deleted_code();
     }
 
     fn memory_bytes(&self) -> (u64, u64) {
@@ -126,6 +111,54 @@ impl ScriptEngine for LuaEngine {
         let bytes = states.iter().map(|bytes| bytes.load(Ordering::Relaxed));
         (bytes.clone().max().unwrap_or(0), bytes.sum())
     }
+}
+
+fn failed(text: Vec<u8>) -> ScriptResult {
+    ScriptResult::Failed { text, is_counted: false }
+}
+
+fn run_in_state(
+    state: &LuaState,
+    runnable: &Runnable,
+    keys: &[&[u8]],
+    args: &[&[u8]],
+    host: &mut dyn ScriptHost,
+) -> ScriptResult {
+    let shared = shared_state();
+    let used_memory_bytes = host.used_memory_bytes();
+    state.set_room(&shared, room_bytes(used_memory_bytes));
+    let _growth = shared.growth.begin_run(state.lua.used_memory(), used_memory_bytes);
+    shared.stop.set(None);
+    let (kind, ready) = match runnable {
+        Runnable::Script(script) => {
+            (CodeKind::Script, state.compile(script).map_err(|message| [&b"ERR "[..], &message].concat()))
+        }
+        Runnable::Function(function) => (CodeKind::Library, state.ensure_loaded(&function.library)),
+    };
+    if let Err(error) = ready {
+        return failed(error);
+    }
+    state.settings.begin_run(kind);
+    let outcome = shared.host.scope(host, || run_target(state, runnable, keys, args));
+    let result = match (shared.stop.take(), &outcome) {
+        (Some(stop), _) => ScriptResult::Interrupted(stop),
+        (None, Ok((true, value))) => match script_reply::as_error(value) {
+            Some((text, counted)) => ScriptResult::Failed { text, is_counted: counted },
+            None => {
+                let (protocol, mut fits) = (host.protocol(), true);
+                host.write_reply(&mut |reply| {
+                    fits = script_reply::write_reply(&state.lua, reply, value, protocol).is_ok()
+                });
+                if fits { ScriptResult::Replied } else { failed(format!("ERR Cannot reply: {TOO_LARGE}").into_bytes()) }
+            }
+        },
+        (None, Ok((false, failure))) => error_result(failure, runnable_name(runnable)),
+        (None, Err(error)) => failed(format!("ERR {}", error_message(error)).into_bytes()),
+    };
+    // Drop the result of the script first, so that its memory can be freed, too.
+    drop(outcome);
+    state.end_run(&shared);
+    result
 }
 
 fn run_target(state: &LuaState, runnable: &Runnable, keys: &[&[u8]], args: &[&[u8]]) -> mlua::Result<(bool, Value)> {

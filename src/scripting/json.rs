@@ -1,4 +1,4 @@
-//! The library `cjson`: converts values to JSON and back. Its options apply to all later scripts in the same Lua state.
+//! The library `cjson`: converts values to JSON and back. Its options apply to all later scripts.
 //! Source: RFC 8259.
 
 use std::cell::Cell;
@@ -10,6 +10,8 @@ use super::json_reader;
 use super::native::{
     NativeArgs, NativeError, as_bytes, bad_argument, create_native, format_number, single_value, strict_number,
 };
+use super::output::{self, Output};
+use super::settings::RunSettings;
 
 /// How to encode NaN and infinity, which are not valid in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,6 +24,7 @@ enum InvalidNumbers {
 /// Maximum nesting depth of tables, even if a script allows more. Each level uses stack space of the thread.
 pub const DEPTH_MAX: usize = 1000;
 
+#[derive(Clone, PartialEq)]
 pub struct JsonOptions {
     encode_depth: Cell<usize>,
     pub decode_depth: Cell<usize>,
@@ -52,18 +55,39 @@ impl Default for JsonOptions {
     }
 }
 
-pub fn create_library(lua: &Lua) -> mlua::Result<Table> {
+impl JsonOptions {
+    /// Sets the options in which `after` differs from `before`.
+    pub fn apply_changes(&self, before: &JsonOptions, after: &JsonOptions) {
+        fn apply<T: Copy + PartialEq>([target, before, after]: [&Cell<T>; 3]) {
+            if before != after {
+                target.set(after.get());
+            }
+        }
+        let all = [self, before, after];
+        apply(all.map(|options| &options.encode_depth));
+        apply(all.map(|options| &options.decode_depth));
+        apply(all.map(|options| &options.precision));
+        apply(all.map(|options| &options.encode_invalid));
+        apply(all.map(|options| &options.decode_invalid));
+        apply(all.map(|options| &options.keep_buffer));
+        apply(all.map(|options| &options.convert_sparse));
+        apply(all.map(|options| &options.sparse_ratio));
+        apply(all.map(|options| &options.sparse_length_min));
+    }
+}
+
+pub fn create_library(lua: &Lua, settings: &Rc<RunSettings>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let options = Rc::new(JsonOptions::default());
     let add = |name: &'static str, run: fn(&Lua, &NativeArgs<'_>, &JsonOptions) -> Result<Value, NativeError>| {
-        let options = options.clone();
-        table.set(name, create_native(lua, move |lua, args| single_value(lua, run(lua, args, &options)?))?)
+        let settings = settings.clone();
+        table.set(
+            name,
+            create_native(lua, move |lua, args| single_value(lua, run(lua, args, &settings.json_options())?))?,
+        )
     };
     add("encode", |lua, args, options| {
         let [value] = args.0 else { return Err(bad_argument("encode", 0, "expected 1 argument")) };
-        let mut out = Vec::new();
-        encode(&mut out, value, 0, options)?;
-        Ok(lua.create_string(out)?.into_lua(lua)?)
+        output::build_string(lua, |out| encode(out, value, 0, options))
     })?;
     add("decode", |lua, args, options| {
         if args.len() != 1 {
@@ -104,8 +128,9 @@ pub fn create_library(lua: &Lua) -> mlua::Result<Table> {
         Ok(Value::Boolean(options.decode_invalid.get()))
     })?;
     table.set("encode_sparse_array", {
-        let options = options.clone();
+        let settings = settings.clone();
         create_native(lua, move |lua, args| {
+            let options = settings.json_options();
             if let Some(convert) = parse_switch(args, "encode_sparse_array", &["off", "on"])? {
                 options.convert_sparse.set(convert == 1);
             }
@@ -160,31 +185,37 @@ fn encode_error(value: &Value, reason: &str) -> NativeError {
         .into()
 }
 
-fn encode(out: &mut Vec<u8>, value: &Value, depth: usize, options: &JsonOptions) -> Result<(), NativeError> {
+fn encode(out: &mut Output<'_>, value: &Value, depth: usize, options: &JsonOptions) -> Result<(), NativeError> {
     match value {
-        Value::String(text) => encode_string(out, &text.as_bytes()),
+        Value::String(text) => encode_string(out, value, &text.as_bytes())?,
         Value::Integer(number) => encode_number(out, *number as f64, value, options)?,
         Value::Number(number) => encode_number(out, *number, value, options)?,
-        Value::Boolean(value) => out.extend_from_slice(if *value { b"true" } else { b"false" }),
-        Value::Nil => out.extend_from_slice(b"null"),
-        null if null.is_null() => out.extend_from_slice(b"null"),
+        Value::Boolean(value) => out.push(if *value { b"true" } else { b"false" }),
+        Value::Nil => out.push(b"null"),
+        null if null.is_null() => out.push(b"null"),
         Value::Table(table) => {
             let depth = depth + 1;
             if depth > options.encode_depth.get().min(DEPTH_MAX) {
                 return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
             }
-            match array_length(table, value, options)? {
-                Some(length) => encode_array(out, table, length, depth, options)?,
-                None => encode_object(out, table, depth, options)?,
-            }
+            out.add_value(value, depth, |out| match array_size(table, value, options)? {
+                Some(size) => encode_array(out, table, size, depth, options),
+                None => encode_object(out, table, depth, options),
+            })?;
         }
         _ => return Err(encode_error(value, "type not supported")),
     }
     Ok(())
 }
 
-/// Returns the length of a table that is an array. Returns `None` for other tables and for empty ones.
-fn array_length(table: &Table, value: &Value, options: &JsonOptions) -> Result<Option<usize>, NativeError> {
+struct ArraySize {
+    /// The highest index.
+    length: usize,
+    items: usize,
+}
+
+/// Returns the size of a table that is an array. Returns `None` for other tables and for empty ones.
+fn array_size(table: &Table, value: &Value, options: &JsonOptions) -> Result<Option<ArraySize>, NativeError> {
     let (mut last_index, mut items) = (0.0_f64, 0);
     for pair in table.pairs::<Value, Value>() {
         let Some(index) = strict_number(&pair?.0) else { return Ok(None) };
@@ -199,84 +230,103 @@ fn array_length(table: &Table, value: &Value, options: &JsonOptions) -> Result<O
     match sparse {
         true if options.convert_sparse.get() => Ok(None),
         true => Err(encode_error(value, "excessively sparse array")),
-        false => Ok((length > 0).then_some(length)),
+        false => Ok((length > 0).then_some(ArraySize { length, items })),
     }
 }
 
 fn encode_array(
-    out: &mut Vec<u8>,
+    out: &mut Output<'_>,
     table: &Table,
-    length: usize,
+    size: ArraySize,
     depth: usize,
     options: &JsonOptions,
 ) -> Result<(), NativeError> {
-    out.push(b'[');
-    for index in 1..=length {
-        if index > 1 {
-            out.push(b',');
-        }
-        encode(out, &table.raw_get::<Value>(index)?, depth, options)?;
+    const GAP: &[u8] = b"null,";
+    // The time to measure a sparse array must not depend on its length.
+    let sparse_indexes = if size.items == size.length { Vec::new() } else { sorted_indexes(table)? };
+    let mut previous = 0;
+    for item in 0..size.items {
+        let index = sparse_indexes.get(item).copied().unwrap_or(item + 1);
+        let gaps = index.saturating_sub(previous).saturating_sub(1);
+        out.push(if item == 0 { b"[" } else { b"," });
+        out.add(gaps.saturating_mul(GAP.len()), |bytes| (0..gaps).for_each(|_| bytes.extend_from_slice(GAP)));
+        encode(out, &table.raw_get::<Value>(index as f64)?, depth, options)?;
+        previous = index;
     }
-    out.push(b']');
+    out.push(b"]");
     Ok(())
 }
 
-fn encode_object(out: &mut Vec<u8>, table: &Table, depth: usize, options: &JsonOptions) -> Result<(), NativeError> {
-    out.push(b'{');
+fn sorted_indexes(array: &Table) -> mlua::Result<Vec<usize>> {
+    let indexes = array.pairs::<f64, Value>().map(|pair| pair.map(|(index, _)| index as usize));
+    let mut indexes = indexes.collect::<mlua::Result<Vec<usize>>>()?;
+    indexes.sort_unstable();
+    Ok(indexes)
+}
+
+fn encode_object(out: &mut Output<'_>, table: &Table, depth: usize, options: &JsonOptions) -> Result<(), NativeError> {
+    out.push(b"{");
     let mut first = true;
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
         if !std::mem::take(&mut first) {
-            out.push(b',');
+            out.push(b",");
         }
         match &key {
-            Value::String(text) => encode_string(out, &text.as_bytes()),
+            Value::String(text) => encode_string(out, &key, &text.as_bytes())?,
             Value::Integer(_) | Value::Number(_) => {
-                out.push(b'"');
+                out.push(b"\"");
                 encode_number(out, strict_number(&key).unwrap_or_default(), &key, options)?;
-                out.push(b'"');
+                out.push(b"\"");
             }
             _ => return Err(encode_error(&Value::Table(table.clone()), "table key must be a number or string")),
         }
-        out.push(b':');
+        out.push(b":");
         encode(out, &value, depth, options)?;
     }
-    out.push(b'}');
+    out.push(b"}");
     Ok(())
 }
 
-fn encode_number(out: &mut Vec<u8>, number: f64, value: &Value, options: &JsonOptions) -> Result<(), NativeError> {
+fn encode_number(out: &mut Output<'_>, number: f64, value: &Value, options: &JsonOptions) -> Result<(), NativeError> {
     if !number.is_finite() {
         match options.encode_invalid.get() {
             InvalidNumbers::Reject => return Err(encode_error(value, "must not be NaN or Inf")),
             InvalidNumbers::WriteNull => {
-                out.extend_from_slice(b"null");
+                out.push(b"null");
                 return Ok(());
             }
             InvalidNumbers::Write if number.is_nan() => {
-                out.extend_from_slice(b"nan");
+                out.push(b"nan");
                 return Ok(());
             }
             InvalidNumbers::Write => {}
         }
     }
-    out.extend_from_slice(format_number(number, options.precision.get()).as_bytes());
+    out.push(format_number(number, options.precision.get()).as_bytes());
     Ok(())
 }
 
-fn encode_string(out: &mut Vec<u8>, text: &[u8]) {
-    out.push(b'"');
-    for &byte in text {
-        match byte {
-            b'"' | b'\\' | b'/' => out.extend_from_slice(&[b'\\', byte]),
-            8 => out.extend_from_slice(b"\\b"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            12 => out.extend_from_slice(b"\\f"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            0..=31 | 127 => out.extend_from_slice(format!("\\u{byte:04x}").as_bytes()),
-            _ => out.push(byte),
+fn encode_string(out: &mut Output<'_>, value: &Value, text: &[u8]) -> Result<(), NativeError> {
+    out.add_value(value, 0, |out| {
+        out.push(b"\"");
+        let mut rest = text;
+        while let Some(at) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | b'/' | 0..=31 | 127)) {
+            out.push(&rest[..at]);
+            let hex = |digit: u8| b"0123456789abcdef"[usize::from(digit)];
+            match rest[at] {
+                8 => out.push(b"\\b"),
+                b'\t' => out.push(b"\\t"),
+                b'\n' => out.push(b"\\n"),
+                12 => out.push(b"\\f"),
+                b'\r' => out.push(b"\\r"),
+                byte @ (b'"' | b'\\' | b'/') => out.push(&[b'\\', byte]),
+                byte => out.push(&[b'\\', b'u', b'0', b'0', hex(byte >> 4), hex(byte & 0xf)]),
+            }
+            rest = &rest[at + 1..];
         }
-    }
-    out.push(b'"');
+        out.push(rest);
+        out.push(b"\"");
+        Ok(())
+    })
 }

@@ -1,23 +1,26 @@
-//! The Lua state of one thread: its sandbox, compiled scripts and loaded libraries.
+//! A Lua state: its sandbox, compiled scripts and loaded libraries.
+//!
+//! A state can move between threads. So it must not store the `SharedState` of a thread.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::c_int;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
-use super::c_interface::{self, LARGE_STATE_PAUSE_PERCENT, SandboxRefs, SharedState};
+use super::c_interface::{self, LARGE_STATE_PAUSE_PERCENT, SandboxRefs, SharedState, shared_state};
 use super::redis_api;
 use super::register_function::{CurrentLibraryLoad, LibraryLoad, register_function};
+use super::settings::{RunSettings, ServerSettings};
 use super::{bit_library, json, msgpack, random, string_limits, struct_library};
 use crate::base::clock::{self, Ticks};
-use crate::base::process;
 use crate::engine::script::interface::RegisteredFunction;
 use crate::engine::script::library::LibraryCode;
-use crate::engine::script::{Interrupt, Script};
+use crate::engine::script::{CodeKind, Interrupt, Script};
 
 const SANDBOX: &str = include_str!("sandbox.lua");
 /// Names of the chunks, as error messages show them.
@@ -28,11 +31,14 @@ const BYTECODE_MARK: u8 = 0x1b;
 /// Normal pause of Lua's garbage collector. 1000 means: collect when memory has grown to ten times its size. Lua states
 /// are small, so fewer collections are worth the extra memory.
 const COLLECTION_PAUSE_PERCENT: c_int = 1000;
-/// If a state grows by this much, garbage is collected earlier.
+/// If a state grows by this much, or by a quarter of its limit, garbage is collected earlier.
 const LARGE_GROWTH_BYTES: usize = 64 << 20;
-/// Maximum memory of a state. It is also limited to half of the machine's memory. A script that needs more gets an
-/// error.
-const STATE_BYTES_MAX: u64 = 2 << 30;
+/// Maximum memory of a state, if the process has enough memory. A script that needs more gets an error.
+pub const STATE_BYTES_MAX: usize = 2 << 30;
+/// Number of runs after which all garbage is collected and the memory is measured. Lua also collects garbage by itself.
+const RUNS_PER_COLLECTION: u32 = 2000;
+/// Minimum size of newly compiled source code after which all garbage is collected.
+const COMPILED_BYTES_PER_COLLECTION: usize = 256 << 10;
 /// Number of instructions after which the hook checks the time.
 const HOOK_INSTRUCTIONS: u32 = 10_000;
 /// Minimum size of `cached_code` that triggers a search for deleted scripts and libraries.
@@ -57,14 +63,14 @@ impl CachedCode {
 /// only a few thousand references from Rust.
 pub struct LuaState {
     pub lua: Lua,
-    pub shared: Rc<SharedState>,
+    pub settings: Rc<RunSettings>,
     loading: CurrentLibraryLoad,
     /// Start and timeout in milliseconds of the library load that is running.
     load_timer: Rc<Cell<Option<(Ticks, u64)>>>,
     scripts: Table,
     pub refs: SandboxRefs,
     store_script: Function,
-    store_function: Function,
+    store_library: Function,
     remove_code: Function,
     load_library: Function,
     /// Lua's own `loadstring`. It returns syntax errors as bytes.
@@ -73,42 +79,82 @@ pub struct LuaState {
     cached_code: RefCell<HashMap<u64, CachedCode, foldhash::fast::FixedState>>,
     /// When `cached_code` reaches this size, it is searched again for deleted scripts and libraries.
     next_sweep_len: Cell<usize>,
+    /// Memory after the last complete collection, in bytes. Other threads read it.
+    pub collected_bytes: Arc<AtomicU64>,
+    /// Size of the source code that was compiled since the last complete collection.
+    compiled_bytes: Cell<usize>,
+    memory_limit_bytes: Cell<usize>,
+    runs: Cell<u32>,
 }
 
 impl LuaState {
     /// Creates a state with its sandbox. `allow_deprecated` adds the functions that `lua-enable-deprecated-api` allows.
-    pub fn new(allow_deprecated: bool) -> mlua::Result<LuaState> {
+    pub fn new(allow_deprecated: bool, settings: Arc<ServerSettings>) -> mlua::Result<LuaState> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH | StdLib::OS;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
         set_collection_pause(&lua, COLLECTION_PAUSE_PERCENT);
-        let (shared, loading, load_timer) = (c_interface::shared_state(), CurrentLibraryLoad::default(), Rc::default());
-        install_hook(&lua, &shared, &load_timer)?;
+        let (loading, load_timer, collected_bytes) = (CurrentLibraryLoad::default(), Rc::default(), Arc::default());
+        install_hook(&lua, &collected_bytes, &load_timer)?;
+        let settings = Rc::new(RunSettings::new(settings));
         string_limits::install_limits(&lua)?;
-        let natives = create_natives(&lua, &shared, &loading)?;
+        let natives = create_natives(&lua, &settings, &loading)?;
         let loadstring = lua.globals().get("loadstring")?;
         let constants = lua.create_table()?;
         constants.set("null", Value::NULL)?;
         constants.set("redis", redis_api::create_constants(&lua)?)?;
         let sandbox = lua.load(SANDBOX).set_name("=sandbox");
-        let (scripts, tables, store_script, store_function, remove_code, load_library) =
+        let (scripts, tables, store_script, store_library, remove_code, load_library) =
             sandbox.call::<(_, Table, _, _, _, _)>((natives, constants, allow_deprecated))?;
         let refs = SandboxRefs::new(&lua, &tables)?;
-        lua.set_memory_limit(STATE_BYTES_MAX.min(process::system_memory_bytes() / 2) as usize)?;
+        lua.set_memory_limit(STATE_BYTES_MAX)?;
         Ok(LuaState {
             lua,
-            shared,
+            settings,
             loading,
             load_timer,
             scripts,
             refs,
             store_script,
-            store_function,
+            store_library,
             remove_code,
             load_library,
             loadstring,
             cached_code: RefCell::default(),
             next_sweep_len: Cell::new(SWEEP_LEN_MIN),
+            collected_bytes,
+            compiled_bytes: Cell::new(0),
+            memory_limit_bytes: Cell::new(STATE_BYTES_MAX),
+            runs: Cell::new(0),
         })
+    }
+
+    /// Lets the state grow by `room_bytes` from its size after the last collection. Call this before the state runs code.
+    #[inline]
+    pub fn set_room(&self, shared: &SharedState, room_bytes: usize) {
+        let limit =
+            STATE_BYTES_MAX.min(room_bytes.saturating_add(self.collected_bytes.load(Ordering::Relaxed) as usize));
+        shared.memory_limit_bytes.set(limit);
+        if self.memory_limit_bytes.replace(limit) != limit {
+            self.lua.set_memory_limit(limit).expect("the state has the allocator of mlua");
+        }
+    }
+
+    /// Compiles code without running it. The error is Lua's message.
+    pub fn compile_chunk(&self, code: &[u8], kind: CodeKind) -> Result<Function, Vec<u8>> {
+        let collected_bytes = self.collected_bytes.load(Ordering::Relaxed) as usize;
+        if self.compiled_bytes.get() > COMPILED_BYTES_PER_COLLECTION.max(collected_bytes / 2) {
+            self.collect_garbage();
+        }
+        self.compiled_bytes.set(self.compiled_bytes.get() + code.len());
+        let name = match kind {
+            CodeKind::Script => SCRIPT_NAME,
+            CodeKind::Library => FUNCTION_NAME,
+        };
+        let chunk = self.lua.load(code).set_name(name).set_mode(mlua::chunk::ChunkMode::Text);
+        chunk
+            .set_environment(self.scripts.clone())
+            .into_function()
+            .map_err(|error| self.compile_error(code, name, &error))
     }
 
     /// Compiles a script, unless it is stored already.
@@ -116,9 +162,7 @@ impl LuaState {
         if self.cached_code.borrow().contains_key(&script.id) {
             return Ok(());
         }
-        let chunk = self.lua.load(script.code()).set_name(SCRIPT_NAME).set_mode(mlua::chunk::ChunkMode::Text);
-        let compiled = chunk.set_environment(self.scripts.clone()).into_function();
-        let compiled = compiled.map_err(|error| self.compile_error(script.code(), SCRIPT_NAME, &error))?;
+        let compiled = self.compile_chunk(script.code(), CodeKind::Script)?;
         let stored = self.drop_flushed().and_then(|()| self.store_script.call::<()>((script.id as f64, compiled)));
         stored.map_err(|error| error_message(&error).into_bytes())?;
         self.cached_code.borrow_mut().insert(script.id, CachedCode::Script(Arc::downgrade(script)));
@@ -141,28 +185,35 @@ impl LuaState {
 
     /// Loads a library, unless it is stored already.
     pub fn ensure_loaded(&self, library: &Arc<LibraryCode>) -> Result<(), Vec<u8>> {
-        if self.cached_code.borrow().contains_key(&library.id) { Ok(()) } else { self.load(library, 0).map(drop) }
+        if self.cached_code.borrow().contains_key(&library.id) { Ok(()) } else { self.load(library, 0, true).map(drop) }
     }
 
-    /// Restores the normal pause of the garbage collector. Returns true if the script used large values, so that a
-    /// collection is useful now. Call this after each script, once its result is dropped.
-    pub fn end_large_values(&self) -> bool {
-        let had_large_values = self.shared.has_large_values.take() || has_grown(&self.lua, &self.shared);
+    /// Collects garbage after every 2000 runs, and after a run with large values. Call this after each run, once its
+    /// result is dropped.
+    pub fn end_run(&self, shared: &SharedState) {
+        self.settings.end_run();
+        let had_large_values = shared.has_large_values.take() || has_grown(&self.lua, &self.collected_bytes, shared);
         if had_large_values {
             set_collection_pause(&self.lua, COLLECTION_PAUSE_PERCENT);
         }
-        had_large_values
+        self.runs.set(self.runs.get().wrapping_add(1));
+        if had_large_values || self.runs.get() % RUNS_PER_COLLECTION == 1 {
+            self.collect_garbage();
+        }
     }
 
-    /// Frees deleted scripts and libraries, and collects garbage. Returns the memory in use, in bytes.
-    pub fn collect_garbage(&self) -> usize {
+    pub fn has_deleted_code(&self) -> bool {
+        self.cached_code.borrow().values().any(CachedCode::is_dropped)
+    }
+
+    /// Frees deleted scripts and libraries, collects garbage, and measures the memory.
+    pub fn collect_garbage(&self) {
         self.next_sweep_len.set(0);
         // After an error, the next call tries again.
         let _ = self.drop_flushed();
         let _ = self.lua.gc_collect();
-        let bytes = self.lua.used_memory();
-        self.shared.collected_bytes.set(bytes);
-        bytes
+        self.compiled_bytes.set(0);
+        self.collected_bytes.store(self.lua.used_memory() as u64, Ordering::Relaxed);
     }
 
     /// Frees the compiled code of deleted scripts and libraries. Does nothing until `cached_code` has `next_sweep_len`
@@ -182,18 +233,21 @@ impl LuaState {
     }
 
     /// Runs the code of a library and stores the functions that it registers. `timeout_ms` 0 means no limit.
-    pub fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>> {
-        let code = &library.code[library.code_offset..];
-        let chunk = self.lua.load(code).set_name(FUNCTION_NAME).set_mode(mlua::chunk::ChunkMode::Text);
-        let compiled = chunk.into_function();
-        let compiled = compiled.map_err(|error| {
-            [&b"ERR Error compiling function: "[..], &self.compile_error(code, FUNCTION_NAME, &error)].concat()
-        })?;
-        *self.loading.borrow_mut() = Some(LibraryLoad::default());
+    /// `is_repeated` is true if another state has loaded the library before.
+    pub fn load(
+        &self,
+        library: &Arc<LibraryCode>,
+        timeout_ms: u64,
+        is_repeated: bool,
+    ) -> Result<Vec<RegisteredFunction>, Vec<u8>> {
+        let failed = |error: mlua::Error| format!("ERR {}", error_message(&error)).into_bytes();
+        let compiled = self.compile_chunk(&library.code[library.code_offset..], CodeKind::Library);
+        let compiled = compiled.map_err(|message| [&b"ERR "[..], &message].concat())?;
+        *self.loading.borrow_mut() = Some(LibraryLoad::new(&self.lua, is_repeated).map_err(failed)?);
         self.load_timer.set((timeout_ms > 0).then(|| (clock::ticks(), timeout_ms)));
         let outcome = self.load_library.call::<(bool, Value)>(compiled);
         self.load_timer.set(None);
-        let loaded = self.loading.borrow_mut().take().unwrap_or_default();
+        let LibraryLoad { functions: mut registered, callbacks, .. } = self.loading.take().expect("it was set above");
         let failure = match outcome {
             Ok((true, _)) => None,
             Ok((false, failure)) => Some(load_error_text(&failure)),
@@ -202,13 +256,8 @@ impl LuaState {
         if let Some(failure) = failure {
             return Err(format!("ERR Error registering functions: {failure}").into_bytes());
         }
-        let failed = |error: mlua::Error| format!("ERR {}", error_message(&error)).into_bytes();
         self.drop_flushed().map_err(failed)?;
-        let mut registered = Vec::new();
-        for (one, function) in loaded.functions {
-            self.store_function.call::<()>((library.id as f64, &*one.name, function)).map_err(failed)?;
-            registered.push(one);
-        }
+        self.store_library.call::<()>((library.id as f64, callbacks)).map_err(failed)?;
         self.cached_code.borrow_mut().insert(library.id, CachedCode::Library(Arc::downgrade(library)));
         registered.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(registered)
@@ -237,8 +286,9 @@ fn load_error_text(failure: &Value) -> String {
 }
 
 /// Returns true if the state has much more memory than after the last complete collection.
-fn has_grown(lua: &Lua, shared: &SharedState) -> bool {
-    lua.used_memory() > 2 * shared.collected_bytes.get() + LARGE_GROWTH_BYTES
+fn has_grown(lua: &Lua, collected_bytes: &AtomicU64, shared: &SharedState) -> bool {
+    let large_bytes = LARGE_GROWTH_BYTES.min(shared.memory_limit_bytes.get() / 4);
+    lua.used_memory() > 2 * collected_bytes.load(Ordering::Relaxed) as usize + large_bytes
 }
 
 fn set_collection_pause(lua: &Lua, percent: c_int) {
@@ -246,13 +296,24 @@ fn set_collection_pause(lua: &Lua, percent: c_int) {
 }
 
 /// Installs the hook that checks for timeouts, interrupts and the growth of the memory.
-fn install_hook(lua: &Lua, shared: &Rc<SharedState>, load_timer: &Rc<Cell<Option<(Ticks, u64)>>>) -> mlua::Result<()> {
-    let (shared, load_timer) = (shared.clone(), load_timer.clone());
+fn install_hook(
+    lua: &Lua,
+    collected_bytes: &Arc<AtomicU64>,
+    load_timer: &Rc<Cell<Option<(Ticks, u64)>>>,
+) -> mlua::Result<()> {
+    let (collected_bytes, load_timer) = (collected_bytes.clone(), load_timer.clone());
     lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), move |lua, _| {
-        if has_grown(lua, &shared) && !shared.has_large_values.replace(true) {
+        let shared = shared_state();
+        if has_grown(lua, &collected_bytes, &shared) && !shared.has_large_values.replace(true) {
             set_collection_pause(lua, LARGE_STATE_PAUSE_PERCENT);
             // Begins a collection now.
             lua.gc_restart();
+        }
+        if !shared.growth.try_grow_to(lua.used_memory()) {
+            lua.gc_collect()?;
+            if !shared.growth.try_grow_to(lua.used_memory()) {
+                return Err(mlua::Error::RuntimeError("not enough memory".into()));
+            }
         }
         if let Some((started, timeout_ms)) = load_timer.get() {
             let took_ms = clock::ticks().nanos_since(started) / 1_000_000;
@@ -266,23 +327,22 @@ fn install_hook(lua: &Lua, shared: &Rc<SharedState>, load_timer: &Rc<Cell<Option
         }
         match shared.stop.get() {
             Some(Interrupt::Killed) => Err(mlua::Error::RuntimeError("ERR Script killed by user".into())),
-            Some(Interrupt::Restart) => Err(mlua::Error::RuntimeError("ERR stopped".into())),
             None => Ok(VmState::Continue),
         }
     })
 }
 
 /// Creates the table of Rust functions that `sandbox.lua` receives.
-fn create_natives(lua: &Lua, shared: &Rc<SharedState>, loading: &CurrentLibraryLoad) -> mlua::Result<Table> {
+fn create_natives(lua: &Lua, settings: &Rc<RunSettings>, loading: &CurrentLibraryLoad) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.set("bit", bit_library::create_library(lua)?)?;
-    table.set("cjson", json::create_library(lua)?)?;
+    table.set("cjson", json::create_library(lua, settings)?)?;
     table.set("cmsgpack", msgpack::create_library(lua)?)?;
     table.set("struct", struct_library::create_library(lua)?)?;
-    let (random, seed) = random::create_functions(lua)?;
+    let (random, seed) = random::create_functions(lua, settings)?;
     table.set("random", random)?;
     table.set("randomseed", seed)?;
-    table.set("redis", redis_api::create_natives(lua, shared)?)?;
+    table.set("redis", redis_api::create_natives(lua, loading)?)?;
     let (call, protected_call) = c_interface::create_call_functions(lua)?;
     table.set("call", call)?;
     table.set("pcall", protected_call)?;
@@ -290,8 +350,7 @@ fn create_natives(lua: &Lua, shared: &Rc<SharedState>, loading: &CurrentLibraryL
     table.set("error_reply", error)?;
     table.set("status_reply", status)?;
     table.set("register_function", register_function(lua, loading)?)?;
-    let own = shared.clone();
-    table.set("is_stopped", lua.create_function(move |_, ()| Ok(own.is_stopped()))?)?;
+    table.set("is_stopped", lua.create_function(|_, ()| Ok(shared_state().is_stopped()))?)?;
     table.set("script_position", lua.create_function(|lua, ()| script_position(lua))?)?;
     Ok(table)
 }

@@ -4,6 +4,7 @@
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use super::native::{NativeArgs, NativeError, bad_argument, create_native, single_value, strict_number};
+use super::output::{self, Output};
 
 /// Maximum nesting depth for writing. Deeper tables are written as nil.
 const DEPTH_MAX: usize = 16;
@@ -17,7 +18,7 @@ const BAD_FORMAT: &str = "Bad data format in input.";
 
 pub fn create_library(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    table.set("pack", create_native(lua, |lua, args| single_value(lua, lua.create_string(pack(args)?)?))?)?;
+    table.set("pack", create_native(lua, |lua, args| single_value(lua, pack(lua, args)?))?)?;
     table.set("unpack", create_native(lua, |lua, args| unpack(lua, args, "unpack", 0, 0, false))?)?;
     let unpack_one = |lua: &Lua, args: &NativeArgs<'_>| {
         let offset = optional_integer(args, "unpack_one", 1)?;
@@ -36,69 +37,65 @@ fn optional_integer(args: &NativeArgs<'_>, function: &str, index: usize) -> Resu
     if matches!(args.get(index), None | Some(Value::Nil)) { Ok(0) } else { args.integer(function, index) }
 }
 
-fn pack(args: &NativeArgs<'_>) -> Result<Vec<u8>, NativeError> {
+fn pack(lua: &Lua, args: &NativeArgs<'_>) -> Result<Value, NativeError> {
     if args.len() == 0 {
         return Err("bad argument #0 to 'pack' (MessagePack pack needs input.)".into());
     }
-    let mut out = Vec::new();
-    for value in args.0 {
-        write_value(&mut out, value, 0)?;
-    }
-    Ok(out)
+    output::build_string(lua, |out| args.0.iter().try_for_each(|value| write_value(out, value, 0)))
 }
 
-fn write_value(out: &mut Vec<u8>, value: &Value, depth: usize) -> Result<(), NativeError> {
+fn write_value(out: &mut Output<'_>, value: &Value, depth: usize) -> Result<(), NativeError> {
     match value {
         Value::String(text) => {
             let text = text.as_bytes();
             write_header(out, text.len(), &[(0x1f, 0xa0)], &[0xd9, 0xda, 0xdb]);
-            out.extend_from_slice(&text);
+            out.push(&text);
         }
-        Value::Boolean(value) => out.push(if *value { 0xc3 } else { 0xc2 }),
+        Value::Boolean(value) => out.push(&[if *value { 0xc3 } else { 0xc2 }]),
         Value::Integer(number) => write_integer(out, *number),
         Value::Number(number) => write_number(out, *number),
-        Value::Table(_) if depth >= DEPTH_MAX => out.push(0xc0),
-        Value::Table(table) => write_table(out, table, depth)?,
-        _ => out.push(0xc0),
+        Value::Table(_) if depth >= DEPTH_MAX => out.push(&[0xc0]),
+        Value::Table(table) => out.add_value(value, depth, |out| write_table(out, table, depth))?,
+        _ => out.push(&[0xc0]),
     }
     Ok(())
 }
 
 /// Writes the header of a value with this number of bytes or elements. The length is in the first byte if it is small,
 /// otherwise in 1, 2 or 4 more bytes.
-fn write_header(out: &mut Vec<u8>, length: usize, short: &[(usize, u8)], long: &[u8; 3]) {
+fn write_header(out: &mut Output<'_>, length: usize, short: &[(usize, u8)], long: &[u8; 3]) {
     if let Some((_, prefix)) = short.iter().find(|(max, _)| length <= *max) {
-        out.push(prefix | length as u8);
+        out.push(&[prefix | length as u8]);
     } else if length <= 0xff && long[0] != 0 {
-        out.extend_from_slice(&[long[0], length as u8]);
+        out.push(&[long[0], length as u8]);
     } else if length <= 0xffff {
-        out.push(long[1]);
-        out.extend_from_slice(&(length as u16).to_be_bytes());
+        out.push(&[long[1]]);
+        out.push(&(length as u16).to_be_bytes());
     } else {
-        out.push(long[2]);
-        out.extend_from_slice(&(length as u32).to_be_bytes());
+        out.push(&[long[2]]);
+        out.push(&(length as u32).to_be_bytes());
     }
 }
 
-fn write_number(out: &mut Vec<u8>, number: f64) {
+fn write_number(out: &mut Output<'_>, number: f64) {
     let whole = number as i64;
     if whole as f64 == number && number < i64::MAX as f64 {
         return write_integer(out, whole);
     }
     let single = number as f32;
     if f64::from(single) == number {
-        out.push(0xca);
-        out.extend_from_slice(&single.to_be_bytes());
+        out.push(&[0xca]);
+        out.push(&single.to_be_bytes());
     } else {
-        out.push(0xcb);
-        out.extend_from_slice(&number.to_be_bytes());
+        out.push(&[0xcb]);
+        out.push(&number.to_be_bytes());
     }
 }
 
-fn write_integer(out: &mut Vec<u8>, number: i64) {
+fn write_integer(out: &mut Output<'_>, number: i64) {
     let mut put = |prefix: u8, bytes: &[u8]| {
-        out.push(prefix);
-        out.extend_from_slice(bytes);
+        out.push(&[prefix]);
+        out.push(bytes);
     };
     match number {
         -32..=0x7f => put(number as u8, &[]),
@@ -113,7 +110,7 @@ fn write_integer(out: &mut Vec<u8>, number: i64) {
     }
 }
 
-fn write_table(out: &mut Vec<u8>, table: &Table, depth: usize) -> Result<(), NativeError> {
+fn write_table(out: &mut Output<'_>, table: &Table, depth: usize) -> Result<(), NativeError> {
     // A table is an array if its keys are the numbers from 1 on without a gap.
     let (mut last, mut count, mut is_array) = (0, 0, true);
     for pair in table.pairs::<Value, Value>() {

@@ -90,6 +90,11 @@ impl NativeArgs<'_> {
         self.0.get(index)
     }
 
+    /// Returns the total length of the arguments that are strings. One string can be many arguments.
+    pub fn string_bytes(&self) -> usize {
+        self.0.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
+    }
+
     pub fn type_error(&self, function: &str, index: usize, expected: &str) -> NativeError {
         let got = type_name_of(self.get(index));
         bad_argument(function, index, &format!("{expected} expected, got {got}"))

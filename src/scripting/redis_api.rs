@@ -1,19 +1,21 @@
 //! The functions and constants of the table `redis` in scripts, except `call`, `pcall` and `register_function`.
 
-use std::rc::Rc;
-
 use mlua::{Function, Lua, Table, Value};
 
-use super::c_interface::SharedState;
+use super::c_interface::{SharedState, shared_state};
 use super::native::{
     NativeArgs, NativeError, NativeResult, as_bytes, create_native, error_table, no_values, single_value,
 };
+use super::output::check_room;
+use super::register_function::CurrentLibraryLoad;
 use crate::base::sha1;
 use crate::base::version::REDIS_VERSION;
 use crate::resp::Protocol;
 
 /// Names of the levels for redis.log, starting with level 0.
 const LOG_LEVELS: [&str; 4] = ["LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"];
+/// Memory that redis.log needs for each byte: the text is copied several times, and escaping makes it longer.
+const LOG_COPIES: usize = 16;
 /// Flags of redis.set_repl. They select if replicas receive the writes of a script.
 const REPLICATION_FLAGS: [(&str, i64); 5] =
     [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", REPLICA_FLAG), ("REPL_REPLICA", REPLICA_FLAG), ("REPL_ALL", 3)];
@@ -39,16 +41,15 @@ pub fn create_constants(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// Creates the helper functions of the table `redis`, such as `sha1hex` and `log`. They raise a Lua error on failure.
-pub fn create_natives(lua: &Lua, shared: &Rc<SharedState>) -> mlua::Result<Table> {
+pub fn create_natives(lua: &Lua, loading: &CurrentLibraryLoad) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.set("sha1hex", create_native(lua, |lua, args| single_value(lua, sha1hex(args)?))?)?;
-    table.set("log", create_native(lua, |_, args| log(args))?)?;
-    let own = shared.clone();
-    table.set("setresp", create_native(lua, move |_, args| set_protocol(&own, args))?)?;
-    let own = shared.clone();
-    table.set("set_repl", create_native(lua, move |_, args| set_replication(&own, args))?)?;
-    let own = shared.clone();
-    table.set("acl_check_cmd", create_native(lua, move |lua, args| single_value(lua, acl_check_cmd(&own, args)?))?)?;
+    let loading = loading.clone();
+    let is_silent = move || loading.borrow().as_ref().is_some_and(|load| load.is_repeated);
+    table.set("log", create_native(lua, move |lua, args| if is_silent() { no_values() } else { log(lua, args) })?)?;
+    table.set("setresp", create_native(lua, |_, args| set_protocol(&shared_state(), args))?)?;
+    table.set("set_repl", create_native(lua, |_, args| set_replication(&shared_state(), args))?)?;
+    table.set("acl_check_cmd", create_native(lua, |lua, args| single_value(lua, acl_check_cmd(lua, args)?))?)?;
     Ok(table)
 }
 
@@ -80,7 +81,7 @@ fn sha1hex(args: &NativeArgs<'_>) -> Result<String, NativeError> {
     }
 }
 
-fn log(args: &NativeArgs<'_>) -> NativeResult {
+fn log(lua: &Lua, args: &NativeArgs<'_>) -> NativeResult {
     if args.len() < 2 {
         return Err(NativeError::Redis("ERR redis.log() requires two arguments or more.".into()));
     }
@@ -90,6 +91,7 @@ fn log(args: &NativeArgs<'_>) -> NativeResult {
     if !(0.0..4.0).contains(&level) {
         return Err(NativeError::Redis("ERR Invalid debug level.".into()));
     }
+    check_room(lua, LOG_COPIES * args.string_bytes())?;
     let words: Vec<String> =
         args.0[1..].iter().filter_map(as_bytes).map(|word| String::from_utf8_lossy(&word).into_owned()).collect();
     let text = words.join(" ");
@@ -132,15 +134,16 @@ fn set_replication(shared: &SharedState, args: &NativeArgs<'_>) -> NativeResult 
     no_values()
 }
 
-fn acl_check_cmd(shared: &SharedState, args: &NativeArgs<'_>) -> Result<bool, NativeError> {
+fn acl_check_cmd(lua: &Lua, args: &NativeArgs<'_>) -> Result<bool, NativeError> {
     if args.0.is_empty() {
         return Err(NativeError::Redis("ERR Please specify at least one argument for this redis lib call".into()));
     }
+    check_room(lua, args.string_bytes())?;
     let words: Option<Vec<Vec<u8>>> = args.0.iter().map(as_bytes).collect();
     let words =
         words.ok_or(NativeError::Redis("ERR Lua redis lib command arguments must be strings or integers".into()))?;
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let allowed = shared.host.with(|host| host.may_call(&words));
+    let allowed = shared_state().host.with(|host| host.may_call(&words));
     let known = allowed.ok_or_else(|| outside_script_error("redis.acl_check_cmd"))?;
     known.ok_or_else(|| NativeError::Redis("ERR Invalid command passed to redis.acl_check_cmd()".into()))
 }

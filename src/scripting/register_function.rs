@@ -6,13 +6,25 @@ use std::rc::Rc;
 use mlua::{Function, Lua, Table, Value};
 
 use super::native::{NativeArgs, NativeError, as_bytes, create_native, no_values};
+use super::output::check_room;
 use crate::engine::script::flags::{self, ScriptFlags};
 use crate::engine::script::interface::RegisteredFunction;
 
 /// The functions that the library has registered so far.
-#[derive(Default)]
 pub struct LibraryLoad {
-    pub functions: Vec<(RegisteredFunction, Function)>,
+    pub functions: Vec<RegisteredFunction>,
+    /// The Lua functions by name. They are in a table, because mlua can hold only a few thousand references from Rust.
+    pub callbacks: Table,
+    /// True if another Lua state has loaded the library before. Its code then writes nothing to the server log.
+    pub is_repeated: bool,
+    /// Memory of `functions` in bytes.
+    bytes: usize,
+}
+
+impl LibraryLoad {
+    pub fn new(lua: &Lua, is_repeated: bool) -> mlua::Result<LibraryLoad> {
+        Ok(LibraryLoad { functions: Vec::new(), callbacks: lua.create_table()?, is_repeated, bytes: 0 })
+    }
 }
 
 pub type CurrentLibraryLoad = Rc<RefCell<Option<LibraryLoad>>>;
@@ -23,7 +35,7 @@ fn redis_error(text: &str) -> NativeError {
 
 pub fn register_function(lua: &Lua, loading: &CurrentLibraryLoad) -> mlua::Result<Function> {
     let loading = loading.clone();
-    create_native(lua, move |_, args| {
+    create_native(lua, move |lua, args| {
         let mut loading = loading.borrow_mut();
         let Some(loading) = &mut *loading else {
             return Err(redis_error("redis.register_function can only be called on FUNCTION LOAD command"));
@@ -36,10 +48,14 @@ pub fn register_function(lua: &Lua, loading: &CurrentLibraryLoad) -> mlua::Resul
         if !flags::is_valid_name(registered.name.as_bytes()) {
             return Err(NativeError::Redis(flags::INVALID_LIBRARY_NAME.into()));
         }
-        if loading.functions.iter().any(|(registered_before, _)| registered_before.name == registered.name) {
+        if !loading.callbacks.raw_get::<Value>(&*registered.name)?.is_nil() {
             return Err(redis_error("Function already exists in the library"));
         }
-        loading.functions.push((registered, callback));
+        loading.bytes +=
+            size_of_val(&registered) + registered.name.len() + registered.description.as_ref().map_or(0, Vec::len);
+        check_room(lua, loading.bytes)?;
+        loading.callbacks.raw_set(&*registered.name, callback)?;
+        loading.functions.push(registered);
         no_values()
     })
 }

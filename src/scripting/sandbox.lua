@@ -359,9 +359,8 @@ local function store_script(id, script)
     scripts[id] = script
 end
 
-local function store_function(id, name, callback)
-    libraries[id] = libraries[id] or {}
-    libraries[id][name] = callback
+local function store_library(id, callbacks)
+    libraries[id] = callbacks
 end
 
 local function remove_code(id)
@@ -377,4 +376,4 @@ local function load_library(code)
 end
 
 return eval_proxy, { scripts, libraries, eval_globals, describe_error },
-    store_script, store_function, remove_code, load_library
+    store_script, store_library, remove_code, load_library

@@ -1,13 +1,18 @@
 //! Converts the result of a script to a reply. A table with a field `err`, `ok`, `double`, `big_number`,
 //! `verbatim_string`, `map` or `set` becomes a reply of this type.
 
-use mlua::{Table, Value};
+use mlua::{Lua, Table, Value};
 
-use super::native::strict_number;
+use super::native::{NativeError, strict_number};
+use super::output::{self, Output};
 use crate::resp::{Protocol, ReplyWriter};
 
 /// Maximum nesting depth of a reply. Each level uses stack space of the thread.
 const DEPTH_MAX: usize = 1000;
+/// Estimated size of a number in a reply, or of the header of another value.
+const HEADER_BYTES: usize = 16;
+
+type ReplyOutput<'o, 'r> = Output<'o, ReplyWriter<'r>>;
 
 /// If `value` is an error table, returns its text and a flag. The flag is true if the error statistics already include
 /// this error.
@@ -31,66 +36,123 @@ fn to_integer(number: f64) -> i64 {
     if (-END..END).contains(&number) { number as i64 } else { i64::MIN }
 }
 
-/// Writes a value as a reply. `protocol` is the protocol that the script selected with redis.setresp.
-pub fn write_reply(reply: &mut ReplyWriter<'_>, value: &Value, protocol: Protocol) {
-    write_value(reply, value, protocol, 0);
+/// Writes a value as a reply. `protocol` is the protocol that the script selected with redis.setresp. If the reply is
+/// too large, writes nothing and fails.
+pub fn write_reply(
+    lua: &Lua,
+    reply: &mut ReplyWriter<'_>,
+    value: &Value,
+    protocol: Protocol,
+) -> Result<(), NativeError> {
+    let start = reply.len();
+    let written =
+        output::build(lua, reply, |reply, _| reply.truncate(start), |out| write_value(out, value, protocol, 0));
+    written.inspect_err(|_| reply.truncate(start))
 }
 
-fn write_value(reply: &mut ReplyWriter<'_>, value: &Value, protocol: Protocol, depth: usize) {
-    if depth > DEPTH_MAX {
-        return reply.error_text("ERR reached lua stack limit");
-    }
+fn write_value(
+    out: &mut ReplyOutput<'_, '_>,
+    value: &Value,
+    protocol: Protocol,
+    depth: usize,
+) -> Result<(), NativeError> {
     match value {
-        Value::String(text) => reply.bulk(&text.as_bytes()),
-        Value::Integer(number) => reply.integer(*number),
-        Value::Number(number) => reply.integer(to_integer(*number)),
-        Value::Boolean(value) if protocol == Protocol::Resp3 => reply.boolean(*value),
-        Value::Boolean(true) => reply.integer(1),
-        Value::Table(table) => write_table(reply, table, protocol, depth),
-        _ => reply.null(),
+        _ if depth > DEPTH_MAX => out.add(2 * HEADER_BYTES, |reply| reply.error_text("ERR reached lua stack limit")),
+        Value::Table(table) => return out.add_value(value, depth, |out| write_table(out, table, protocol, depth)),
+        _ => write_scalar(out, value, protocol),
+    }
+    Ok(())
+}
+
+fn write_scalar(out: &mut ReplyOutput<'_, '_>, value: &Value, protocol: Protocol) {
+    match value {
+        Value::String(text) => {
+            let text = text.as_bytes();
+            out.add(HEADER_BYTES + text.len(), |reply| reply.bulk(&text));
+        }
+        Value::Integer(number) => out.add(HEADER_BYTES, |reply| reply.integer(*number)),
+        Value::Number(number) => out.add(HEADER_BYTES, |reply| reply.integer(to_integer(*number))),
+        Value::Boolean(value) if protocol == Protocol::Resp3 => out.add(HEADER_BYTES, |reply| reply.boolean(*value)),
+        Value::Boolean(true) => out.add(HEADER_BYTES, |reply| reply.integer(1)),
+        _ => out.add(HEADER_BYTES, |reply| reply.null()),
     }
 }
 
-fn write_table(reply: &mut ReplyWriter<'_>, table: &Table, protocol: Protocol, depth: usize) {
+/// The values that follow the header of a reply.
+enum Nested {
+    Nothing,
+    Elements,
+    Keys(Table),
+    Pairs(Table),
+}
+
+/// This function is recursive, so it leaves all other work to `write_header`. That keeps its stack frame small.
+fn write_table(
+    out: &mut ReplyOutput<'_, '_>,
+    table: &Table,
+    protocol: Protocol,
+    depth: usize,
+) -> Result<(), NativeError> {
+    let nested = write_header(out, table);
+    match &nested {
+        Nested::Nothing => {}
+        Nested::Elements => {
+            for element in elements(table) {
+                write_value(out, &element, protocol, depth + 1)?;
+            }
+        }
+        Nested::Keys(table) | Nested::Pairs(table) => {
+            for (key, value) in members(table) {
+                write_value(out, &key, protocol, depth + 1)?;
+                if matches!(nested, Nested::Pairs(_)) {
+                    write_value(out, &value, protocol, depth + 1)?;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes the reply for a table, up to its nested values.
+#[inline(never)]
+fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table) -> Nested {
     // Raw access can only fail if memory runs out.
     let field = |name: &str| table.raw_get::<Value>(name).unwrap_or(Value::Nil);
-    if let Some((text, _)) = as_error(&Value::Table(table.clone())) {
-        return reply.error_bytes(&text);
-    }
-    if let Value::String(text) = field("ok") {
-        let text = String::from_utf8_lossy(&text.as_bytes()).replace(['\r', '\n'], " ");
-        return reply.simple(&text);
-    }
-    if let Some(number) = strict_number(&field("double")) {
-        return reply.double(number);
-    }
-    if let Value::String(text) = field("big_number") {
-        let text = String::from_utf8_lossy(&text.as_bytes()).replace(['\r', '\n'], " ");
-        return reply.big_number(&text);
-    }
-    if let Value::Table(verbatim) = field("verbatim_string")
-        && let (Some(format), Some(text)) = (text_field(&verbatim, "format"), text_field(&verbatim, "string"))
+    if let Value::String(text) = field("err") {
+        let text = text.as_bytes();
+        out.add(HEADER_BYTES + text.len(), |reply| reply.error_bytes(&text));
+    } else if let Value::String(text) = field("ok") {
+        write_line(out, &text.as_bytes(), ReplyWriter::simple);
+    } else if let Some(number) = strict_number(&field("double")) {
+        out.add(2 * HEADER_BYTES, |reply| reply.double(number));
+    } else if let Value::String(text) = field("big_number") {
+        write_line(out, &text.as_bytes(), ReplyWriter::big_number);
+    } else if let Value::Table(verbatim) = field("verbatim_string")
+        && let (Ok(Value::String(format)), Ok(Value::String(text))) =
+            (verbatim.raw_get("format"), verbatim.raw_get("string"))
     {
         // The protocol has exactly three bytes for the format.
         let to_ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '?' };
-        let format: String = format.iter().chain(b"   ").take(3).map(to_ascii).collect();
-        return reply.verbatim(&format, text);
+        let format: String = format.as_bytes().iter().chain(b"   ").take(3).map(to_ascii).collect();
+        let text = text.as_bytes();
+        out.add(HEADER_BYTES + text.len(), |reply| reply.verbatim(&format, &*text));
+    } else if let Value::Table(map) = field("map") {
+        out.add(HEADER_BYTES, |reply| reply.map(members(&map).count()));
+        return Nested::Pairs(map);
+    } else if let Value::Table(set) = field("set") {
+        out.add(HEADER_BYTES, |reply| reply.set(members(&set).count()));
+        return Nested::Keys(set);
+    } else {
+        out.add(HEADER_BYTES, |reply| reply.array(elements(table).count()));
+        return Nested::Elements;
     }
-    if let Value::Table(map) = field("map") {
-        reply.map(members(&map).count());
-        for (key, value) in members(&map) {
-            write_value(reply, &key, protocol, depth + 1);
-            write_value(reply, &value, protocol, depth + 1);
-        }
-        return;
-    }
-    if let Value::Table(set) = field("set") {
-        reply.set(members(&set).count());
-        members(&set).for_each(|(member, _)| write_value(reply, &member, protocol, depth + 1));
-        return;
-    }
-    reply.array(elements(table).count());
-    elements(table).for_each(|value| write_value(reply, &value, protocol, depth + 1));
+    Nested::Nothing
+}
+
+/// Writes a reply of one line. Line ends become spaces, and each invalid byte becomes a character of three bytes.
+fn write_line<'r>(out: &mut ReplyOutput<'_, 'r>, text: &[u8], write: fn(&mut ReplyWriter<'r>, &str)) {
+    let bytes_max = if text.is_ascii() { text.len() } else { 3 * text.len() };
+    out.add(HEADER_BYTES + bytes_max, |reply| write(reply, &String::from_utf8_lossy(text).replace(['\r', '\n'], " ")));
 }
 
 /// Iterates over the keys and values of a table. The order stays the same until the table changes.

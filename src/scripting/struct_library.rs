@@ -16,6 +16,7 @@
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use super::native::{NativeArgs, NativeError, as_number, bad_argument, create_native, single_value};
+use super::output::{self, Output};
 
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_DEFAULT: usize = 8;
@@ -100,11 +101,11 @@ impl<'f> StructFormat<'f> {
         Ok(())
     }
 
-    fn write_number(&self, out: &mut Vec<u8>, little_endian: &[u8]) {
+    fn write_number(&self, out: &mut Output<'_>, little_endian: &[u8]) {
         if self.big_endian {
-            out.extend(little_endian.iter().rev());
+            out.add(little_endian.len(), |bytes| bytes.extend(little_endian.iter().rev()));
         } else {
-            out.extend_from_slice(little_endian);
+            out.push(little_endian);
         }
     }
 
@@ -123,20 +124,23 @@ impl<'f> StructFormat<'f> {
 
 pub fn create_library(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    table.set("pack", create_native(lua, |lua, args| single_value(lua, lua.create_string(pack(args)?)?))?)?;
+    table.set(
+        "pack",
+        create_native(lua, |lua, args| single_value(lua, output::build_string(lua, |out| pack(out, args))?))?,
+    )?;
     table.set("unpack", create_native(lua, unpack)?)?;
     table.set("size", create_native(lua, |lua, args| single_value(lua, size(args)? as f64))?)?;
     Ok(table)
 }
 
-fn pack(args: &NativeArgs<'_>) -> Result<Vec<u8>, NativeError> {
+fn pack(out: &mut Output<'_>, args: &NativeArgs<'_>) -> Result<(), NativeError> {
     let text = args.bytes("pack", 0)?;
     let mut format = StructFormat::new(&text);
-    let (mut out, mut argument) = (Vec::new(), 1);
+    let mut argument = 1;
     while let Some(option) = format.next() {
         let size = format.size(option)?;
         let padding = format.padding(out.len(), option, size);
-        out.resize(out.len() + padding, 0);
+        out.add(padding, |bytes| bytes.resize(bytes.len() + padding, 0));
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
                 let number = args.number("pack", argument)?;
@@ -144,31 +148,38 @@ fn pack(args: &NativeArgs<'_>) -> Result<Vec<u8>, NativeError> {
                 let value = if number < 0.0 { number as i64 as u64 } else { number as u64 };
                 let mut bytes = [0; INTEGER_BYTES_MAX];
                 bytes[..8].copy_from_slice(&value.to_le_bytes());
-                format.write_number(&mut out, &bytes[..size]);
+                format.write_number(out, &bytes[..size]);
             }
-            b'x' => out.push(0),
+            b'x' => out.push(&[0]),
             b'f' => {
-                format.write_number(&mut out, &(args.number("pack", argument)? as f32).to_le_bytes());
+                format.write_number(out, &(args.number("pack", argument)? as f32).to_le_bytes());
                 argument += 1;
             }
             b'd' => {
-                format.write_number(&mut out, &args.number("pack", argument)?.to_le_bytes());
+                format.write_number(out, &args.number("pack", argument)?.to_le_bytes());
                 argument += 1;
             }
             b'c' | b's' => {
-                let bytes = args.bytes("pack", argument)?;
+                let (borrowed, converted);
+                let bytes: &[u8] = if let Some(Value::String(text)) = args.get(argument) {
+                    borrowed = text.as_bytes();
+                    &borrowed
+                } else {
+                    converted = args.bytes("pack", argument)?;
+                    &converted
+                };
                 argument += 1;
                 let count = if size == 0 { bytes.len() } else { size };
                 let text = bytes.get(..count).ok_or_else(|| bad_argument("pack", argument, "string too short"))?;
-                out.extend_from_slice(text);
+                out.push(text);
                 if option == b's' {
-                    out.push(0);
+                    out.push(&[0]);
                 }
             }
             _ => format.apply_option(option, "pack")?,
         }
     }
-    Ok(out)
+    Ok(())
 }
 
 fn unpack(lua: &Lua, args: &NativeArgs<'_>) -> Result<MultiValue, NativeError> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::LuaEngine;
 use super::c_interface::RunTarget;
 use super::lua_state::LuaState;
-use crate::engine::script::{KeyScope, Script};
+use crate::engine::script::Script;
+use crate::execution::registry;
 use crate::execution::testing::TestServer;
 
 fn server() -> TestServer {
@@ -20,10 +21,6 @@ fn eval(server: &mut TestServer, script: &str, keys: &[&str], args: &[&str]) -> 
     let words = ["EVAL", script, &count].into_iter().chain(keys.iter().copied()).chain(args.iter().copied());
     let words: Vec<&[u8]> = words.map(str::as_bytes).collect();
     String::from_utf8_lossy(&server.call(&words)).into_owned()
-}
-
-fn learned_scope(server: &TestServer, script: &str) -> KeyScope {
-    server.engine.scripting.cache.get(crate::base::sha1::hex(script.as_bytes()).as_bytes()).unwrap().key_scope.get()
 }
 
 #[test]
@@ -217,37 +214,24 @@ fn scripts_compare_and_set() {
 }
 
 #[test]
-fn scripts_with_undeclared_keys_are_recognized() {
+fn scripts_with_undeclared_keys_run_once() {
     let mut server = server();
-    let declared = "return redis.call('incr', KEYS[1])";
-    eval(&mut server, declared, &["a"], &[]);
-    assert_eq!(learned_scope(&server, declared), KeyScope::DeclaredKeys);
-    let pure = "return 1 + 1";
-    eval(&mut server, pure, &[], &[]);
-    assert_eq!(learned_scope(&server, pure), KeyScope::DeclaredKeys);
-    let beyond = "return redis.call('incr', 'elsewhere')";
-    assert_eq!(eval(&mut server, beyond, &["a"], &[]), ":1\r\n");
-    assert_eq!(learned_scope(&server, beyond), KeyScope::AllSlots);
-    // This script first uses only declared keys. Later it uses an undeclared key before its first write. The server
-    // then restarts it with all slots locked, and the script sees no error.
-    let varying = "local key = ARGV[1]; local ok, value = pcall(redis.call, 'incr', key); return value";
-    assert_eq!(eval(&mut server, varying, &["a"], &["a"]), ":2\r\n");
-    assert_eq!(learned_scope(&server, varying), KeyScope::DeclaredKeys);
-    assert_eq!(eval(&mut server, varying, &["a"], &["elsewhere"]), ":2\r\n");
-    assert_eq!(learned_scope(&server, varying), KeyScope::AllSlots);
-    // After a write, a script cannot restart. It waits for the slot of the undeclared key and continues.
-    let late = "redis.call('incr', KEYS[1]); if ARGV[1] then redis.call('incr', ARGV[1]) end; return 1";
-    assert_eq!(eval(&mut server, late, &["a"], &[]), ":1\r\n");
-    assert_eq!(learned_scope(&server, late), KeyScope::DeclaredKeys);
-    assert_eq!(eval(&mut server, late, &["a"], &["elsewhere"]), ":1\r\n");
-    assert_eq!(learned_scope(&server, late), KeyScope::AllSlots);
-    assert_eq!(server.run("MGET a elsewhere"), "*2\r\n$1\r\n4\r\n$1\r\n3\r\n");
+    let script = "redis.call('get', KEYS[1]); redis.call('incr', ARGV[1]); redis.call('incr', KEYS[1]); return 1";
+    for other in ["a", "elsewhere", "a"] {
+        assert_eq!(eval(&mut server, script, &["a"], &[other]), ":1\r\n");
+    }
+    assert_eq!(server.run("MGET a elsewhere"), "*2\r\n$1\r\n5\r\n$1\r\n1\r\n");
+    let get = server.engine.statistics.workers[0].commands
+        [registry::all().iter().position(|row| row.full_name == "get").unwrap()]
+    .calls
+    .get();
+    assert_eq!(get, 3);
     // Commands on the whole keyspace, and transactions.
     assert_eq!(eval(&mut server, "return redis.call('dbsize')", &[], &[]), ":2\r\n");
     server.expect(&[
         ("MULTI", "+OK\r\n"),
         ("EVAL \"return redis.call('get','elsewhere')\" 0", "+QUEUED\r\n"),
-        ("EXEC", "*1\r\n$1\r\n3\r\n"),
+        ("EXEC", "*1\r\n$1\r\n1\r\n"),
     ]);
 }
 
@@ -324,10 +308,10 @@ fn string_functions_cannot_exhaust_stack_or_memory() {
 
 #[test]
 fn a_state_without_memory_fails_one_run_only() {
-    let state = LuaState::new(false).unwrap();
+    let state = LuaState::new(false, Arc::default()).unwrap();
     state.lua.set_memory_limit(16 << 20).unwrap();
     let run = |code: &str| {
-        let script = Arc::new(Script::new(code.as_bytes()).unwrap());
+        let script = Arc::new(Script::new(&LuaEngine::new(false), code.as_bytes()).unwrap());
         state.compile(&script).unwrap();
         let (succeeded, value) = state.refs.run(&state.lua, RunTarget::Script(script.id), &[], &[]).unwrap();
         (succeeded, value.to_string().unwrap())
@@ -408,4 +392,89 @@ fn a_rejected_library_changes_no_other_library() {
         ("FCALL f 0", "$1\r\nF\r\n"),
         ("FCALL i 0", "-ERR Function not found\r\n"),
     ]);
+}
+
+#[test]
+fn scripts_of_eval_are_evicted_and_loaded_scripts_stay() {
+    let mut server = server();
+    let exists = |server: &TestServer, body: &str| {
+        server.engine.scripting.cache.get(crate::base::sha1::hex(body.as_bytes()).as_bytes()).is_some()
+    };
+    let (loaded, loaded_later, frequent, rare) = ("return 'a'", "return 'b'", "return 'c'", "return 'd'");
+    for body in [loaded_later, frequent, rare] {
+        eval(&mut server, body, &[], &[]);
+    }
+    for body in [loaded, loaded_later] {
+        server.call(&[b"SCRIPT", b"LOAD", body.as_bytes()]);
+    }
+    for number in 0..600 {
+        assert_eq!(eval(&mut server, &format!("return {number}"), &[], &[]), format!(":{number}\r\n"));
+        eval(&mut server, frequent, &[], &[]);
+    }
+    let bodies = [loaded, loaded_later, frequent, rare, "return 100", "return 101"];
+    assert_eq!(bodies.map(|body| exists(&server, body)), [true, true, true, false, false, true]);
+    assert_eq!(server.engine.scripting.cache.size().0, 502);
+    assert!(server.run(&format!("EVALSHA {} 0", crate::base::sha1::hex(rare.as_bytes()))).starts_with("-NOSCRIPT"));
+    // Large scripts are limited by their size, also in the Lua state.
+    for number in 0..60 {
+        eval(&mut server, &format!("return #'{}{number}'", "x".repeat(400_000)), &[], &[]);
+    }
+    let lua_bytes = server.engine.scripting.interpreter.get().unwrap().memory_bytes().1;
+    assert!(server.engine.scripting.cache.size().1 < 5 << 20 && lua_bytes < 8 << 20, "{lua_bytes}");
+    assert!(exists(&server, loaded));
+}
+
+#[test]
+fn a_library_can_have_more_functions_than_mlua_has_references() {
+    let server = server();
+    let code = "#!lua name=many\nfor i = 1, 9000 do redis.register_function('f' .. i, function() return i end) end";
+    // Without a time limit, because the machine may be busy.
+    crate::persistence::functions::load_library(&server.engine, code.as_bytes()).unwrap();
+    { server }.expect(&[("FCALL f1 0", ":1\r\n"), ("FCALL f9000 0", ":9000\r\n")]);
+}
+
+#[test]
+fn outputs_above_the_memory_limit_are_errors() {
+    let mut server = server();
+    let repeated = "local t = {string.rep('x', 2^20)} for i = 1, 14 do t = {t, t} end ";
+    let many = "local s, t = string.rep('x', 2^22), {} for i = 1, 4000 do t[i] = s end ";
+    for (setup, call) in [
+        (repeated, "return cjson.encode(t)"),
+        (repeated, "return cmsgpack.pack(t)"),
+        (repeated, "return t"),
+        (repeated, "return {map = {[t] = t}}"),
+        (repeated, "return {set = {[t] = true}}"),
+        ("local t = {string.rep('x', 100)} for i = 1, 60 do t = {a = t, b = t} end ", "return cjson.encode(t)"),
+        ("local t = {string.rep('x', 100)} for i = 2, 9 do t[i] = t end ", "return cmsgpack.pack(t)"),
+        ("local t = {} t[1], t[2] = t, t ", "return t"),
+        ("cjson.encode_sparse_array(false, 0, 0) ", "return cjson.encode({[2^40] = 1})"),
+        ("cjson.encode_sparse_array(false, 0, 0) ", "return cjson.encode({[2^80] = 1, [2^90] = 1})"),
+        (many, "return cjson.encode(t)"),
+        (many, "return cmsgpack.pack(unpack(t))"),
+        (many, "return struct.pack(string.rep('c0', 4000), unpack(t))"),
+        (many, "for i = 1, 4000 do t[i] = {ok = s} end return t"),
+        (many, "for i = 1, 4000 do t[i] = {err = s} end return t"),
+        (many, "redis.log(redis.LOG_DEBUG, unpack(t))"),
+        (many, "redis.acl_check_cmd('del', unpack(t))"),
+        (many, "redis.call('rpush', 'list', unpack(t))"),
+    ] {
+        let reply = eval(&mut server, &format!("{setup}{call}"), &[], &[]);
+        assert!(reply.starts_with("-ERR") && reply.contains(super::output::TOO_LARGE), "{call}: {reply:.200}");
+    }
+}
+
+#[test]
+fn outputs_that_are_measured_first_are_complete() {
+    let mut server = server();
+    let setup = "local s = string.rep('x', 2^20) local row = {s, 1} local t = {row, row, row, row, row, row} ";
+    let row = format!("*2\r\n$1048576\r\n{}\r\n:1\r\n", "x".repeat(1 << 20));
+    assert!(eval(&mut server, &format!("{setup} return t"), &[], &[]) == format!("*6\r\n{}", row.repeat(6)));
+    for check in [
+        "cjson.encode(t) == '[' .. string.rep('[\"' .. s .. '\",1],', 6):sub(1, -2) .. ']'",
+        "cmsgpack.unpack(cmsgpack.pack(t))[6][1] == s",
+        "struct.pack('!4bc0c0c0c0c0i', 0, s, s, s, s, s, 0) == '\\0' .. s:rep(5) .. string.rep('\\0', 7)",
+        "cjson.encode({[2] = 'a\\1', [5] = 1}) == '[null,\"a\\\\u0001\",null,null,1]'",
+    ] {
+        assert_eq!(eval(&mut server, &format!("{setup} return {check}"), &[], &[]), ":1\r\n", "{check}");
+    }
 }

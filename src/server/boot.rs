@@ -122,8 +122,10 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::from_entropy()));
     acl_check::load_users(&engine)?;
+    let lookup = Arc::new(lookup);
+    let lua = LuaEngine::with_lookup(config.lua_enable_deprecated_api, lookup.clone());
     // This cannot fail, because it is set only once.
-    let _ = engine.scripting.interpreter.set(Box::new(LuaEngine::new(config.lua_enable_deprecated_api)));
+    let _ = engine.scripting.interpreter.set(Box::new(lua));
     if let Some((host, port)) = config.replicaof.clone() {
         let _exclusive_guard = engine.global_lock.lock_exclusive();
         engine.become_replica_of(PrimaryAddress { host, port });
@@ -133,7 +135,6 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     engine.persistence.begin_loading(0);
     let directory = std::env::current_dir().map_err(|error| format!("Can't find the working directory: {error}"))?;
     let cpus = parse_cpu_list(&config.server_cpulist).unwrap_or_default();
-    let lookup = Arc::new(lookup);
     let mut handles = Vec::new();
     for index in 0..workers {
         let cpu = (!cpus.is_empty()).then(|| cpus[index % cpus.len()]);

@@ -75,8 +75,6 @@ fn a_long_command_delays_only_clients_of_its_slots() {
         let server = Server::start_with(&["--io-threads", "2", "--busy-reply-threshold", "0"]);
         let mut clients: Vec<_> = (0..9).map(|_| server.client()).collect();
         assert_eq!(clients[0].run("SET {locked} 0"), Reply::ok());
-        // The first run of a script may need all slots. After it, the server knows that the script uses only its key.
-        assert_eq!(clients[0].command(&["EVAL", LONG_SCRIPT, "1", "{locked}", "0"]), Reply::bulk("0"));
         let (long, others) = clients.split_first_mut().unwrap();
         let (waiting, unaffected) = others.split_at_mut(4);
         // The script runs until the process has used one second of CPU time.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::base::number::parse_i64;
-use crate::engine::script::{Runnable, Script};
-use crate::execution::scripts::{self, ScriptRef, script_engine, script_ref};
+use crate::engine::script::{Retention, Runnable, Script};
+use crate::execution::scripts::{self, ScriptRef, compile_script, script_ref};
 use crate::execution::{CommandResult, Cx, statistics};
 use crate::resp::ReplyError;
 
@@ -13,8 +13,7 @@ const SHA_DIGITS: usize = 40;
 
 /// EVAL script numkeys [key ...] [arg ...], EVALSHA sha1 ..., FCALL function ..., and the read-only variants.
 pub fn run(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let is_first_attempt = !std::mem::take(&mut cx.session.is_script_restart);
-    if is_first_attempt && cx.engine().clients.has_monitors() && !cx.session.in_script {
+    if cx.engine().clients.has_monitors() && !cx.session.in_script {
         // Monitors must receive this command before the commands of the script.
         statistics::feed_monitors(cx.engine(), cx.session, args);
     }
@@ -48,29 +47,24 @@ fn parse_key_count(args: &[&[u8]], parse_error: ReplyError) -> Result<usize, Rep
 
 /// Returns the script or function that the command runs. Registers the script if EVAL uses it for the first time.
 fn find_or_register(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<Runnable, ReplyError> {
-    let found = cx.script.take().or_else(|| scripts::find(cx.worker, cx.command, args));
+    // A single call must run the script for which it has taken its locks.
+    let found = if cx.in_exec { scripts::find(cx.worker, cx.command, args) } else { cx.script.take() };
+    let register = |script| Runnable::Script(register_script(cx, script, Retention::Evictable));
     match (found, script_ref(cx.command)) {
-        (Some(found), _) => Ok(found),
-        (None, ScriptRef::Body) => register_script(cx, args[1]).map(Runnable::Script),
+        (Some(Runnable::Script(script)), _) if script.is_new() => Ok(register(script)),
+        (Some(found), _) => {
+            if let Runnable::Script(script) = &found {
+                cx.engine().scripting.cache.mark_used(script);
+            }
+            Ok(found)
+        }
+        (None, ScriptRef::Body) => compile_script(cx, args[1]).map(register),
         (None, ScriptRef::Sha) => Err(NO_SCRIPT),
         (None, ScriptRef::Function) => Err(ReplyError::new("ERR Function not found")),
     }
 }
 
-/// Returns the script with this body. Compiles and registers it if it is new.
-pub fn register_script(cx: &Cx<'_>, body: &[u8]) -> Result<Arc<Script>, ReplyError> {
-    let (engine, text) = (cx.engine(), |text: String| ReplyError::Bytes(text.into_bytes()));
-    let script = Arc::new(Script::new(body).map_err(text)?);
-    let script = match engine.scripting.cache.get(script.sha.as_bytes()) {
-        Some(known) => known,
-        None => {
-            let compiled = script_engine(cx)?.compile(&script);
-            compiled.map_err(|said| {
-                ReplyError::Bytes([&b"ERR Error compiling script (new function): "[..], &said].concat())
-            })?;
-            engine.scripting.cache.add(script)
-        }
-    };
-    cx.worker.script_cache.borrow_mut().add(engine.keyspace.hasher(), &script);
-    Ok(script)
+/// Registers a script. If another worker was first, returns the script of that worker.
+pub fn register_script(cx: &Cx<'_>, script: Arc<Script>, retention: Retention) -> Arc<Script> {
+    cx.engine().scripting.cache.add(script, retention, &cx.engine().statistics.totals.evicted_scripts)
 }

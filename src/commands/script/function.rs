@@ -5,7 +5,7 @@ use crate::base::glob;
 use crate::commands::command::write_help;
 use crate::engine::script::flags;
 use crate::engine::script::library::{Libraries, LibrarySet};
-use crate::engine::script::{Function, Library};
+use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::script_engine;
 use crate::rdb::libraries::{self, LibrariesError};
@@ -27,6 +27,7 @@ fn change_libraries<R>(
     work: impl FnOnce(&Libraries) -> Result<R, String>,
 ) -> Result<R, ReplyError> {
     let result = work(&cx.engine().scripting.libraries).map_err(to_reply_error)?;
+    script_engine(cx)?.after_removal(CodeKind::Library);
     cx.worker.stats.dirty.add(1);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
     Ok(result)

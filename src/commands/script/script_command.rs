@@ -1,13 +1,18 @@
 //! Handlers of SCRIPT, which manages the cached scripts.
 
 use super::eval::register_script;
+use crate::base::sha1;
 use crate::commands::command::write_help;
+use crate::engine::script::{CodeKind, Retention};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::scripts::{compile_script, script_engine};
 use crate::resp::ReplyError;
 
 /// SCRIPT LOAD script
 pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let script = register_script(cx, args[2])?;
+    let known = cx.engine().scripting.cache.get(sha1::hex(args[2]).as_bytes());
+    let script = known.map_or_else(|| compile_script(cx, args[2]), Ok)?;
+    let script = register_script(cx, script, Retention::UntilFlush);
     cx.reply.bulk_text(&script.sha);
     Ok(())
 }
@@ -28,6 +33,7 @@ pub fn flush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::new("ERR SCRIPT FLUSH only support SYNC|ASYNC option"));
     }
     cx.engine().scripting.cache.flush();
+    script_engine(cx)?.after_removal(CodeKind::Script);
     cx.reply.ok();
     Ok(())
 }

@@ -7,14 +7,12 @@
 //! command runs.
 
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
 
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::lock_timeout::LockTimeout;
-use crate::engine::script::LockExtension;
-use crate::engine::script::lock_extension::ExtensionGuard;
+use crate::engine::script::{SerialGuard, SerialLock};
 use crate::store::entry_table::EntryPosition;
 use crate::store::{DbIndex, Keyspace, SlotData, SlotGuard, SlotState};
 
@@ -38,8 +36,8 @@ pub struct LockedSlots<'a> {
     guards: SlotGuards<'a>,
     /// True if there were observers when the slots were locked.
     has_observers: bool,
-    /// Permission to wait for further slots while the command holds other slots.
-    extension_guard: Option<ExtensionGuard<'a>>,
+    /// Allows the command to wait for further slots while it holds other slots.
+    serial_guard: Option<SerialGuard<'a>>,
     /// True if a scan of all slots waits for each locked slot. If false, the scan gives up after a short timeout.
     pub waits_for_locks: bool,
     /// True if a scan has skipped a slot. Then its result is incomplete, and the command must run again.
@@ -53,7 +51,7 @@ impl<'a> LockedSlots<'a> {
             keyspace,
             guards: SlotGuards::Nothing,
             has_observers: false,
-            extension_guard: None,
+            serial_guard: None,
             waits_for_locks: true,
             skipped_busy_slot: false,
         }
@@ -88,18 +86,19 @@ impl<'a> LockedSlots<'a> {
         Ok(())
     }
 
-    /// Gets the permission to wait for further slots. Returns false if another command keeps the permission for longer
-    /// than `timeout`.
-    pub fn acquire_extension(&mut self, extension: &'a LockExtension, timeout: Duration) -> bool {
-        if self.extension_guard.is_none() {
-            self.extension_guard = extension.acquire(timeout);
-        }
-        self.extension_guard.is_some()
+    /// Takes the serial lock. Returns false if another command holds it and `keep_waiting` returns false.
+    pub fn lock_serial(&mut self, lock: &'a SerialLock, keep_waiting: impl FnMut() -> bool) -> bool {
+        debug_assert!(!self.has_any_locked(), "the serial lock comes before all slots");
+        self.serial_guard = lock.try_lock_while(keep_waiting);
+        self.serial_guard.is_some()
+    }
+
+    pub fn has_serial_lock(&self) -> bool {
+        self.serial_guard.is_some()
     }
 
     /// Locks one more slot. Returns false if the slot is busy and `keep_waiting` returns false. To wait without a time
-    /// limit, the caller must first succeed with [`LockedSlots::acquire_extension`]. Otherwise two commands could
-    /// deadlock.
+    /// limit, the caller must hold the serial lock. Otherwise two commands could deadlock.
     pub fn lock_extra_slot(&mut self, id: SlotId, keep_waiting: impl FnMut() -> bool) -> bool {
         if self.is_locked(id) {
             return true;
@@ -142,7 +141,7 @@ impl<'a> LockedSlots<'a> {
 
     pub fn unlock_all(&mut self) {
         self.guards = SlotGuards::Nothing;
-        self.extension_guard = None;
+        self.serial_guard = None;
     }
 
     // ---- which slots are locked -----------------------------------------------------------------------------------

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use super::registry::{Script, Scripts};
 use crate::base::hash::KeyHasher;
+use crate::base::sha1;
 
-/// If the cache reaches this size, it is emptied. Otherwise clients that send a new script with each call could fill
-/// the memory.
+/// If the cache reaches this size, it is emptied.
 const SCRIPTS_MAX: usize = 4096;
 
 #[derive(Default)]
@@ -20,11 +20,16 @@ pub struct ScriptCache {
 }
 
 impl ScriptCache {
-    /// Returns the script with this source, if it is in the cache.
+    /// Returns the script with this source, if it is registered.
     pub fn find_by_body(&mut self, scripts: &Scripts, hasher: &KeyHasher, body: &[u8]) -> Option<Arc<Script>> {
         self.clear_if_outdated(scripts);
-        let found = self.by_hash.get(&hasher.hash(body))?;
-        (*found.body == *body).then(|| found.clone())
+        let hash = hasher.hash(body);
+        if let Some(found) = self.by_hash.get(&hash).filter(|found| *found.body == *body) {
+            return Some(found.clone());
+        }
+        let found = scripts.get(sha1::hex(body).as_bytes())?;
+        self.insert(hash, &found);
+        Some(found)
     }
 
     /// Returns the script with this SHA-1, if it is registered.
@@ -37,11 +42,6 @@ impl ScriptCache {
         let found = scripts.get(sha)?;
         self.insert(hash, &found);
         Some(found)
-    }
-
-    /// Adds a registered script under the hash of its source.
-    pub fn add(&mut self, hasher: &KeyHasher, script: &Arc<Script>) {
-        self.insert(hasher.hash(&script.body), script);
     }
 
     fn insert(&mut self, hash: u64, script: &Arc<Script>) {

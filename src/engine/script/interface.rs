@@ -15,11 +15,39 @@ pub enum Runnable {
     Function(Arc<Function>),
 }
 
+impl Runnable {
+    #[inline]
+    pub fn isolation(&self) -> Isolation {
+        match self {
+            Runnable::Script(script) => script.isolation,
+            Runnable::Function(function) => function.library.isolation,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CodeKind {
+    Script,
+    Library,
+}
+
+/// How the calls of a script or library are kept apart from other scripts. It depends only on the code, so it is known
+/// before a call locks anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// The code provably uses only its declared keys, and leaves nothing behind. A call locks the slots of these keys.
+    Parallel,
+    /// The code may use other keys. A call also holds the [`SerialLock`](super::SerialLock).
+    Serial,
+    /// Like `Serial`, but variables of the code may also change between calls. So all workers share one copy of them.
+    Stateful,
+    /// The script has a command for the whole keyspace, such as SCAN. A call locks all slots at once.
+    Exclusive,
+}
+
 /// Why the server stops a script. The script cannot catch the interrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interrupt {
-    /// The script needs slots that are not locked, and has not changed anything. It must run again with all slots.
-    Restart,
     Killed,
 }
 
@@ -58,6 +86,8 @@ pub trait ScriptHost {
     fn set_replicated(&mut self, replicated: bool);
     /// Called from time to time while a script runs. Returns a reason if the script must stop.
     fn check_interrupt(&mut self) -> Option<Interrupt>;
+    /// Returns a recent value of `used_memory`.
+    fn used_memory_bytes(&self) -> u64;
     /// Writes the reply to the client.
     fn write_reply(&mut self, write: &mut dyn FnMut(&mut ReplyWriter<'_>));
 }
@@ -70,14 +100,16 @@ pub struct RegisteredFunction {
     pub flags: super::flags::ScriptFlags,
 }
 
-/// Runs scripts on the calling thread. Each thread has its own state of the script language.
+/// Runs scripts on the calling thread.
 pub trait ScriptEngine: Send + Sync {
-    /// Compiles a script. The error is a message for the client.
-    fn compile(&self, script: &Arc<Script>) -> Result<(), Vec<u8>>;
+    /// Returns the isolation that the code needs. If it does not compile, returns the message of the compiler.
+    fn analyze(&self, code: &[u8], kind: CodeKind) -> Result<Isolation, Vec<u8>>;
     /// Runs the code of a library and returns the functions that it registers. `timeout_ms` limits the time of the run.
     /// 0 means no limit.
     fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>>;
     fn run(&self, runnable: &Runnable, keys: &[&[u8]], args: &[&[u8]], host: &mut dyn ScriptHost) -> ScriptResult;
-    /// Returns the memory of the per-thread interpreters in bytes, as `(largest, total)`.
+    /// Called after SCRIPT FLUSH, and after each change of the libraries.
+    fn after_removal(&self, kind: CodeKind);
+    /// Returns the memory of the interpreters in bytes, as `(largest, total)`.
     fn memory_bytes(&self) -> (u64, u64);
 }

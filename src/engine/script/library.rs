@@ -9,9 +9,9 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 
 use super::flags::{self, ScriptFlags};
-use super::interface::ScriptEngine;
+use super::interface::{CodeKind, Isolation, ScriptEngine};
 use super::library_file::LibraryFile;
-use super::registry::{LearnedScope, next_id};
+use super::registry::next_id;
 use crate::log::storage::Storage;
 
 #[derive(Debug)]
@@ -20,7 +20,6 @@ pub struct Function {
     pub description: Option<Vec<u8>>,
     pub flags: ScriptFlags,
     pub library: Arc<LibraryCode>,
-    pub key_scope: LearnedScope,
 }
 
 /// The code of a library. All functions of the library share this value.
@@ -32,6 +31,7 @@ pub struct LibraryCode {
     /// The code, with the first line.
     pub code: Vec<u8>,
     pub code_offset: usize,
+    pub isolation: Isolation,
 }
 
 #[derive(Clone, Debug)]
@@ -165,25 +165,22 @@ impl Library {
     /// Creates a library. Runs its code to get its functions, for at most `timeout_ms` milliseconds.
     pub fn load(engine: &dyn ScriptEngine, code: &[u8], timeout_ms: u64) -> Result<Library, Vec<u8>> {
         let header = flags::parse_library_header(code).map_err(String::into_bytes)?;
+        let isolation = engine.analyze(&code[header.code_offset..], CodeKind::Library);
+        let isolation = isolation.map_err(|message| [&b"ERR Error compiling function: "[..], &message].concat())?;
         let code = Arc::new(LibraryCode {
             id: next_id(),
             name: header.name,
             engine: header.engine,
             code: code.to_vec(),
             code_offset: header.code_offset,
+            isolation,
         });
         let registered = engine.load(&code, timeout_ms)?;
         if registered.is_empty() {
             return Err("ERR No functions registered".into());
         }
         let functions = registered.into_iter().map(|one| {
-            Arc::new(Function {
-                name: one.name,
-                description: one.description,
-                flags: one.flags,
-                library: code.clone(),
-                key_scope: LearnedScope::from_code(&code.code[code.code_offset..]),
-            })
+            Arc::new(Function { name: one.name, description: one.description, flags: one.flags, library: code.clone() })
         });
         Ok(Library { functions: functions.collect(), code })
     }

@@ -13,12 +13,12 @@ pub mod flags;
 pub mod interface;
 pub mod library;
 pub mod library_file;
-pub mod lock_extension;
 pub mod registry;
+mod serial_lock;
 
 pub use busy_scripts::{BusyScript, BusyScripts};
 pub use cache::ScriptCache;
-pub use interface::{CallResult, Interrupt, Runnable, ScriptEngine, ScriptHost, ScriptResult};
+pub use interface::{CallResult, CodeKind, Interrupt, Isolation, Runnable, ScriptEngine, ScriptHost, ScriptResult};
 pub use library::{Function, Libraries, Library};
-pub use lock_extension::LockExtension;
-pub use registry::{KeyScope, Script, Scripts};
+pub use registry::{Retention, Script, Scripts};
+pub use serial_lock::{SerialGuard, SerialLock};

@@ -1,73 +1,24 @@
-//! The scripts that clients have sent, by their SHA-1, and which slots each of them needs.
+//! The scripts that clients have sent, by their SHA-1.
 //!
-//! ```text
-//! Unknown --run used only declared keys--> DeclaredKeys --run used another key--> AllSlots
-//!    |                                                                               ^
-//!    +-----------------------------run used another key------------------------------+
-//! ```
-//! - `DeclaredKeys`: the script runs with the locks of its declared keys.
-//! - `Unknown`: the script also runs with the locks of its declared keys, but gets the permission to lock further
-//!   slots, see [`lock_extension`](super::lock_extension).
-//! - `AllSlots`: the script runs under the exclusive global lock, because it may use undeclared keys again.
-//!
-//! The scope never becomes smaller. So a script has to be restarted at most once.
+//! Scripts of SCRIPT LOAD stay until SCRIPT FLUSH. Scripts that only EVAL has sent are limited in number and size,
+//! because some clients put their arguments into the text. The least recently used one is evicted first.
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
 use super::flags::{self, ScriptFlags};
+use super::interface::{CodeKind, Isolation, ScriptEngine};
 use crate::base::sha1;
+use crate::metrics::counter::SharedCounter;
 
-/// Which slots a script needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(u8)]
-pub enum KeyScope {
-    Unknown,
-    /// Only the slots of the keys that the call declares.
-    DeclaredKeys,
-    AllSlots,
-}
-
-/// The scope of a script or function, as far as it is known from previous runs.
-#[derive(Debug)]
-pub struct LearnedScope(AtomicU8);
-
-impl LearnedScope {
-    /// Returns the scope of code that has not run yet. Code without the word `redis` cannot call commands, so it uses
-    /// no keys.
-    pub fn from_code(code: &[u8]) -> LearnedScope {
-        let has_no_commands = memchr::memmem::find(code, b"redis").is_none();
-        LearnedScope(AtomicU8::new(if has_no_commands { KeyScope::DeclaredKeys } else { KeyScope::Unknown } as u8))
-    }
-
-    pub fn get(&self) -> KeyScope {
-        match self.0.load(Ordering::Relaxed) {
-            0 => KeyScope::Unknown,
-            1 => KeyScope::DeclaredKeys,
-            _ => KeyScope::AllSlots,
-        }
-    }
-
-    /// Called after a run that used only the declared keys.
-    pub fn learn_declared_keys(&self) {
-        if self.get() == KeyScope::Unknown {
-            let _ = self.0.compare_exchange(
-                KeyScope::Unknown as u8,
-                KeyScope::DeclaredKeys as u8,
-                Ordering::Relaxed,
-                Ordering::Relaxed,
-            );
-        }
-    }
-
-    /// Called when a run uses an undeclared key.
-    pub fn learn_all_slots(&self) {
-        self.0.store(KeyScope::AllSlots as u8, Ordering::Relaxed);
-    }
-}
+/// Maximum number of evictable scripts, as in Redis 7.4 and Valkey.
+const EVICTABLE_SCRIPTS_MAX: usize = 500;
+/// Maximum size of all evictable scripts. The newest one stays even if it is larger.
+const EVICTABLE_BYTES_MAX: usize = 4 << 20;
+const NOT_REGISTERED: u64 = u64::MAX;
 
 /// Returns a new id for a script or library. Ids increase and are never used twice by a process.
 pub fn next_id() -> u64 {
@@ -83,21 +34,26 @@ pub struct Script {
     /// Offset of the code in `body`. 0 if the script has no first line with flags.
     pub code_offset: usize,
     pub flags: ScriptFlags,
-    pub key_scope: LearnedScope,
+    pub isolation: Isolation,
+    /// Value of `Scripts::clock` at the last call, or `NOT_REGISTERED`.
+    last_used: AtomicU64,
 }
 
 impl Script {
-    /// Creates a script without registering it. Fails if its first line is invalid.
-    pub fn new(body: &[u8]) -> Result<Script, String> {
-        let (flags, code_at) = flags::parse_script_header(body)?;
-        Ok(Script {
-            id: next_id(),
-            sha: sha1::hex(body),
-            body: body.into(),
-            code_offset: code_at,
-            flags,
-            key_scope: LearnedScope::from_code(body),
-        })
+    /// Creates a script without registering it. Fails with an error reply if its first line or its code is invalid.
+    pub fn new(engine: &dyn ScriptEngine, body: &[u8]) -> Result<Script, Vec<u8>> {
+        let (flags, code_offset) = flags::parse_script_header(body).map_err(String::into_bytes)?;
+        let isolation = engine.analyze(&body[code_offset..], CodeKind::Script);
+        let isolation =
+            isolation.map_err(|message| [&b"ERR Error compiling script (new function): "[..], &message].concat())?;
+        let (sha, last_used) = (sha1::hex(body), AtomicU64::new(NOT_REGISTERED));
+        Ok(Script { id: next_id(), sha, body: body.into(), code_offset, flags, isolation, last_used })
+    }
+
+    /// Returns true if the script has never been registered.
+    #[inline]
+    pub fn is_new(&self) -> bool {
+        self.last_used.load(Ordering::Relaxed) == NOT_REGISTERED
     }
 
     pub fn code(&self) -> &[u8] {
@@ -105,27 +61,80 @@ impl Script {
     }
 }
 
+/// How long the server keeps a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    Evictable,
+    UntilFlush,
+}
+
 #[derive(Default)]
 pub struct Scripts {
-    by_sha: RwLock<HashMap<String, Arc<Script>>>,
+    tables: RwLock<Tables>,
     /// Changes when scripts are removed.
     generation: AtomicU64,
+    /// Advances when a script is added. So calls of known scripts write to no shared memory.
+    clock: AtomicU64,
+}
+
+#[derive(Default)]
+struct Tables {
+    by_sha: HashMap<String, Arc<Script>>,
+    /// The scripts of `by_sha` that may be evicted, in the order in which they were added.
+    evictable: Vec<Arc<Script>>,
 }
 
 impl Scripts {
     /// Returns a script by its SHA-1, in upper or lower case.
     pub fn get(&self, sha: &[u8]) -> Option<Arc<Script>> {
         let sha = std::str::from_utf8(sha).ok()?.to_ascii_lowercase();
-        self.by_sha.read().get(&sha).cloned()
+        self.tables.read().by_sha.get(&sha).cloned()
     }
 
-    /// Registers a script. If it is already registered, returns the existing one.
-    pub fn add(&self, script: Arc<Script>) -> Arc<Script> {
-        self.by_sha.write().entry(script.sha.clone()).or_insert(script).clone()
+    /// Registers a script, and evicts others if necessary. If it is already registered, returns the existing one, with
+    /// the longer of the two retentions.
+    pub fn add(&self, script: Arc<Script>, retention: Retention, evicted: &SharedCounter) -> Arc<Script> {
+        let mut tables = self.tables.write();
+        if let Some(known) = tables.by_sha.get(&script.sha).cloned() {
+            if retention == Retention::UntilFlush {
+                tables.evictable.retain(|other| other.id != known.id);
+            }
+            return known;
+        }
+        tables.by_sha.insert(script.sha.clone(), script.clone());
+        if retention == Retention::Evictable {
+            self.make_room(&mut tables, script.body.len(), evicted);
+            self.clock.fetch_add(1, Ordering::Relaxed);
+            tables.evictable.push(script.clone());
+        }
+        self.mark_used(&script);
+        script
+    }
+
+    fn make_room(&self, tables: &mut Tables, new_bytes: usize, evicted: &SharedCounter) {
+        let mut bytes = new_bytes + tables.evictable.iter().map(|script| script.body.len()).sum::<usize>();
+        while tables.evictable.len() >= EVICTABLE_SCRIPTS_MAX || bytes > EVICTABLE_BYTES_MAX {
+            let last_used = |at: &usize| tables.evictable[*at].last_used.load(Ordering::Relaxed);
+            let Some(oldest) = (0..tables.evictable.len()).min_by_key(last_used) else { return };
+            let script = tables.evictable.remove(oldest);
+            tables.by_sha.remove(&script.sha);
+            bytes -= script.body.len();
+            evicted.add(1);
+            self.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Records a call of the script, which delays its eviction.
+    #[inline]
+    pub fn mark_used(&self, script: &Script) {
+        let now = self.clock.load(Ordering::Relaxed);
+        if script.last_used.load(Ordering::Relaxed) != now {
+            script.last_used.store(now, Ordering::Relaxed);
+        }
     }
 
     pub fn flush(&self) {
-        self.by_sha.write().clear();
+        *self.tables.write() = Tables::default();
         self.generation.fetch_add(1, Ordering::Release);
     }
 
@@ -136,31 +145,8 @@ impl Scripts {
 
     /// Returns the number of scripts and their size in bytes.
     pub fn size(&self) -> (usize, usize) {
-        let scripts = self.by_sha.read();
+        let scripts = &self.tables.read().by_sha;
         let bytes = |script: &Arc<Script>| size_of::<Script>() + 2 * script.sha.len() + script.body.len();
         (scripts.len(), scripts.values().map(bytes).sum())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_is_known_of_a_script() {
-        let scripts = Scripts::default();
-        let script = scripts.add(Arc::new(Script::new(b"return redis.call('get', KEYS[1])").unwrap()));
-        assert_eq!(script.key_scope.get(), KeyScope::Unknown);
-        script.key_scope.learn_declared_keys();
-        assert_eq!(script.key_scope.get(), KeyScope::DeclaredKeys);
-        script.key_scope.learn_all_slots();
-        script.key_scope.learn_declared_keys();
-        let again = scripts.add(Arc::new(Script::new(&script.body).unwrap()));
-        assert_eq!((again.id, again.key_scope.get()), (script.id, KeyScope::AllSlots));
-        assert_eq!(Script::new(b"return 1 + 1").unwrap().key_scope.get(), KeyScope::DeclaredKeys);
-        assert!(scripts.get(script.sha.to_uppercase().as_bytes()).is_some() && scripts.get(b"\xff").is_none());
-        let before = scripts.generation();
-        scripts.flush();
-        assert!(scripts.get(script.sha.as_bytes()).is_none() && scripts.generation() > before);
     }
 }

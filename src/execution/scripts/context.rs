@@ -3,13 +3,10 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use smallvec::SmallVec;
-
-use super::find::{is_read_only, learned_scope};
-use super::run::{is_memory_full, learn_key_scope};
+use super::find::is_read_only;
+use super::run::is_memory_full;
 use crate::base::clock::{self, Ticks};
 use crate::base::key_slot::SlotId;
 use crate::cluster::topology::SlotOwner;
@@ -23,7 +20,7 @@ use crate::execution::call::run_handler;
 use crate::execution::context::Cx;
 use crate::execution::keys::{self, KeyPositions, KeyRefs};
 use crate::execution::registry::Command;
-use crate::execution::spec::{ADMIN, MAY_REPLICATE, PUBSUB, SCANS_SLOTS, WRITE};
+use crate::execution::spec::{SCANS_SLOTS, WRITE};
 use crate::execution::{copy_check, effects, redirect, statistics};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::SlotState;
@@ -31,14 +28,8 @@ use crate::store::SlotState;
 /// Interval at which a busy script lets its worker serve other clients.
 const SERVE_OTHERS_PERIOD_NS: u64 = 1_000_000;
 
-/// Time after which two scripts that wait for each other's slots count as deadlocked. One of them then gets an error.
-const DEADLOCK_TIMEOUT_NS: u64 = 1_000_000_000;
-
 /// Log space that the first write of a script reserves for later small writes.
 const ADVANCE_BYTES: usize = 64 << 10;
-
-const UNDECLARED_KEY_ERROR: &str = "ERR Script attempted to access a key that it was not called with, after it had written, and \
-                            another script that did so needs one of its keys. Name all keys in the call.";
 
 /// A `LockTimeout` ends early if its busy flag is true. A waiting script checks for interrupts itself, so it passes
 /// this flag, which is always false.
@@ -52,12 +43,6 @@ pub struct ScriptContext<'c, 'a> {
     cx: &'c mut Cx<'a>,
     runnable: &'c Runnable,
     args: &'c [&'c [u8]],
-    /// Slots of the keys that the call declares. Only used if all slots are locked.
-    declared_slots: SmallVec<[SlotId; 8]>,
-    /// True if the script has used a slot that contains none of its declared keys.
-    used_undeclared_slots: bool,
-    /// True if the script has written, or has done something else that must not happen twice.
-    has_side_effects: bool,
     limits: ScriptLimits,
     /// Log space that the first write has reserved for later writes, in bytes.
     advance_bytes: usize,
@@ -65,8 +50,8 @@ pub struct ScriptContext<'c, 'a> {
     /// `may_cross_slots` is true.
     cluster_slot: Option<SlotId>,
     may_cross_slots: bool,
-    /// True if the call can run again from its beginning. False inside a transaction.
-    can_restart: bool,
+    /// True if the call is not part of a transaction.
+    is_single_call: bool,
     client_protocol: Protocol,
     /// Protocol of the replies that the script gets.
     protocol: Protocol,
@@ -82,23 +67,16 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         flags: ScriptFlags,
         args: &'c [&'c [u8]],
         keys: &'c [&'c [u8]],
-        can_restart: bool,
+        is_single_call: bool,
     ) -> ScriptContext<'c, 'a> {
         let declares = flags & EVAL_COMPAT_MODE == 0;
         let started = clock::ticks();
         // As in Redis, memory is checked once, when the script starts. If memory is full, commands that need memory are
         // rejected, unless the script has the flag `allow-oom`.
         let memory_full = is_memory_full(cx) && !(declares && flags & ALLOW_OOM != 0);
-        let declared = match cx.keyspace.slots.has_all_locked() {
-            true => keys.iter().map(|key| SlotId::of_key(key)).collect(),
-            false => SmallVec::new(),
-        };
         ScriptContext {
             runnable,
             args,
-            declared_slots: declared,
-            used_undeclared_slots: false,
-            has_side_effects: false,
             limits: ScriptLimits {
                 may_write: !(is_read_only(cx.command) || declares && flags & NO_WRITES != 0),
                 is_memory_full: memory_full,
@@ -107,7 +85,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             advance_bytes: 0,
             cluster_slot: keys.first().map(|key| SlotId::of_key(key)),
             may_cross_slots: !declares || flags & ALLOW_CROSS_SLOT != 0,
-            can_restart,
+            is_single_call,
             client_protocol: cx.reply.protocol,
             protocol: Protocol::Resp2,
             started_at: started,
@@ -117,14 +95,12 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         }
     }
 
-    /// Removes the script from the list of busy scripts. If the script only used its declared keys, remembers this for
-    /// the next call. Must be called after the script has ended.
+    /// Removes the script from the list of busy scripts. Must be called after the script has ended.
     pub fn finish(self) {
         if let Some(busy_script) = &self.busy_script {
             let engine = self.cx.engine();
             engine.scripting.busy.remove(busy_script, &engine.persistence);
         }
-        learn_key_scope(self.runnable, self.used_undeclared_slots);
     }
 
     /// Returns the error for a rejected command. Counts the rejected command and the error.
@@ -151,7 +127,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
     #[inline]
     fn lock_keys(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         match command.key_positions {
-            _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => self.lock_all_slots(command),
+            _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => self.lock_all_slots(),
             KeyPositions::None => Ok(()),
             KeyPositions::One(at) => self.lock_slot(command, SlotId::of_key(args[usize::from(at)])),
             KeyPositions::Variable => {
@@ -170,50 +146,27 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
 
     #[inline]
     fn lock_slot(&mut self, command: &'static Command, slot: SlotId) -> Result<(), CallResult> {
-        if self.cx.keyspace.slots.has_all_locked() {
-            if !self.used_undeclared_slots && !self.declared_slots.contains(&slot) {
-                self.mark_undeclared_slot();
-            }
-            return self.check_refused_slot(command, slot);
+        if !self.cx.keyspace.slots.is_locked(slot) {
+            self.wait_for_slot(slot)?;
         }
-        if self.cx.keyspace.slots.is_locked(slot) {
-            return self.check_refused_slot(command, slot);
-        }
-        self.mark_undeclared_slot();
-        if self.can_restart && !self.has_side_effects {
-            return Err(CallResult::Interrupted(Interrupt::Restart));
-        }
-        self.wait_for_slot(command, slot)?;
         self.check_refused_slot(command, slot)
     }
 
-    /// Locks one more slot, and waits for it without a time limit. The script cannot be restarted at this point, so it
-    /// must keep its other slots locked. Fails if the script is killed or if there is a deadlock.
-    fn wait_for_slot(&mut self, command: &'static Command, slot: SlotId) -> Result<(), CallResult> {
-        if self.cx.keyspace.slots.lock_extra_slot(slot, || false) {
-            return Ok(());
-        }
-        let worker = self.cx.worker;
-        // While this reservation exists, no other client can start to use the slot.
-        let mut reservation = SlotReservation::new(&worker.engine, &self.cx.session.handle);
-        reservation.reserve_slots(slot, &[slot]);
-        let (extension, began) = (&worker.engine.scripting.lock_extension, clock::ticks());
+    /// Locks one more slot, and waits for it without a time limit. Fails only if the script is killed.
+    fn wait_for_slot(&mut self, slot: SlotId) -> Result<(), CallResult> {
+        assert!(self.cx.keyspace.slots.has_serial_lock(), "a parallel script uses only its declared keys");
+        let mut reservation = None;
         loop {
             let mut lock_timeout = LockTimeout::for_slots(&NEVER_BUSY);
-            if self.cx.keyspace.slots.acquire_extension(extension, Duration::ZERO) {
-                extension.set_awaited_slot(Some(slot));
-                let is_locked = self.cx.keyspace.slots.lock_extra_slot(slot, || lock_timeout.keep_waiting());
-                extension.set_awaited_slot(None);
-                if is_locked {
-                    return Ok(());
-                }
-            } else if extension.awaited_slot().is_some_and(|awaited| self.cx.keyspace.slots.is_locked(awaited))
-                && clock::ticks().nanos_since(began) > DEADLOCK_TIMEOUT_NS
-            {
-                return Err(self.refuse_command(Some(command), UNDECLARED_KEY_ERROR));
-            } else if self.cx.keyspace.slots.lock_extra_slot(slot, || lock_timeout.keep_waiting()) {
+            if self.cx.keyspace.slots.lock_extra_slot(slot, || lock_timeout.keep_waiting()) {
                 return Ok(());
             }
+            // While this reservation exists, no other client can start to use the slot.
+            reservation.get_or_insert_with(|| {
+                let mut reservation = SlotReservation::new(&self.cx.worker.engine, &self.cx.session.handle);
+                reservation.reserve_slots(slot, &[slot]);
+                reservation
+            });
             if let Some(stop) = self.check_interrupt() {
                 return Err(CallResult::Interrupted(stop));
             }
@@ -270,31 +223,16 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         Err(self.refuse_command(Some(command), text))
     }
 
-    fn lock_all_slots(&mut self, command: &'static Command) -> Result<(), CallResult> {
-        self.mark_undeclared_slot();
-        if self.cx.keyspace.slots.has_all_locked() {
-            return Ok(());
+    fn lock_all_slots(&mut self) -> Result<(), CallResult> {
+        if !self.cx.keyspace.slots.has_all_locked() {
+            SlotId::all().try_for_each(|slot| self.wait_for_slot(slot))?;
+            self.cx.keyspace.slots.convert_to_all_locked();
         }
-        if self.can_restart && !self.has_side_effects {
-            return Err(CallResult::Interrupted(Interrupt::Restart));
-        }
-        SlotId::all().try_for_each(|slot| self.wait_for_slot(command, slot))?;
-        self.cx.keyspace.slots.convert_to_all_locked();
         Ok(())
     }
 
-    fn mark_undeclared_slot(&mut self) {
-        self.used_undeclared_slots = true;
-        learned_scope(self.runnable).learn_all_slots();
-    }
-
-    /// Must be called before a command that writes or has other side effects. Returns an error if the command must not
-    /// run.
-    fn prepare_side_effect(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
-        self.has_side_effects = true;
-        if !command.has(WRITE) {
-            return Ok(());
-        }
+    /// Must be called before a command that writes. Returns an error if the command must not run.
+    fn prepare_write(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         if self.busy_script.as_ref().is_some_and(|busy_script| !busy_script.begin_write()) {
             return Err(CallResult::Interrupted(Interrupt::Killed));
         }
@@ -304,12 +242,12 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             // to write can finish, even if the disk becomes full.
             self.advance_bytes = request_effect_bytes(self.args) + ADVANCE_BYTES;
             bytes += self.advance_bytes;
-        } else if !self.can_restart {
+        } else if !self.is_single_call {
             let reserved = bytes.min(self.advance_bytes);
             self.advance_bytes -= reserved;
             bytes -= reserved;
         }
-        if self.can_restart {
+        if self.is_single_call {
             // Release unused log space only outside of a transaction. In a transaction, later commands need it.
             self.cx.keyspace.pending_effects.release_unused_reserve();
         }
@@ -339,8 +277,8 @@ impl ScriptHost for ScriptContext<'_, '_> {
         {
             return called;
         }
-        if command.has(WRITE | MAY_REPLICATE | PUBSUB | ADMIN)
-            && let Err(called) = self.prepare_side_effect(command, args)
+        if command.has(WRITE)
+            && let Err(called) = self.prepare_write(command, args)
         {
             return called;
         }
@@ -396,6 +334,10 @@ impl ScriptHost for ScriptContext<'_, '_> {
             self.served_others_at = now;
         }
         busy_script.is_killed().then_some(Interrupt::Killed)
+    }
+
+    fn used_memory_bytes(&self) -> u64 {
+        self.cx.engine().memory.used_bytes.load(Ordering::Relaxed)
     }
 
     fn write_reply(&mut self, write: &mut dyn FnMut(&mut ReplyWriter<'_>)) {

@@ -1,9 +1,8 @@
-//! Finds the script or function that a call runs, and the slots that it may use. Used before any slot is locked.
+//! Finds the script or function that a call runs. Used before any slot is locked.
 
 use crate::engine::Worker;
+use crate::engine::script::Runnable;
 use crate::engine::script::flags::{self, ScriptFlags};
-use crate::engine::script::registry::LearnedScope;
-use crate::engine::script::{KeyScope, Runnable};
 use crate::execution::registry::Command;
 
 /// Kind of the first argument of EVAL, EVALSHA and FCALL.
@@ -63,22 +62,5 @@ fn flags_of_call(worker: &Worker, command: &Command, args: &[&[u8]]) -> Option<S
             flags::parse_script_header(args[1]).ok().map(|(flags, _)| flags)
         }
         None => None,
-    }
-}
-
-/// Returns which slots the script needs.
-pub fn key_scope(found: Option<&Runnable>, command: &Command, args: &[&[u8]]) -> KeyScope {
-    match found {
-        Some(runnable) => learned_scope(runnable).get(),
-        None if script_ref(command) == ScriptRef::Body => LearnedScope::from_code(args[1]).get(),
-        // The script does not exist, so nothing runs.
-        None => KeyScope::DeclaredKeys,
-    }
-}
-
-pub fn learned_scope(runnable: &Runnable) -> &LearnedScope {
-    match runnable {
-        Runnable::Script(script) => &script.key_scope,
-        Runnable::Function(function) => &function.key_scope,
     }
 }

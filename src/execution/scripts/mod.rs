@@ -7,5 +7,5 @@ mod find;
 mod run;
 
 pub use busy::{busy_error, is_allowed_while_busy};
-pub use find::{ScriptRef, declares_writes, find, key_scope, may_write, script_ref};
-pub use run::{run_script, script_engine};
+pub use find::{ScriptRef, declares_writes, find, may_write, script_ref};
+pub use run::{compile_script, run_script, script_engine};

@@ -4,12 +4,14 @@
 //! effects are propagated as one transaction. If the script selects another database or protocol, its choice only
 //! applies until the script ends.
 
+use std::sync::Arc;
+
 use super::context::ScriptContext;
-use super::find::{is_read_only, learned_scope};
+use super::find::is_read_only;
 use crate::engine::effect::Effect;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::flags::{ALLOW_OOM, ALLOW_STALE, EVAL_COMPAT_MODE, NO_CLUSTER, NO_WRITES, ScriptFlags};
-use crate::engine::script::{Interrupt, Runnable, ScriptEngine, ScriptResult};
+use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
 use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects;
@@ -18,6 +20,11 @@ use crate::resp::ReplyError;
 pub fn script_engine<'e>(cx: &Cx<'e>) -> Result<&'e dyn ScriptEngine, ReplyError> {
     let installed = cx.engine().scripting.interpreter.get();
     installed.map(|engine| &**engine).ok_or(ReplyError::new("ERR Scripts cannot be run here"))
+}
+
+/// Compiles a script without registering it.
+pub fn compile_script(cx: &Cx<'_>, body: &[u8]) -> Result<Arc<Script>, ReplyError> {
+    Script::new(script_engine(cx)?, body).map(Arc::new).map_err(ReplyError::Bytes)
 }
 
 fn flags_of(runnable: &Runnable) -> ScriptFlags {
@@ -94,11 +101,6 @@ pub fn run_script(
     cx.keyspace.effect = Effect::default();
     cx.keyspace.changes = changes_before;
     cx.keyspace.pending_effects.skips_replicas = false;
-    if matches!(result, ScriptResult::Interrupted(Interrupt::Restart)) {
-        cx.retry_with_all_slots = true;
-        cx.session.is_script_restart = true;
-        return Ok(());
-    }
     if !in_exec && !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
         cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
@@ -119,12 +121,5 @@ pub fn run_script(
             );
             Err(ReplyError::Text(text.into()))
         }
-    }
-}
-
-/// Called when a script has ended. If it only used its declared keys, remembers this for the next call.
-pub(super) fn learn_key_scope(runnable: &Runnable, used_undeclared_slots: bool) {
-    if !used_undeclared_slots {
-        learned_scope(runnable).learn_declared_keys();
     }
 }

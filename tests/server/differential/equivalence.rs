@@ -456,10 +456,6 @@ fn have_same_keys(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -> bool {
 /// the error comes from the last call of the script.
 fn are_equivalent_errors(tested: &Reply, oracle: &Reply) -> bool {
     let (Reply::Error(ours), Reply::Error(theirs)) = (tested, oracle) else { return false };
-    // Cairn stops a script that uses an undeclared key after a write. The oracle continues and fails later.
-    if ours.starts_with(b"ERR Script attempted to access a key that it was not called with, after it had written") {
-        return true;
-    }
     if ours.starts_with(b"ERR ACL failure in script: ") && theirs.starts_with(b"ERR The user executing the script ") {
         return true;
     }

@@ -1,0 +1,103 @@
+//! The memory that this process may use. Limits that depend on the size of the memory start from this value.
+
+#![allow(unsafe_code)]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{memory, process};
+
+/// Returns the smallest of these, in bytes: the memory of the machine, the limits of the process's control group and
+/// its parents (cgroup v1 and v2), and the room that RLIMIT_AS and RLIMIT_DATA leave for the heap. Reads several files.
+pub fn memory_limit_bytes() -> u64 {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let status = read("/proc/self/status");
+    let limits = [
+        Some(process::system_memory_bytes()).filter(|bytes| *bytes > 0),
+        cgroup_limit(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo")),
+        mapping_limit(libc::RLIMIT_AS as _, &status, "VmSize:"),
+        mapping_limit(libc::RLIMIT_DATA as _, &status, "VmData:"),
+    ];
+    limits.into_iter().flatten().min().unwrap_or(u64::MAX)
+}
+
+/// Returns a limit of mapped memory, minus the mappings that hold no data of the heap, such as stacks, files, and
+/// the ranges that the allocator keeps for one thread after their data was freed. The line `field` of `status` has the size
+/// of all mappings that count for the limit.
+fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64> {
+    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the pointer is to a live, writable rlimit.
+    if unsafe { libc::getrlimit(resource as _, &mut limit) } != 0 || limit.rlim_cur == libc::RLIM_INFINITY {
+        return None;
+    }
+    let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse().ok());
+    let mapped_bytes = kilobytes.unwrap_or(0_u64) << 10;
+    Some(limit.rlim_cur.saturating_sub(mapped_bytes.saturating_sub(memory::used_bytes())))
+}
+
+/// Returns the smallest memory limit of the control groups in `cgroups` and their parents. `cgroups` and `mounts` have
+/// the formats of /proc/self/cgroup and /proc/self/mountinfo.
+fn cgroup_limit(cgroups: &str, mounts: &str) -> Option<u64> {
+    let files = mounts.lines().filter_map(|mount| limit_files(cgroups, mount)).flatten();
+    // In cgroup v2, a group without a limit has the word "max".
+    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+}
+
+/// Returns the files with the memory limits below one mount, or `None` if the mount has no memory controller.
+fn limit_files(cgroups: &str, mount: &str) -> Option<Vec<PathBuf>> {
+    let (location, source) = mount.split_once(" - ")?;
+    let (mut location, mut source) = (location.split(' '), source.split(' '));
+    let (root, mount_point) = (location.nth(3)?, Path::new(location.next()?));
+    let has = |list: &str, name| list.split(',').any(|item| item == name);
+    let (controller, file) = match (source.next()?, source.nth(1)?) {
+        ("cgroup2", _) => ("", "memory.max"),
+        ("cgroup", options) if has(options, "memory") => ("memory", "memory.limit_in_bytes"),
+        _ => return None,
+    };
+    let group = cgroups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        has(controllers, controller).then_some(Path::new(group))
+    })?;
+    // A container often mounts only its own group. The top of the mount is then the closest group that is visible.
+    let relative = group.strip_prefix(root).unwrap_or(Path::new(""));
+    Some(relative.ancestors().map(|folder| mount_point.join(folder).join(file)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_limit_of_a_group_and_its_parents_counts() {
+        let top = std::env::temp_dir().join(format!("cairn-cgroups-{}", std::process::id()));
+        for (file, text) in [
+            ("v2/pods/memory.max", "3000\n"),
+            ("v2/pods/small/memory.max", "2000\n"),
+            ("v2/pods/open/memory.max", "max\n"),
+            ("v2/free/memory.max", "max\n"),
+            ("v1/memory.limit_in_bytes", "5000\n"),
+            ("v1/job/memory.limit_in_bytes", "4000\n"),
+        ] {
+            fs::create_dir_all(top.join(file).parent().unwrap()).unwrap();
+            fs::write(top.join(file), text).unwrap();
+        }
+        let mount =
+            |root, folder, source| format!("30 20 0:26 {root} {}/{folder} rw shared:4 - {source}\n", top.display());
+        let (v1, v2) = ("cgroup cgroup rw,memory", "cgroup2 cgroup2 rw");
+        for (cgroups, mounts, limit) in [
+            ("0::/pods/small", mount("/", "v2", v2), Some(2000)),
+            ("0::/pods/open", mount("/", "v2", v2), Some(3000)),
+            ("0::/free", mount("/", "v2", v2), None),
+            ("0::/", mount("/", "v2/pods/small", v2), Some(2000)),
+            ("5:cpu:/other\n4:memory:/job\n0::/free", mount("/", "v2", v2) + &mount("/", "v1", v1), Some(4000)),
+            ("4:memory:/docker/1", mount("/docker/1", "v1", v1), Some(5000)),
+            ("4:memory:/docker/1/job", mount("/docker/1", "v1", v1), Some(4000)),
+            ("4:memory:/job", mount("/", "v1", "cgroup cgroup rw,cpu"), None),
+            ("", String::new(), None),
+        ] {
+            assert_eq!(cgroup_limit(cgroups, &mounts), limit, "{cgroups}");
+        }
+        fs::remove_dir_all(&top).unwrap();
+        assert!((1..=process::system_memory_bytes()).contains(&memory_limit_bytes()));
+    }
+}

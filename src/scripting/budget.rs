@@ -1,0 +1,88 @@
+//! The memory that scripts may use. It follows the memory limit of the process.
+//!
+//! Two limits apply. The allocator of each Lua state enforces the room that the state had when its run began. Scripts
+//! that run at the same time also share that room: they report their growth to one total from time to time, and before
+//! each large string.
+
+use std::cell::Cell;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+use crate::base::memory_limit::memory_limit_bytes;
+
+/// A script may always use this part of the process's memory limit, so that small scripts work on a full server.
+const ROOM_MIN_DIVISOR: u64 = 16;
+/// Growth up to this size is not reported. So small scripts write to no shared memory, and never fail because of others.
+const UNREPORTED_BYTES: usize = 4 << 20;
+
+/// It is read at the first use of Lua, and again after each large run, which can leave less address space.
+static PROCESS_LIMIT_BYTES: LazyLock<AtomicU64> = LazyLock::new(|| memory_limit_bytes().into());
+/// Sum of `Growth::reported_bytes` of all threads.
+static TOTAL_GROWTH_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns by how much Lua states may grow: half of the memory that the process has left.
+#[inline]
+pub fn room_bytes(used_memory_bytes: u64) -> usize {
+    let limit = PROCESS_LIMIT_BYTES.load(Ordering::Relaxed);
+    (limit.saturating_sub(used_memory_bytes) / 2).max(limit / ROOM_MIN_DIVISOR) as usize
+}
+
+/// The growth of the Lua state that runs a script on this thread.
+#[derive(Default)]
+pub struct Growth {
+    run: Cell<Option<RunStart>>,
+    reported_bytes: Cell<usize>,
+    is_large: Cell<bool>,
+}
+
+/// The memory before a run.
+#[derive(Clone, Copy)]
+struct RunStart {
+    state_bytes: usize,
+    used_memory_bytes: u64,
+}
+
+/// Removes the growth of a run from the total when it is dropped.
+pub struct GrowthGuard<'g>(&'g Growth);
+
+impl Growth {
+    #[inline]
+    pub fn begin_run(&self, state_bytes: usize, used_memory_bytes: u64) -> GrowthGuard<'_> {
+        self.run.set(Some(RunStart { state_bytes, used_memory_bytes }));
+        GrowthGuard(self)
+    }
+
+    /// Returns true if the state may have `state_bytes` beside the other running scripts. Then they see this size.
+    pub fn try_grow_to(&self, state_bytes: usize) -> bool {
+        let Some(start) = self.run.get() else { return true };
+        let (old, new) = (self.reported_bytes.get(), state_bytes.saturating_sub(start.state_bytes + UNREPORTED_BYTES));
+        if new == old {
+            return true;
+        }
+        self.is_large.set(true);
+        let room = room_bytes(start.used_memory_bytes);
+        let replace =
+            |total: usize| Some((total - old).saturating_add(new)).filter(|total| new < old || *total <= room);
+        let fits = TOTAL_GROWTH_BYTES.try_update(Ordering::Relaxed, Ordering::Relaxed, replace).is_ok();
+        if fits {
+            self.reported_bytes.set(new);
+        }
+        fits
+    }
+
+    #[cold]
+    fn end_large_run(&self) {
+        PROCESS_LIMIT_BYTES.store(memory_limit_bytes(), Ordering::Relaxed);
+        TOTAL_GROWTH_BYTES.fetch_sub(self.reported_bytes.take(), Ordering::Relaxed);
+    }
+}
+
+impl Drop for GrowthGuard<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.run.set(None);
+        if self.0.is_large.take() {
+            self.0.end_large_run();
+        }
+    }
+}
