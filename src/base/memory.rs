@@ -177,9 +177,6 @@ pub fn run_job<R>(job: impl FnOnce() -> R) -> R {
     job()
 }
 
-/// Does nothing. The threads of the journal need no gauge, because they keep no buffers.
-pub fn use_background_counter() {}
-
 /// Returns true if this thread is in [`run_job`].
 pub fn is_in_job() -> bool {
     THREAD_COUNTERS[counter_index()].job_start_bytes.load(Ordering::Relaxed) != NO_JOB

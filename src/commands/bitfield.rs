@@ -1,5 +1,7 @@
 //! Handlers of BITFIELD and BITFIELD_RO. A handler parses all operations of a call before it runs the first operation.
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
 
 use super::arguments::parse_integer;
@@ -31,11 +33,11 @@ type BitfieldOperations = SmallVec<[BitfieldOperation; 8]>;
 
 pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let operations = parse_operations(cx, args)?;
-    match written_len(&operations) {
+    match written_range(&operations) {
         None => run_read_only(cx, args[1], &operations),
-        Some(len) => {
+        Some(range) => {
             let (reply, before) = (&mut cx.reply, cx.keyspace.changes);
-            cx.keyspace.edit_string(args[1], len, |value, grew| {
+            cx.keyspace.edit_string(args[1], range, |value, grew| {
                 reply.array(operations.len());
                 let changed = operations.iter().filter(|operation| {
                     let wrote = operation.run(value, reply);
@@ -53,7 +55,7 @@ pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 pub fn bitfield_ro(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let operations = parse_operations(cx, args)?;
-    if written_len(&operations).is_some() {
+    if written_range(&operations).is_some() {
         return Err(ReplyError::new("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     run_read_only(cx, args[1], &operations)
@@ -68,11 +70,13 @@ fn run_read_only(cx: &mut Cx<'_>, key: &[u8], operations: &[BitfieldOperation]) 
     Ok(())
 }
 
-/// Returns the string length in bytes that the SET and INCRBY operations need. Returns `None` if all operations are
-/// GET.
-fn written_len(operations: &[BitfieldOperation]) -> Option<usize> {
+/// Returns the range of bytes that contains all SET and INCRBY operations. Returns `None` if all operations are GET.
+fn written_range(operations: &[BitfieldOperation]) -> Option<Range<usize>> {
     let writes = operations.iter().filter(|operation| operation.action != BitfieldAction::Get);
-    writes.map(|operation| (operation.offset + u64::from(operation.field.bits)).div_ceil(8) as usize).max()
+    let bytes = |operation: &BitfieldOperation| {
+        (operation.offset / 8) as usize..(operation.offset + u64::from(operation.field.bits)).div_ceil(8) as usize
+    };
+    writes.map(bytes).reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
 }
 
 fn parse_operations(cx: &Cx<'_>, args: &[&[u8]]) -> Result<BitfieldOperations, ReplyError> {

@@ -42,7 +42,8 @@ pub fn setbit(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(BAD_BIT),
     };
     let before = cx.keyspace.changes;
-    let was = cx.keyspace.edit_string(args[1], (offset / 8) as usize + 1, |value, _| {
+    let at = (offset / 8) as usize;
+    let was = cx.keyspace.edit_string(args[1], at..at + 1, |value, _| {
         let was = bits::set(value, offset, bit);
         (u64::from(was != bit), was)
     })?;

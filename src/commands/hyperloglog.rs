@@ -30,10 +30,13 @@ pub fn pfadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, elements) = (args[1], &args[2..]);
     let existing = cx.keyspace.string_for_change(key)?.map(check_hyperloglog).transpose()?;
     let changes = match existing {
-        Some(bytes) if hll::is_dense(bytes) => cx.keyspace.edit_string(key, 0, |bytes, _| {
-            let changes = elements.iter().filter(|element| hll::add_dense(bytes, element)).count() as u64;
-            (changes, changes)
-        })?,
+        Some(bytes) if hll::is_dense(bytes) => {
+            let all = 0..bytes.len();
+            cx.keyspace.edit_string(key, all, |bytes, _| {
+                let changes = elements.iter().filter(|element| hll::add_dense(bytes, element)).count() as u64;
+                (changes, changes)
+            })?
+        }
         _ => {
             let mut changes = u64::from(existing.is_none());
             let mut bytes = existing.map_or_else(hll::empty, <[u8]>::to_vec);
@@ -86,11 +89,11 @@ fn count_key(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8]) -> Result<u64, ReplyEr
     if let Some(count) = hll::cached_count(check_hyperloglog(bytes)?) {
         return Ok(count);
     }
-    let count = hll::count(bytes)?;
+    let (count, all) = (hll::count(bytes)?, 0..bytes.len());
     // PFCOUNT is not a write command, so no log space is reserved for it yet.
     let may_change = !cx.engine().is_replica() || cx.session.must_obey();
     if may_change && reserve_log_space(cx, args, effect_bytes_for_request(key.len(), args.len())).is_ok() {
-        cx.keyspace.edit_string(key, 0, |bytes, _| {
+        cx.keyspace.edit_string(key, all, |bytes, _| {
             hll::set_cached_count(bytes, count);
             (1, ())
         })?;

@@ -288,7 +288,7 @@ pub fn append(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         Some(old_len) => {
             let len = checked_total_len(cx, old_len as u64, tail)?;
-            cx.keyspace.edit_string(key, len, |value, _| (1, value[old_len..].copy_from_slice(tail)))?;
+            cx.keyspace.edit_string(key, old_len..len, |value, _| (1, value[old_len..].copy_from_slice(tail)))?;
             len
         }
     };
@@ -306,7 +306,7 @@ pub fn setrange(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Ok(());
     }
     let end = checked_total_len(cx, offset, part)?;
-    let len = cx.keyspace.edit_string(key, end, |value, _| {
+    let len = cx.keyspace.edit_string(key, end - part.len()..end, |value, _| {
         value[end - part.len()..end].copy_from_slice(part);
         (1, value.len())
     })?;

@@ -18,6 +18,8 @@ mod locked_slots;
 mod notifications;
 mod pending_effects;
 
+use std::ops::Range;
+
 pub use self::known_keys::{KeyLocation, KnownKeys};
 pub use self::locked_slots::LockedSlots;
 pub use self::notifications::{KeyChange, KeyChanges, Notifications};
@@ -33,8 +35,9 @@ use crate::resp::ReplyError;
 use crate::store::access_clock::AccessClock;
 use crate::store::entry_table::EntryPosition;
 use crate::store::hash::earliest_field_expiry_ms;
+use crate::store::keyspace::Change;
 use crate::store::lazyfree;
-use crate::store::{Db, DbIndex, Entry, EntryRef, Keyspace, StringEncoding, ValueType};
+use crate::store::{Db, DbIndex, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
 
 /// What happens to the expiry of a key when its value is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,11 +201,28 @@ impl<'a> CommandKeyspace<'a> {
         self.slots.slot(location.slot).db_mut(index).table().entry(at)
     }
 
-    /// Returns the database of a key that is about to change.
+    /// Returns a locked slot in which a key is about to change. Calls the observers first.
+    #[inline(always)]
+    fn slot_for(&mut self, id: SlotId, change: impl FnOnce() -> Change) -> &mut SlotGuard<'a> {
+        let slot = self.slots.slot(id);
+        if self.shared_keyspace.has_observers() {
+            self.shared_keyspace.notify(id, slot, &change());
+        }
+        slot
+    }
+
+    /// Returns the database of a key that is about to be added, replaced or removed.
     #[inline(always)]
     fn db_for_change(&mut self, location: KeyLocation) -> &mut Db {
-        let index = self.db;
-        self.slots.slot_for_change(location.slot).db_mut(index)
+        let db = self.db;
+        self.slot_for(location.slot, || Change::Key { db, hash: location.hash }).db_mut(db)
+    }
+
+    /// Returns the database of a key whose expiry or items are about to change.
+    #[inline(always)]
+    fn db_for_item_change(&mut self, location: KeyLocation) -> &mut Db {
+        let db = self.db;
+        self.slot_for(location.slot, || Change::Items { db, hash: location.hash }).db_mut(db)
     }
 
     /// Returns an entry without any change of statistics or access time.
@@ -409,18 +429,18 @@ impl<'a> CommandKeyspace<'a> {
         Ok(value)
     }
 
-    /// Changes a string in place. First creates the string if it is missing, and pads it with zero bytes to at least
-    /// `len` bytes. Then calls `edit(bytes, grew)`, which returns `(change_count, result)`. If the string is new or
-    /// grew, at least one change is counted.
+    /// Changes the bytes `range` of a string in place. First creates the string if it is missing, and pads it with zero
+    /// bytes up to the end of the range. Then calls `edit(all_bytes, grew)`, which returns `(change_count, result)`. If
+    /// the string is new or grew, at least one change is counted.
     pub fn edit_string<R>(
         &mut self,
         key: &[u8],
-        len: usize,
+        range: Range<usize>,
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
         let (location, at) = self.find(key);
-        let (clock, hasher) = (self.access_clock, self.shared_keyspace.hasher());
-        let db = self.db_for_change(location);
+        let (clock, hasher, index, len) = (self.access_clock, self.shared_keyspace.hasher(), self.db, range.end);
+        let db = self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range }).db_mut(index);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
             return Err(ReplyError::WrongType);
@@ -477,7 +497,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn set_expiry(&mut self, key: &[u8], expiry_ms: Option<u64>) -> bool {
         let (location, at) = self.find(key);
         let Some(at) = at else { return false };
-        self.db_for_change(location).update(at, |entry| entry.set_expiry(expiry_ms));
+        self.db_for_item_change(location).update(at, |entry| entry.set_expiry(expiry_ms));
         if let Some(expiry_ms) = expiry_ms {
             self.track_expiry(key, expiry_ms);
         }

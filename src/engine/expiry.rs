@@ -10,6 +10,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::time_slice::TimeSlice;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::hash::{HashMut, HashRef, earliest_field_expiry_ms};
+use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::slot::{DbIndex, NO_EXPIRY_MS};
 use crate::store::{EntryRef, SlotGuard, ValueType};
@@ -232,7 +233,7 @@ impl ExpiringHash<'_> {
             return earliest_field_expiry_ms(db.entry(at));
         }
         if self.engine.keyspace.has_observers() {
-            self.engine.keyspace.notify_before_change(self.id, slot);
+            self.engine.keyspace.notify(self.id, slot, &Change::Items { db: self.index, hash: hasher.hash(key) });
         }
         let db = slot.db_mut(self.index);
         let (left_ms, is_empty) = db.update(at, |entry| {
@@ -240,7 +241,8 @@ impl ExpiringHash<'_> {
             (earliest_field_expiry_ms(entry.view()), entry.view().is_empty_collection())
         });
         if is_empty {
-            lazyfree::free_entry(db.remove(at, hasher));
+            self.engine.keyspace.notify_before_removal(self.id, slot, self.index, at);
+            lazyfree::free_entry(slot.db_mut(self.index).remove(at, hasher));
         }
         if names.is_empty() {
             return left_ms.filter(|left_ms| *left_ms >= self.now_ms);

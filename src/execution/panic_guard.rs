@@ -129,7 +129,7 @@ mod tests {
     }
 
     fn panic_during_change(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-        cx.keyspace.edit_string(args[1], 1, |_, _| panic!("in a change"))
+        cx.keyspace.edit_string(args[1], 0..1, |_, _| panic!("in a change"))
     }
 
     thread_local! {

@@ -14,7 +14,8 @@ use crate::store::hash::{HashRef, earliest_field_expiry_ms};
 use crate::store::list::ListRef;
 use crate::store::listpack::ElementText;
 use crate::store::set::LargeSet;
-use crate::store::stream::{Stream, StreamId};
+use crate::store::stream::{Stream, StreamEntries, StreamEntry, StreamId};
+use crate::store::value_reader::{Item, LargeKey, ValueHead};
 use crate::store::zset::ZsetRef;
 use crate::store::{CollectionValue, DbIndex, Encoding, EntryRef, ValueType};
 
@@ -99,38 +100,110 @@ fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8
             emit_in_chunks(key, b"HSET", emit, |push| {
                 hash.for_each(|field| push(&[field.name.text().into(), field.value.text().into()]));
             });
-            hash.for_each(|field| {
-                if let Some(expiry_ms) = field.expiry_ms {
-                    let expiry = DecimalText::new(expiry_ms as i64);
-                    emit(&[b"HPEXPIREAT", key, expiry.as_bytes(), b"FIELDS", b"1", &field.name.text()]);
-                }
-            });
+            hash.for_each(|field| emit_field_expiry(key, &field.name.text(), field.expiry_ms, emit));
         }
         ValueType::String | ValueType::Stream => unreachable!("it is no collection of items"),
     }
-    if let Some(expiry_ms) = entry.expiry_ms() {
+    emit_expiry(key, entry.expiry_ms(), emit);
+}
+
+fn emit_expiry(key: &[u8], expiry_ms: Option<u64>, emit: &mut impl FnMut(&[&[u8]])) {
+    if let Some(expiry_ms) = expiry_ms {
         emit(&[b"PEXPIREAT", key, DecimalText::new(expiry_ms as i64).as_bytes()]);
     }
+}
+
+fn emit_field_expiry(key: &[u8], field: &[u8], expiry_ms: Option<u64>, emit: &mut impl FnMut(&[&[u8]])) {
+    if let Some(expiry_ms) = expiry_ms {
+        emit(&[b"HPEXPIREAT", key, DecimalText::new(expiry_ms as i64).as_bytes(), b"FIELDS", b"1", field]);
+    }
+}
+
+/// Emits the first commands for a key that is rebuilt in parts. [`emit_items`] and [`emit_end`] follow.
+pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&[&[u8]])) {
+    emit(&[b"DEL", key]);
+    match head {
+        // The string gets its whole length first. A string that grows would keep spare capacity.
+        ValueHead::String { bytes } => emit(&[b"SETRANGE", key, DecimalText::new(*bytes as i64 - 1).as_bytes(), b"\0"]),
+        ValueHead::Stream { state, .. } => emit_stream_groups(state, key, None, emit),
+        ValueHead::List { .. } | ValueHead::Set { .. } | ValueHead::Zset { .. } | ValueHead::Hash { .. } => {}
+    }
+}
+
+/// Emits the commands that add these items, which all belong to `key`.
+pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]])) {
+    let (mut command, mut arguments) = (None::<&[u8]>, Vec::<Cow<'_, [u8]>>::new());
+    for item in items {
+        match *item {
+            // The string begins as zeros.
+            Item::Page { bytes, .. } if bytes.iter().all(|byte| *byte == 0) => {}
+            Item::Page { offset, bytes } => {
+                emit(&[b"SETRANGE", key, DecimalText::new(offset as i64).as_bytes(), bytes])
+            }
+            Item::Block(id, block) => block.entries(id).for_each(|entry| emit_stream_entry(entry, key, emit)),
+            Item::Node(node) => emit_in_chunks(key, b"RPUSH", emit, |push| {
+                node.content().visit(0, |element| {
+                    push(&[element.text().to_vec().into()]);
+                    true
+                });
+            }),
+            Item::Member(member) => {
+                command = Some(b"SADD");
+                arguments.push(member.into());
+            }
+            Item::ScoredMember(member, score) => {
+                command = Some(b"ZADD");
+                arguments.extend([format_double(score).into_bytes().into(), member.into()]);
+            }
+            Item::Field(field) => {
+                command = Some(b"HSET");
+                arguments.extend([field.key().into(), field.value().into()]);
+            }
+        }
+    }
+    if let Some(command) = command {
+        emit(&[command, key].into_iter().chain(arguments.iter().map(AsRef::as_ref)).collect::<Vec<_>>());
+    }
+    for item in items {
+        if let Item::Field(field) = item {
+            emit_field_expiry(key, field.key(), field.expiry_ms(), emit);
+        }
+    }
+}
+
+pub fn emit_end(LargeKey { key, head, expiry_ms, .. }: &LargeKey, emit: &mut impl FnMut(&[&[u8]])) {
+    if let ValueHead::Stream { state, .. } = head {
+        emit_stream_counters(&state.entries, key, emit);
+    }
+    emit_expiry(key, *expiry_ms, emit);
 }
 
 /// Emits the commands for a large stream: its consumer groups, then each entry, then the last id and the data about
 /// deleted entries.
 fn emit_large_stream(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
     let stream = entry.downcast_large::<Stream>();
-    // The groups are restored first, because they may refer to entries that no longer exist.
+    emit_stream_groups(stream, key, entry.expiry_ms(), emit);
+    stream.entries.range(StreamId::MIN, StreamId::MAX).for_each(|item| emit_stream_entry(item, key, emit));
+    emit_stream_counters(&stream.entries, key, emit);
+}
+
+/// The groups are restored first, because they may refer to entries that no longer exist.
+fn emit_stream_groups(stream: &Stream, key: &[u8], expiry_ms: Option<u64>, emit: &mut impl FnMut(&[&[u8]])) {
     let groups = CollectionValue::Large(Box::new(stream.clone_without_entries())).into_entry(b"", None, 0);
-    let expiry = DecimalText::new(entry.expiry_ms().unwrap_or(0) as i64);
+    let expiry = DecimalText::new(expiry_ms.unwrap_or(0) as i64);
     let payload = payload::encode(to_rdb_value(groups.view()), true);
     emit(&[b"RESTORE", key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
-    let entries = &stream.entries;
-    for item in entries.range(StreamId::MIN, StreamId::MAX) {
-        let id = item.id.to_text();
-        let texts: Vec<ElementText<'_>> =
-            item.pairs().flat_map(|(field, value)| [field.text(), value.text()]).collect();
-        let mut command: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
-        command.extend(texts.iter().map(|text| &text[..]));
-        emit(&command);
-    }
+}
+
+fn emit_stream_entry(item: StreamEntry<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
+    let id = item.id.to_text();
+    let texts: Vec<ElementText<'_>> = item.pairs().flat_map(|(field, value)| [field.text(), value.text()]).collect();
+    let mut command: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
+    command.extend(texts.iter().map(|text| &text[..]));
+    emit(&command);
+}
+
+fn emit_stream_counters(entries: &StreamEntries, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
     let (last_id, deleted_id) = (entries.last_id.to_text(), entries.max_deleted_id.to_text());
     let added = DecimalText::new(entries.entries_added as i64);
     let mut command = vec![&b"XSETID"[..], key, last_id.as_bytes(), b"ENTRIESADDED", added.as_bytes()];

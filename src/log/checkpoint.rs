@@ -5,8 +5,8 @@
 //!                                   or:            compact them together with the slot log --> SlotLogBatch
 //! ```
 //! When the batch is published, the segments can be released. One checkpoint runs at a time, on its own thread. A
-//! checkpoint locks a slot only to count the keys of the slot. Between short steps, the checkpoint calls the [`Pacer`],
-//! which can sleep.
+//! checkpoint locks a slot only to measure it, and to read a large slot: see `checkpoint/large_slots.rs`. Between short
+//! steps, the checkpoint calls the [`Pacer`], which can sleep.
 //!
 //! - The segments are synced before any of their records is published. So a record is never durable without the earlier
 //!   records.
@@ -16,12 +16,16 @@
 //! - If a checkpoint fails, the slot logs keep the changes that were already published. The next checkpoint processes
 //!   the same segments again, and skips the records that are already in slot logs.
 
-use std::collections::BTreeSet;
+mod large_slots;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::large_slots::{Base, SlotJob};
+pub use self::large_slots::{BaseMoment, LiveSlots};
 use super::compaction::{Compactor, EffectClassifier, HistoryRebuilder, LiveKeyCounter, RawRecord};
 use super::journal::{Journal, JournalHeads};
 use super::manifest::{JournalBounds, SlotLog};
@@ -48,8 +52,6 @@ const PUBLISH_BYTES_MIN: u64 = 1 << 20;
 
 /// Maximum time for the sync of the journal. If the sync takes longer, the checkpoint fails.
 const FSYNC_TIMEOUT: Duration = Duration::from_secs(60);
-/// Maximum capacity of the read buffer that is kept for the next slot.
-const BUFFER_BYTES: usize = 4 << 20;
 /// Number of records that are prefetched.
 const PREFETCH_RECORDS: usize = 64;
 
@@ -134,9 +136,19 @@ pub struct CheckpointOutcome {
     /// Problems that affect only one slot. Normally, the new records of that slot stay in the journal. If only
     /// compaction failed, they were appended to the slot log without compaction.
     pub problems: Vec<SlotProblem>,
+    /// Time of the oldest base that waits. A checkpoint with a later `keep_from_ms` can compact its slot.
+    pub waiting_base_ms: Option<u64>,
 }
 
 impl CheckpointOutcome {
+    /// Counts an append that wrote `records` of the pending records.
+    fn count_append(&mut self, pending: &PendingRecords<'_>, records: u64, bytes: u64) {
+        self.records += pending.positions.len() as u64;
+        self.superseded += pending.positions.len() as u64 - records;
+        self.appended_bytes += bytes;
+        self.appended_slots += 1;
+    }
+
     /// Returns true if the disk had no space for one of the slot logs.
     pub fn has_space_problem(&self) -> bool {
         self.problems.iter().any(|problem| matches!(problem, SlotProblem::NoSpace { .. }))
@@ -200,6 +212,11 @@ pub struct Checkpointer {
     compactor: Compactor,
     /// Content of the slot log that is being compacted.
     read_buffer: Vec<u8>,
+    /// Source of the bases of large slots. Without it, no slot counts as large.
+    live_slots: Option<Box<dyn LiveSlots>>,
+    /// A slot is large if its records or its keys have more bytes than this.
+    large_slot_bytes: u64,
+    waiting_bases: BTreeMap<SlotId, Base>,
 }
 
 impl Checkpointer {
@@ -218,7 +235,15 @@ impl Checkpointer {
             compactor: Compactor::new(hasher.clone()),
             hasher,
             read_buffer: Vec::new(),
+            live_slots: None,
+            large_slot_bytes: u64::MAX,
+            waiting_bases: BTreeMap::new(),
         }
+    }
+
+    /// Makes slots of more than `large_slot_bytes` large. `live_slots` must have the data of this log.
+    pub fn with_live_slots(self, live_slots: Box<dyn LiveSlots>, large_slot_bytes: u64) -> Checkpointer {
+        Checkpointer { live_slots: Some(live_slots), large_slot_bytes, ..self }
     }
 
     /// Runs a checkpoint. Afterwards the caller must release `releasable_segments` and call
@@ -231,6 +256,11 @@ impl Checkpointer {
         pacer: &mut dyn Pacer,
     ) -> io::Result<CheckpointOutcome> {
         let outcome = self.move_records(options, source, pacer);
+        if outcome.is_err() && !self.waiting_bases.is_empty() {
+            // Their bytes may not be durable.
+            let mut batch = self.tablespace.start_batch();
+            std::mem::take(&mut self.waiting_bases).into_values().for_each(|base| batch.abandon(base.log));
+        }
         // The buffers would count as data until the next checkpoint.
         (self.compactor, self.read_buffer) = (Compactor::new(self.hasher.clone()), Vec::new());
         outcome
@@ -257,10 +287,16 @@ impl Checkpointer {
             if let Some(next) = SlotId::new(slot.number() + 1) {
                 index.positions(next).iter().take(PREFETCH_RECORDS).for_each(|position| index.prefetch(*position));
             }
-            if positions.is_empty() && !(options.compact_all && batch.base_version().slot_log(slot).records > 0) {
+            let is_due = options.compact_all && batch.base_version().slot_log(slot).records > 0;
+            if positions.is_empty() && !is_due && !self.waiting_bases.contains_key(&slot) {
                 continue;
             }
-            match self.checkpoint_slot(options, &index, slot, &mut batch, &mut outcome) {
+            let checkpointed = batch.base_version().slot_log(slot).last_sequence;
+            let moved = PendingRecords::find(&index, slot, checkpointed).map_err(Into::into).and_then(|pending| {
+                let (pending, batch, outcome, pacer) = (&pending, &mut batch, &mut outcome, &mut *pacer);
+                self.checkpoint_slot(&mut SlotJob { slot, pending, options, source, batch, outcome, pacer })
+            });
+            match moved {
                 Ok(()) => {}
                 Err(CheckpointSlotError::Io(error)) => return Err(error),
                 Err(CheckpointSlotError::Problem(problem)) => {
@@ -280,35 +316,26 @@ impl Checkpointer {
             options.segments.iter().filter(|segment| !blocked_segments.contains(&segment.number())).cloned().collect();
         batch.publish(source.journal_bounds(&releasable), &mut || pacer.pause())?;
         outcome.releasable_segments = releasable;
+        outcome.waiting_base_ms = self.waiting_bases.values().map(|base| base.moment.time_ms).min();
         Ok(outcome)
     }
 
-    fn checkpoint_slot(
-        &mut self,
-        options: &CheckpointOptions<'_>,
-        index: &SlotIndex,
-        slot: SlotId,
-        batch: &mut SlotLogBatch<'_>,
-        outcome: &mut CheckpointOutcome,
-    ) -> Result<(), CheckpointSlotError> {
-        let version = batch.base_version().clone();
-        let log = version.slot_log(slot);
-        let pending = PendingRecords::find(index, slot, log.last_sequence)?;
-        if pending.positions.is_empty() && !options.compact_all {
+    fn checkpoint_slot(&mut self, job: &mut SlotJob<'_, '_>) -> Result<(), CheckpointSlotError> {
+        match self.compact_if_due(job) {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            Err(CheckpointSlotError::Io(error)) => return Err(CheckpointSlotError::Io(error)),
+            // The code below appends the new records without compaction. An append does not read the slot log, so it
+            // succeeds even if the log is damaged. Then the journal segments can still be released.
+            Err(CheckpointSlotError::Problem(problem)) => job.outcome.problems.push(problem),
+        }
+        if job.pending.positions.is_empty() {
             return Ok(());
         }
-        if options.compact_all || self.needs_compaction(slot, log, &pending) {
-            match self.compact_slot(options, &pending, slot, batch, outcome) {
-                Ok(()) => return Ok(()),
-                Err(CheckpointSlotError::Io(error)) => return Err(CheckpointSlotError::Io(error)),
-                // The code below appends the new records without compaction. An append does not read the slot log, so
-                // it succeeds even if the log is damaged. Then the journal segments can still be released.
-                Err(CheckpointSlotError::Problem(problem)) => outcome.problems.push(problem),
-            }
+        if job.pending.bytes > self.large_slot_bytes {
+            return self.append_to_large_slot(job);
         }
-        if pending.positions.is_empty() {
-            return Ok(());
-        }
+        let SlotJob { slot, pending, options, ref mut batch, ref mut outcome, .. } = *job;
         let from = batch.buffer().len();
         let stats =
             self.compactor.drop_superseded(&*self.classifier, pending.records(), options.keep_from_ms, batch.buffer());
@@ -322,17 +349,32 @@ impl Checkpointer {
                 restorable_from_ms: stats.restorable_from_ms,
             },
         )?;
-        let records = pending.positions.len() as u64;
-        outcome.records += records;
-        outcome.superseded += records - stats.records;
-        outcome.appended_bytes += bytes;
-        outcome.appended_slots += 1;
+        outcome.count_append(pending, stats.records, bytes);
         Ok(())
+    }
+
+    /// Returns true if it has replaced the log of the slot. The new log includes the pending records.
+    fn compact_if_due(&mut self, job: &mut SlotJob<'_, '_>) -> Result<bool, CheckpointSlotError> {
+        let SlotJob { slot, pending, options, .. } = *job;
+        // A replay could join records before and after the waiting base.
+        if self.waiting_bases.contains_key(&slot) {
+            return self.compact_large_slot(job);
+        }
+        let log = job.batch.base_version().slot_log(slot);
+        if !options.compact_all && (pending.positions.is_empty() || !self.needs_compaction(slot, log, pending)) {
+            return Ok(false);
+        }
+        let is_large = log.bytes + pending.bytes > self.large_slot_bytes
+            || self.live_slots.as_ref().is_some_and(|live| live.is_larger_than(slot, self.large_slot_bytes, job.pacer));
+        if is_large {
+            return self.compact_large_slot(job);
+        }
+        self.compact_slot(options, pending, slot, job.batch, job.outcome).map(|()| true)
     }
 
     /// Returns true if the slot log has grown enough and has enough superseded records for a compaction.
     fn needs_compaction(&self, slot: SlotId, log: &SlotLog, pending: &PendingRecords<'_>) -> bool {
-        let bytes = log.bytes + pending.records().map(|(raw, _)| raw.len() as u64).sum::<u64>();
+        let bytes = log.bytes + pending.bytes;
         if bytes < log.compacted_bytes + log.compacted_bytes / 2 + COMPACTION_SLACK_BYTES {
             return false;
         }
@@ -384,9 +426,6 @@ impl Checkpointer {
         outcome.compacted_bytes += bytes;
         outcome.replaced_bytes += log.bytes;
         outcome.compacted_slots += 1;
-        // Frees the memory that a large slot needed. Large slots are rare.
-        self.read_buffer.clear();
-        self.read_buffer.shrink_to(BUFFER_BYTES);
         Ok(())
     }
 }
@@ -395,6 +434,8 @@ impl Checkpointer {
 struct PendingRecords<'a> {
     index: &'a SlotIndex,
     positions: &'a [RecordPosition],
+    /// Total length of these records.
+    bytes: u64,
     /// Sequence number of the last record in `positions`. If `positions` is empty, the last sequence number in the slot
     /// log.
     last_sequence: u64,
@@ -418,7 +459,9 @@ impl<'a> PendingRecords<'a> {
                 return Err(SlotProblem::MissingRecord { slot, expected: last + 1, found });
             }
         }
-        Ok(PendingRecords { index, positions: &positions[already_stored..], last_sequence: last })
+        let positions = &positions[already_stored..];
+        let bytes = positions.iter().map(|position| index.record_bytes(*position).0.len() as u64).sum();
+        Ok(PendingRecords { index, positions, bytes, last_sequence: last })
     }
 
     fn records(&self) -> impl Iterator<Item = RawRecord<'a>> + use<'a> {
@@ -438,6 +481,12 @@ impl From<SlotProblem> for CheckpointSlotError {
     }
 }
 
+impl From<SlotFault> for CheckpointSlotError {
+    fn from(fault: SlotFault) -> CheckpointSlotError {
+        SlotProblem::SlotLog(fault).into()
+    }
+}
+
 impl From<SlotLogError> for CheckpointSlotError {
     fn from(error: SlotLogError) -> CheckpointSlotError {
         match error {
@@ -449,8 +498,6 @@ impl From<SlotLogError> for CheckpointSlotError {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::super::compaction::EffectClass;
     use super::super::extents::UNIT_BYTES;
     use super::super::record::{self, EncodedEffect, Record};

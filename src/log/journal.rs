@@ -59,7 +59,7 @@ use super::segment::{PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, Segment};
 use super::storage::Storage;
 use super::transaction::{SlotChange, TransactionBuffer};
 use crate::base::lock_order::{LockRank, OrderedMutex};
-use crate::base::{memory, open_files};
+use crate::base::open_files;
 
 /// Generation of the segments that recovery found.
 pub const RECOVERED_GENERATION: u64 = 0;
@@ -505,11 +505,10 @@ impl Drop for Journal {
     }
 }
 
-/// Starts a thread whose memory does not count as part of the data set. If the thread panics, the journal fails.
+/// Starts a thread of the journal. If the thread panics, the journal fails.
 fn spawn_background(core: &Arc<JournalCore>, name: &str, work: fn(&JournalCore)) -> std::io::Result<JoinHandle<()>> {
     let core = Arc::clone(core);
     thread::Builder::new().name(name.into()).spawn(move || {
-        memory::use_background_counter();
         if catch_unwind(AssertUnwindSafe(|| work(&core))).is_err() {
             core.health.fail("a thread of the journal has panicked");
             core.fsync_rounds.wake_all();

@@ -175,6 +175,14 @@ pub fn write_encoded(into: &mut [u8], header: RecordHeader, effect: EncodedEffec
 
 #[inline]
 fn write_header(into: &mut [u8], header: RecordHeader, effect_bytes: usize, epoch: u64) {
+    write_fields(into, header, effect_bytes);
+    let sum = crc32fast::hash(&into[CHECKSUM_START..RECORD_HEADER_BYTES + effect_bytes]);
+    into[CHECKSUM_OFFSET..8].copy_from_slice(&(sum ^ spread_epoch(epoch)).to_le_bytes());
+}
+
+/// Writes all fields of a header except the checksum.
+#[inline(always)]
+fn write_fields(into: &mut [u8], header: RecordHeader, effect_bytes: usize) {
     let slot = header.slot.map_or(NO_SLOT, SlotId::number);
     into[0..4].copy_from_slice(&(effect_bytes as u32).to_le_bytes());
     into[8..16].copy_from_slice(&header.sequence.to_le_bytes());
@@ -183,8 +191,18 @@ fn write_header(into: &mut [u8], header: RecordHeader, effect_bytes: usize, epoc
     let rest = u64::from(header.database) | u64::from(header.kind as u8) << 16 | u64::from(header.parts_after) << 32;
     let check = xor_bytes(u64::from(effect_bytes as u32) ^ header.sequence ^ time_and_slot ^ rest);
     into[24..32].copy_from_slice(&(rest | u64::from(check) << 24).to_le_bytes());
-    let sum = crc32fast::hash(&into[CHECKSUM_START..RECORD_HEADER_BYTES + effect_bytes]);
-    into[CHECKSUM_OFFSET..8].copy_from_slice(&(sum ^ spread_epoch(epoch)).to_le_bytes());
+}
+
+/// Returns the header that the valid record `raw` has in a slot log: with epoch 0, and with 0 as `parts_after`.
+pub fn slot_log_header(raw: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
+    let (Record { header, effect }, _) = read_trusted(raw);
+    let mut into = [0; RECORD_HEADER_BYTES];
+    write_fields(&mut into, RecordHeader { parts_after: 0, ..header }, effect.0.len());
+    let mut sum = crc32fast::Hasher::new();
+    sum.update(&into[CHECKSUM_START..]);
+    sum.update(effect.0);
+    into[CHECKSUM_OFFSET..8].copy_from_slice(&sum.finalize().to_le_bytes());
+    into
 }
 
 /// Returns the xor of the eight bytes of a word.

@@ -14,12 +14,15 @@
 //! manifest. The next version becomes current anyway, because all its data is durable. The extents of replaced logs
 //! stay reserved until a later manifest is durable. So the old manifest stays valid, too.
 
+mod growing_log;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub use self::growing_log::GrowingLog;
 use super::extents::{self, Extent, UNIT_BYTES};
 use super::manifest::{self, JournalBounds, ReplaceError, SlotLog};
 use super::slot_log_reader::{LogChecksum, SlotFault, raw_records};
@@ -156,7 +159,12 @@ impl SlotLogBatch<'_> {
 
     /// Returns true if the disk has space for the buffer. If necessary, first returns unused space to the file system.
     pub fn has_space_for_buffer(&mut self) -> io::Result<bool> {
-        let needed_bytes = self.buffer.len() as u64;
+        self.has_space_for(0)
+    }
+
+    /// Returns true if the disk has space for the buffer and for `more_bytes`.
+    fn has_space_for(&mut self, more_bytes: u64) -> io::Result<bool> {
+        let needed_bytes = self.buffer.len() as u64 + more_bytes;
         let storage = &self.tablespace.storage;
         if storage.free_bytes()? >= needed_bytes {
             return Ok(true);

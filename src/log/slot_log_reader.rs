@@ -1,8 +1,8 @@
 //! Reads the log of one slot and checks it.
 //!
-//! The whole log is read into a buffer of the caller. The iterator then checks each record: checksum, slot, sequence
-//! number and padding. After the last record it checks the number of records and the checksum of the log. The first
-//! fault ends the iteration with a [`SlotFault`], which contains the position.
+//! The log is read into a buffer of the caller, as a whole or in windows. The iterator then checks each record:
+//! checksum, slot, sequence number and padding. After the last record it checks the number of records and the checksum
+//! of the log. The first fault ends the iteration with a [`SlotFault`], which contains the position.
 //!
 //! Sequence numbers ascend. They can repeat only in the compacted part of the log. There, compaction replaces a group
 //! of records with new records. Each new record gets the last sequence number of the group.
@@ -13,6 +13,9 @@ use super::manifest::SlotLog;
 use super::record::{self, RECORD_HEADER_BYTES, Record, RecordKind, RecordReadResult};
 use super::tablespace::{TablespaceVersion, tablespace_file_name};
 use crate::base::key_slot::SlotId;
+
+/// Size of the windows of [`TablespaceVersion::visit_log`]. A larger record gets a window of its own.
+const WINDOW_BYTES: u64 = if cfg!(test) { 512 } else { 1 << 20 };
 
 /// Why the log of a slot is refused, and where the fault is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,9 +101,15 @@ pub struct StoredRecord<'a> {
 
 /// Iterator over the records of a slot log. Checks each record.
 pub struct SlotLogRecords<'a> {
+    bytes: &'a [u8],
+    check: LogCheck<'a>,
+}
+
+/// State of the check of a log.
+struct LogCheck<'a> {
     slot: SlotId,
     log: &'a SlotLog,
-    bytes: &'a [u8],
+    /// Offset of the next record in the log.
     offset: usize,
     last_sequence: u64,
     record_count: u64,
@@ -111,18 +120,35 @@ pub struct SlotLogRecords<'a> {
 impl TablespaceVersion {
     /// Reads the log of a slot into `buffer`. Returns an iterator over its records.
     pub fn read_log<'a>(&'a self, slot: SlotId, buffer: &'a mut Vec<u8>) -> Result<SlotLogRecords<'a>, SlotFault> {
-        let log = self.slot_log(slot);
-        let bytes = self.read_bytes(slot, buffer)?;
-        Ok(SlotLogRecords {
-            slot,
-            log,
-            bytes,
-            offset: 0,
-            last_sequence: 0,
-            record_count: 0,
-            checksum: LogChecksum::default(),
-            is_finished: false,
-        })
+        Ok(SlotLogRecords { bytes: self.read_bytes(slot, buffer)?, check: LogCheck::new(slot, self.slot_log(slot)) })
+    }
+
+    /// Calls `visit` with each record of the log of a slot, until the first error. `buffer` never holds the whole of a
+    /// large log.
+    pub fn visit_log<E: From<SlotFault>>(
+        &self,
+        slot: SlotId,
+        buffer: &mut Vec<u8>,
+        mut visit: impl FnMut(StoredRecord<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut check = LogCheck::new(slot, self.slot_log(slot));
+        let mut wanted_bytes = WINDOW_BYTES;
+        loop {
+            let start = check.offset as u64;
+            let end = check.log.bytes.min(start + wanted_bytes);
+            let mut rest = self.read_range(slot, start..end, buffer)?;
+            loop {
+                // If the header is damaged, the check reports that.
+                let record_bytes = record::read_header(rest).map_or(RECORD_HEADER_BYTES, |(_, bytes)| bytes);
+                if record_bytes > rest.len() && end < check.log.bytes {
+                    wanted_bytes = WINDOW_BYTES.max(record_bytes as u64);
+                    break;
+                }
+                let Some(stored) = check.next(rest).transpose()? else { return Ok(()) };
+                rest = &rest[stored.raw.len()..];
+                visit(stored)?;
+            }
+        }
     }
 }
 
@@ -135,6 +161,25 @@ impl<'a> SlotLogRecords<'a> {
     /// Checks all remaining records and the end of the log.
     pub fn check_all(mut self) -> Result<(), SlotFault> {
         self.try_for_each(|stored| stored.map(drop))
+    }
+}
+
+impl<'a> LogCheck<'a> {
+    fn new(slot: SlotId, log: &'a SlotLog) -> LogCheck<'a> {
+        let checksum = LogChecksum::default();
+        LogCheck { slot, log, offset: 0, last_sequence: 0, record_count: 0, checksum, is_finished: false }
+    }
+
+    /// Checks the record at the start of `rest`. If `rest` is empty, checks the end of the log.
+    #[inline]
+    fn next<'b>(&mut self, rest: &'b [u8]) -> Option<Result<StoredRecord<'b>, SlotFault>> {
+        if self.is_finished {
+            return None;
+        }
+        match self.read_next(rest) {
+            Ok(stored) => stored.map(Ok),
+            Err(cause) => Some(Err(self.fault(cause))),
+        }
     }
 
     fn fault(&mut self, cause: SlotFaultCause) -> SlotFault {
@@ -154,9 +199,8 @@ impl<'a> SlotLogRecords<'a> {
         SlotFault { slot: self.slot, file, offset, cause }
     }
 
-    fn read_next(&mut self) -> Result<Option<StoredRecord<'a>>, SlotFaultCause> {
+    fn read_next<'b>(&mut self, rest: &'b [u8]) -> Result<Option<StoredRecord<'b>>, SlotFaultCause> {
         let log = self.log;
-        let rest = &self.bytes[self.offset..];
         if rest.is_empty() {
             self.is_finished = true;
             if self.record_count != log.records {
@@ -203,18 +247,12 @@ impl<'a> Iterator for SlotLogRecords<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        if self.is_finished {
-            return None;
-        }
-        match self.read_next() {
-            Ok(stored) => stored.map(Ok),
-            Err(cause) => Some(Err(self.fault(cause))),
-        }
+        self.check.next(&self.bytes[self.check.offset..])
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         // There is one more item if a fault follows the last record.
-        (0, Some((self.log.records - self.record_count.min(self.log.records)) as usize + 1))
+        (0, Some(self.check.log.records.saturating_sub(self.check.record_count) as usize + 1))
     }
 }
 

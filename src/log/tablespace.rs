@@ -20,6 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use parking_lot::RwLock;
@@ -142,8 +143,17 @@ impl TablespaceVersion {
     /// Reads the whole log of a slot into `buffer`. This is better than a mapping: it is faster per record, the pages
     /// do not count as memory of the process, and disk errors do not raise signals.
     pub fn read_bytes<'a>(&'a self, slot: SlotId, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], SlotFault> {
-        let log = self.slot_log(slot);
-        if log.bytes == 0 {
+        self.read_range(slot, 0..self.slot_log(slot).bytes, buffer)
+    }
+
+    /// Reads a part of the log of a slot into `buffer`. The range must be within the log.
+    pub(super) fn read_range<'a>(
+        &self,
+        slot: SlotId,
+        range: Range<u64>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], SlotFault> {
+        if range.is_empty() {
             return Ok(&[]);
         }
         let failed = |extent: &Extent, error: io::Error| SlotFault {
@@ -152,27 +162,29 @@ impl TablespaceVersion {
             offset: extent.offset_bytes(),
             cause: SlotFaultCause::Io(error.to_string()),
         };
-        let used = log.extents.iter().scan(log.bytes, |left, extent| {
-            let bytes = extent.bytes().min(*left);
-            *left -= bytes;
-            (bytes > 0).then_some((extent, bytes))
+        // The extents with bytes of the range, each with the offset in its file and the length of these bytes.
+        let used = self.slot_log(slot).extents.iter().scan(0, |end, extent| {
+            let start = std::mem::replace(end, *end + extent.bytes());
+            let (from, to) = (range.start.max(start), range.end.min(*end));
+            Some((extent, extent.offset_bytes() + from - start, to.saturating_sub(from)))
         });
+        let used = used.filter(|(_, _, bytes)| *bytes > 0);
         // Checked before the allocation, so that a wrong length allocates no memory.
-        for (extent, bytes) in used.clone() {
+        for (extent, offset, bytes) in used.clone() {
             let file = self.usable_file(slot, *extent)?;
             match file.file.len() {
-                Ok(len) if len >= extent.offset_bytes() + bytes => {}
+                Ok(len) if len >= offset + bytes => {}
                 Ok(_) => return Err(failed(extent, io::ErrorKind::UnexpectedEof.into())),
                 Err(error) => return Err(failed(extent, error)),
             }
         }
         buffer.clear();
-        buffer.resize(log.bytes as usize, 0);
+        buffer.resize((range.end - range.start) as usize, 0);
         let mut at = 0;
-        for (extent, bytes) in used {
+        for (extent, offset, bytes) in used {
             let into = &mut buffer[at..at + bytes as usize];
             let file = self.usable_file(slot, *extent)?;
-            file.file.read_at(into, extent.offset_bytes()).map_err(|error| failed(extent, error))?;
+            file.file.read_at(into, offset).map_err(|error| failed(extent, error))?;
             at += bytes as usize;
         }
         Ok(buffer)

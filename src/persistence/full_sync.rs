@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::live_snapshot::{self, SlotCopier};
+use super::live_snapshot;
 use super::snapshot::SnapshotStats;
 use super::snapshot::SnapshotWriter;
 use crate::base::clock;
@@ -68,8 +68,8 @@ pub fn write_data_set(
     let file = unlinked_file(&path).map_err(failed)?;
     let file_to_write = file.try_clone().map_err(failed)?;
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
-    let copier = Arc::new(SlotCopier::new(engine));
-    let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(copier.clone());
+    let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect);
+    let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
     full_sync.begin(file, cursor);
     let sync_file =
         FullSyncFile { file: file_to_write, full_sync: full_sync.clone(), written_bytes: 0, reported_bytes: 0 };
@@ -81,13 +81,9 @@ pub fn write_data_set(
             if !content.keys {
                 return Ok(keys);
             }
-            live_snapshot::read_slots(engine, &copier, pacer, &mut |db, entry| {
-                if full_sync.is_needed() {
-                    keys.add(db, entry)
-                } else {
-                    Err(io::Error::other("no replica needs it any more"))
-                }
-            })?;
+            let check =
+                || if full_sync.is_needed() { Ok(()) } else { Err(io::Error::other("no replica needs it any more")) };
+            live_snapshot::write_keys(engine, &reader, &mut keys, pacer, &check)?;
             Ok(keys)
         });
     drop(observer);

@@ -2,55 +2,53 @@
 //! its first change, by the thread that changes it. A background thread writes the other slots.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::live_snapshot::SeenSlots;
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
 use crate::execution::rebuild_commands::emit_rebuild_commands;
 use crate::log::transaction::SlotChange;
 use crate::store::SlotGuard;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::keyspace::SlotObserver;
+use crate::store::keyspace::{Change, SlotObserver};
 
 /// Copies each slot to a new log before the slot first changes. The keys are written as commands that rebuild them.
 pub struct InitialLogWriter {
     engine: Arc<Engine>,
     sink: Arc<dyn EffectSink>,
-    seen_slots: SeenSlots,
+    /// True for the slots that are in the new log. Each flag is guarded by the lock of its slot.
+    is_written: Box<[AtomicBool]>,
 }
 
 impl InitialLogWriter {
     pub fn new(engine: &Arc<Engine>, sink: &Arc<dyn EffectSink>) -> InitialLogWriter {
-        InitialLogWriter { engine: engine.clone(), sink: sink.clone(), seen_slots: SeenSlots::default() }
+        let is_written = (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect();
+        InitialLogWriter { engine: engine.clone(), sink: sink.clone(), is_written }
     }
 }
 
 impl SlotObserver for InitialLogWriter {
-    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>) {
-        if !self.seen_slots.insert(id) {
+    /// Writes the whole slot, because the effect of the change may read other keys of the slot.
+    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, _change: &Change) {
+        if self.is_written[id.index()].swap(true, Ordering::Relaxed) {
             return;
         }
-        let (lane, now_ms) = (self.engine.background_lane(), clock::unix_ms());
-        let mut commands = Vec::new();
-        for (index, db) in slot.dbs() {
+        let (lane, time_ms, mut sequence) = (self.engine.background_lane(), clock::unix_ms(), slot.sequence());
+        for (database, db) in slot.dbs() {
             let mut cursor = 0;
             while !db.is_empty() && cursor < CURSOR_END {
                 cursor = db.table().scan(cursor as u32, self.engine.keyspace.hasher(), |entry| {
-                    emit_rebuild_commands(entry, entry.key(), |command| {
-                        let command: Vec<Vec<u8>> = command.iter().map(|argument| argument.to_vec()).collect();
-                        commands.push((index, command));
+                    emit_rebuild_commands(entry, entry.key(), |arguments| {
+                        sequence += 1;
+                        // If this fails, the new log has failed. The thread that turns the log on will notice that.
+                        let _ =
+                            self.sink.append(lane, &SlotChange { slot: id, database, sequence, time_ms, arguments });
                     });
                 });
             }
         }
-        for (index, command) in commands {
-            let command: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-            let sequence = slot.increment_sequence();
-            let change = SlotChange { slot: id, database: index, sequence, time_ms: now_ms, arguments: &command };
-            // If this fails, the new log has failed. The thread that turns the log on will notice the failure.
-            let _ = self.sink.append(lane, &change);
-        }
+        slot.set_sequence(sequence);
     }
 }

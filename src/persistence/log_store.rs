@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
 use super::slot_loader;
 use crate::base::clock;
@@ -15,7 +16,9 @@ use crate::base::key_slot::SlotId;
 use crate::base::lock_order::{LockRank, OrderedMutex};
 use crate::engine::Engine;
 use crate::execution::replay::{CommandClassifier, ScratchKeyspace};
-use crate::log::checkpoint::{CheckpointOptions, CheckpointOutcome, Checkpointer, JournalSource, NoPacer, Pacer};
+use crate::log::checkpoint::{
+    CheckpointOptions, CheckpointOutcome, Checkpointer, JournalSource, LiveSlots, NoPacer, Pacer,
+};
 use crate::log::compaction::LiveKeyCounter;
 use crate::log::extents::FILE_UNITS_MAX;
 use crate::log::fsync::FsyncPolicy;
@@ -55,6 +58,8 @@ pub struct LogSizes {
     pub file_units_max: u32,
     /// Time between two fsync rounds that were not requested.
     pub fsync_period_ms: u64,
+    /// If the log or the keys of a slot have more bytes, background work reads the slot from memory.
+    pub large_slot_bytes: u64,
 }
 
 impl Default for LogSizes {
@@ -65,6 +70,7 @@ impl Default for LogSizes {
             preallocate_bytes: 4 << 20,
             file_units_max: FILE_UNITS_MAX,
             fsync_period_ms: 1000,
+            large_slot_bytes: 4 << 20,
         }
     }
 }
@@ -80,6 +86,7 @@ pub struct LogStore {
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
+    large_slot_bytes: u64,
     /// Locked while the log is open.
     pub directory: LockedDirectory,
 }
@@ -156,7 +163,8 @@ impl LogStore {
             Box::new(ScratchKeyspace::new(&config)),
             key_counter.clone(),
             KeyHasher::from_entropy(),
-        );
+        )
+        .with_live_slots(Box::new(EngineSlots(engine.clone())), options.sizes.large_slot_bytes);
         let log = LogStore {
             journal,
             tablespace,
@@ -165,6 +173,7 @@ impl LogStore {
             engine: engine.clone(),
             dropped_records: Mutex::new(dropped),
             skipped_bytes: AtomicU64::new(0),
+            large_slot_bytes: options.sizes.large_slot_bytes,
             directory: directory.clone(),
         };
         log.update_largest_slot();
@@ -293,6 +302,12 @@ impl LogStore {
     /// before the server started.
     pub fn checkpoint_due_bytes(&self) -> u64 {
         self.journal.unreleased_bytes().saturating_sub(self.skipped_bytes.load(Ordering::Relaxed))
+    }
+
+    /// Returns true if a slot is large, in `version` or in memory.
+    pub fn has_large_slot(&self, version: &TablespaceVersion, pacer: &mut dyn Pacer) -> bool {
+        let (live, bytes) = (EngineSlots(self.engine.clone()), self.large_slot_bytes);
+        version.slot_logs().any(|(slot, log)| log.bytes > bytes || live.is_larger_than(slot, bytes, pacer))
     }
 
     pub fn usage(&self) -> TablespaceUsage {

@@ -36,6 +36,7 @@ fn open(disk: &SimulatedDisk) -> (Arc<Engine>, LogStore) {
             preallocate_bytes: 4096,
             file_units_max: FILE_UNITS,
             fsync_period_ms: 1,
+            ..LogSizes::default()
         },
     };
     let log = LogStore::open(&directory, &engine, &options).unwrap();

@@ -15,6 +15,8 @@ mod full_sync;
 pub mod functions;
 pub mod import;
 mod initial_log_writer;
+mod live_reader;
+mod live_slots;
 pub mod live_snapshot;
 mod load_progress;
 pub mod log_directory;

@@ -60,8 +60,8 @@ const IDLE_MS: u64 = 5000;
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
 /// CPU share of a snapshot, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
-/// CPU share of a full sync, in percent. It is higher because replicas wait for it, and because slots that change
-/// meanwhile are copied in memory.
+/// CPU share of a full sync, in percent. It is higher because replicas wait for it, and because keys that change
+/// meanwhile wait in a temporary file.
 const FULL_SYNC_PERCENT: u64 = 50;
 
 pub struct PersistenceService {
@@ -94,6 +94,8 @@ struct ServiceState {
     /// End and duration of the last checkpoint that compacted all slot logs.
     compacted_ms: u64,
     compaction_took_ms: u64,
+    /// Time of the oldest base of a large slot that waits until its history may be dropped.
+    waiting_base_ms: Option<u64>,
     /// True if a save waits for the running checkpoint.
     is_save_waiting: bool,
     /// Total of appended bytes, and Unix time in milliseconds, when the log was last busy. See `is_idle`.
@@ -383,7 +385,7 @@ impl PersistenceService {
     /// - Compaction writes a new slot log before it removes the old one. If there is no space for both, this slot log
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, start_bytes: u64) -> Option<bool> {
-        let has_new_changes = log.journal.has_new_changes();
+        let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
         let (state, now_ms) = (self.state.lock(), clock::unix_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
@@ -394,7 +396,9 @@ impl PersistenceService {
         if log.journal.state() == JournalState::Full && can_free_space && has_paused {
             return Some(true);
         }
-        (state.log_status.checkpoint_due_bytes > start_bytes || log.journal.awaits_start()).then_some(false)
+        let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
+        (state.log_status.checkpoint_due_bytes > start_bytes || log.journal.awaits_start() || is_base_due)
+            .then_some(false)
     }
 
     /// Returns true if there were few writes in the last seconds.
@@ -486,13 +490,19 @@ impl PersistenceService {
 
     // ---- checkpoints --------------------------------------------------------------------------------------------
 
-    fn checkpoint(&self, log: &LogStore, compact_all: bool) -> Result<(), String> {
+    /// Returns the start of the history that checkpoints must keep, or `u64::MAX`.
+    fn keep_from_ms(&self, log: &LogStore) -> u64 {
         let retention_ms = u64::from(self.engine.config.load().log_retention) * 1000;
         let now_ms = clock::unix_ms();
         let mut keep_from_ms = if retention_ms == 0 { u64::MAX } else { now_ms.saturating_sub(retention_ms) };
         if log.journal.state() != JournalState::Full {
             keep_from_ms = keep_from_ms.min(self.engine.replication.stream_positions.keep_changes_from_ms(now_ms));
         }
+        keep_from_ms
+    }
+
+    fn checkpoint(&self, log: &LogStore, compact_all: bool) -> Result<(), String> {
+        let keep_from_ms = self.keep_from_ms(log);
         let mut pacer = MonitoringPacer {
             service: self,
             log,
@@ -512,6 +522,7 @@ impl PersistenceService {
             state.compacted_ms = clock::unix_ms();
             state.compaction_took_ms = state.compacted_ms.saturating_sub(started_ms);
         }
+        state.waiting_base_ms = outcome.as_ref().ok().and_then(|outcome| outcome.waiting_base_ms);
         let error = match outcome {
             Ok(outcome) => {
                 state.is_compacted = if compact_all {
@@ -578,14 +589,20 @@ impl PersistenceService {
         self.engine.global_lock.wait_for_batches();
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
         let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {
-            None => Box::new(move || service.write_live_snapshot(&mut SnapshotPacer::new(&service))),
+            None => Box::new(move || service.write_background_snapshot()),
             Some(log) => match self.checkpointed_version(&log) {
                 Err(error) => return self.finish_save(Err(error), changes),
                 Ok(version) => Box::new(move || {
+                    let mut pacer = SnapshotPacer::new(&service);
+                    // The replay of a large slot would need much memory.
+                    if log.has_large_slot(&version, &mut pacer) {
+                        drop((log, version));
+                        return service.write_background_snapshot();
+                    }
+                    drop(log);
                     let config = service.engine.config.load();
                     let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
                     let path = service.snapshot_path(&config);
-                    let mut pacer = SnapshotPacer::new(&service);
                     let libraries = service.engine.scripting.libraries.current();
                     snapshot::write_slot_logs(&version, &libraries, &path, &config, used_bytes, &mut pacer)
                 }),
@@ -636,11 +653,19 @@ impl PersistenceService {
         }
     }
 
-    fn write_live_snapshot(&self, pacer: &mut dyn Pacer) -> Result<SnapshotStats, String> {
+    fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
+        self.write_live_snapshot(&mut SnapshotPacer::new(self), &|| self.is_shutting_down())
+    }
+
+    fn write_live_snapshot(
+        &self,
+        pacer: &mut dyn Pacer,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<SnapshotStats, String> {
         let _data_set = self.data_set_lock.lock_shared();
         let config = self.engine.config.load();
         let path = self.snapshot_path(&config);
-        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, pacer))
+        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, pacer, is_cancelled))
     }
 
     /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it
@@ -648,7 +673,7 @@ impl PersistenceService {
     fn save_and_wait(self: &Arc<PersistenceService>) -> Result<(), String> {
         tracing::info!("Saving the final RDB snapshot before exiting.");
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
-        let outcome = self.write_live_snapshot(&mut NoPacer);
+        let outcome = self.write_live_snapshot(&mut NoPacer, &|| false);
         // After a failed save, the server may continue. The failure is not recorded, so that writes still work, as in
         // Redis.
         if outcome.is_ok() {

@@ -109,12 +109,12 @@ fn load_slot(
 ) -> Result<(), SlotLoadError> {
     let mut sequence = version.slot_log(slot).last_sequence;
     let mut bytes = 0;
-    for record in slot_history::read_slot_history(version, index, slot, buffer)? {
-        let record = record?;
+    slot_history::visit_slot_history(version, index, slot, buffer, |record| {
         replayer.replay_record(&record)?;
         sequence = sequence.max(record.header.sequence);
         bytes += record_bytes(record.effect.bytes().len()) as u64;
-    }
+        Ok::<(), SlotLoadError>(())
+    })?;
     engine.keyspace.lock(slot).set_sequence(sequence);
     engine.persistence.load_progress.loaded_bytes.fetch_add(bytes, Ordering::Relaxed);
     Ok(())

@@ -1,8 +1,8 @@
 //! Snapshot files: the whole data set in the RDB format of Redis, written from the slot logs.
 //!
 //! The writer holds one version of the slot logs. It replays the log of each slot in a scratch keyspace, and writes the
-//! resulting keys. So it does not touch the live data, and needs memory only for the largest slot. The file gets its
-//! name when it is complete and synced.
+//! resulting keys. So it does not touch the live data, and needs memory only for the largest slot. If a slot is large,
+//! the server uses `live_snapshot.rs` instead. The file gets its name when it is complete and synced.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -29,6 +29,10 @@ const SYNC_STEP_BYTES: u64 = 4 << 20;
 /// Name of the AUX field that marks a snapshot as written while the log was on. The log then also has its data.
 pub const DATA_IN_LOG: &[u8] = b"cairn-log";
 
+pub fn write_options(config: &Config, dialect: RdbDialect) -> RdbWriteOptions {
+    RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect }
+}
+
 /// Writes keys in the RDB format to a file or a connection.
 pub struct SnapshotWriter<W: Write> {
     writer: RdbWriter<W>,
@@ -47,8 +51,7 @@ impl<W: Write> SnapshotWriter<W> {
         used_memory_bytes: u64,
         libraries: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotWriter<W>> {
-        let options = RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect };
-        let mut writer = RdbWriter::new(to, options)?;
+        let mut writer = RdbWriter::new(to, write_options(config, dialect))?;
         writer.write_header(clock::unix_ms() / 1000, used_memory_bytes, false)?;
         libraries.into_iter().try_for_each(|code| writer.write_library(code))?;
         let delay = Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0));
@@ -61,15 +64,26 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
-        if self.db != Some(db) {
-            self.writer.select_db(u64::from(db))?;
-            self.db = Some(db);
-        }
+        self.select(db)?;
+        self.count_key();
+        self.writer.write_key(&SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
+    }
+
+    /// Writes keys that [`RdbWriteOptions`] has encoded. The caller must count them.
+    pub fn add_encoded(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.select(0)?;
+        self.writer.write_encoded(bytes)
+    }
+
+    pub fn count_key(&mut self) {
         self.key_count += 1;
         if !self.key_delay.is_zero() {
             std::thread::sleep(self.key_delay);
         }
-        self.writer.write_key(&SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
+    }
+
+    fn select(&mut self, db: DbIndex) -> io::Result<()> {
+        if self.db.replace(db) == Some(db) { Ok(()) } else { self.writer.select_db(u64::from(db)) }
     }
 
     /// Writes the end of the snapshot. Returns the writer that was given to `begin`.
@@ -130,6 +144,10 @@ impl SnapshotFile {
 
     pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
         self.keys.add(db, entry)
+    }
+
+    pub fn writer(&mut self) -> &mut SnapshotWriter<impl Write + use<>> {
+        &mut self.keys
     }
 
     /// Returns the number of keys so far.

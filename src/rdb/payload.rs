@@ -45,7 +45,8 @@ pub fn encode(value: RdbValue<'_>, compress: bool) -> Vec<u8> {
 pub fn encode_for(dialect: RdbDialect, value: RdbValue<'_>, compress: bool) -> Vec<u8> {
     let mut encoder = RdbEncoder::new(vec![value.type_byte(dialect)], compress);
     encoder.dialect = dialect;
-    let written = value::write(&mut encoder, &value).and_then(|()| value::write_active_times(&mut encoder, &value));
+    let written = value::write(&mut encoder, &value)
+        .and_then(|()| value.stored_stream().map_or(Ok(()), |stream| value::write_active_times(&mut encoder, stream)));
     written.expect("writing to memory does not fail");
     add_footer(encoder.out, dialect)
 }

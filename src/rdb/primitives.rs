@@ -170,6 +170,25 @@ impl<W: Write> RdbEncoder<W> {
         self.out.write_all(string)
     }
 
+    /// Begins a string of `len` bytes that is written in parts. With compression, the written parts have `part_bytes`.
+    pub fn begin_string_parts(&mut self, len: u64, part_bytes: u64) -> io::Result<()> {
+        if self.is_compressing {
+            self.write_byte(COMPRESSED)?;
+            self.write_length(part_bytes)?;
+        }
+        self.write_length(len)
+    }
+
+    /// Writes a part of a string. Compressed parts can be joined, because LZF data has no header and no end mark.
+    pub fn write_string_part(&mut self, part: &[u8]) -> io::Result<()> {
+        if !self.is_compressing {
+            return self.out.write_all(part);
+        }
+        let fits = lzf::compress(part, usize::MAX, &mut self.compression_buffer);
+        assert!(fits, "a part is short");
+        self.out.write_all(&self.compression_buffer)
+    }
+
     fn write_integer(&mut self, number: i32) -> io::Result<()> {
         if let Ok(number) = i8::try_from(number) {
             self.out.write_all(&[INTEGER_8_BITS, number as u8])

@@ -11,6 +11,8 @@ use super::primitives::RdbEncoder;
 use super::value;
 use crate::base::number::DecimalText;
 use crate::base::version::REDIS_VERSION;
+use crate::store::DbIndex;
+use crate::store::value_reader::{Item, LargeKey, ValueHead};
 
 #[derive(Clone, Copy, Debug)]
 pub struct RdbWriteOptions {
@@ -68,8 +70,7 @@ impl<W: Write> RdbWriter<W> {
 
     /// Starts a database. The following keys belong to it.
     pub fn select_db(&mut self, db: u64) -> io::Result<()> {
-        self.encoder.write_byte(opcode::SELECT_DB)?;
-        self.encoder.write_length(db)
+        select_db(&mut self.encoder, db)
     }
 
     /// Writes the number of keys in the database, so that a reader can allocate its tables.
@@ -80,22 +81,12 @@ impl<W: Write> RdbWriter<W> {
     }
 
     pub fn write_key(&mut self, saved: &SavedKey<'_>) -> io::Result<()> {
-        let encoder = &mut self.encoder;
-        value::write_active_times(encoder, &saved.value)?;
-        if let Some(expiry_ms) = saved.expiry_ms {
-            encoder.write_byte(opcode::EXPIRY_MS)?;
-            encoder.out.write_all(&expiry_ms.to_le_bytes())?;
-        }
-        if let Some(idle_seconds) = saved.idle_seconds {
-            encoder.write_byte(opcode::IDLE)?;
-            encoder.write_length(idle_seconds)?;
-        }
-        if let Some(frequency) = saved.frequency {
-            encoder.out.write_all(&[opcode::FREQUENCY, frequency])?;
-        }
-        encoder.write_byte(saved.value.type_byte(encoder.dialect))?;
-        encoder.write_string(saved.key)?;
-        value::write(encoder, &saved.value)
+        write_key(&mut self.encoder, saved)
+    }
+
+    /// Writes keys that [`RdbWriteOptions`] has encoded. Database 0 must be selected.
+    pub fn write_encoded(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.encoder.out.write_all(bytes)
     }
 
     /// Returns the size of the file so far, in bytes.
@@ -111,4 +102,81 @@ impl<W: Write> RdbWriter<W> {
         sink.write_all(&checksum.to_le_bytes())?;
         sink.finish()
     }
+}
+
+/// Encodes keys apart from the file, for [`RdbWriter::write_encoded`]. Each result begins and ends in database 0, so the
+/// results can be written in any order. A large key consists of its start, its items and its end.
+impl RdbWriteOptions {
+    pub fn encode_keys<'k>(self, db: DbIndex, mut keys: impl Iterator<Item = SavedKey<'k>>, out: &mut Vec<u8>) {
+        self.encode(out, |encoder| {
+            switch_db(encoder, 0, db)?;
+            keys.try_for_each(|saved| write_key(encoder, &saved))?;
+            switch_db(encoder, db, 0)
+        });
+    }
+
+    /// `item_bytes` is the encoded length of all items. Only a string needs it, and only with compression.
+    pub fn encode_start(self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {
+        self.encode(out, |encoder| {
+            switch_db(encoder, 0, key.db)?;
+            if let ValueHead::Stream { state, .. } = &key.head {
+                value::write_active_times(encoder, state)?;
+            }
+            write_expiry(encoder, key.expiry_ms)?;
+            encoder.write_byte(value::large::type_byte(&key.head, encoder.dialect))?;
+            encoder.write_string(&key.key)?;
+            value::large::write_start(encoder, &key.head, item_bytes)
+        });
+    }
+
+    pub fn encode_items(self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
+        self.encode(out, |encoder| {
+            items.iter().try_for_each(|item| value::large::write_item(encoder, &key.head, *item))
+        });
+    }
+
+    pub fn encode_end(self, key: &LargeKey, out: &mut Vec<u8>) {
+        self.encode(out, |encoder| {
+            value::large::write_end(encoder, &key.head)?;
+            switch_db(encoder, key.db, 0)
+        });
+    }
+
+    fn encode(self, out: &mut Vec<u8>, write: impl FnOnce(&mut RdbEncoder<&mut Vec<u8>>) -> io::Result<()>) {
+        let mut encoder = RdbEncoder::new(out, self.compression);
+        encoder.dialect = self.dialect;
+        write(&mut encoder).expect("writing to memory does not fail");
+    }
+}
+
+fn select_db<W: Write>(encoder: &mut RdbEncoder<W>, db: u64) -> io::Result<()> {
+    encoder.write_byte(opcode::SELECT_DB)?;
+    encoder.write_length(db)
+}
+
+fn switch_db<W: Write>(encoder: &mut RdbEncoder<W>, from: DbIndex, to: DbIndex) -> io::Result<()> {
+    if from == to { Ok(()) } else { select_db(encoder, u64::from(to)) }
+}
+
+fn write_expiry<W: Write>(encoder: &mut RdbEncoder<W>, expiry_ms: Option<u64>) -> io::Result<()> {
+    let Some(expiry_ms) = expiry_ms else { return Ok(()) };
+    encoder.write_byte(opcode::EXPIRY_MS)?;
+    encoder.out.write_all(&expiry_ms.to_le_bytes())
+}
+
+fn write_key<W: Write>(encoder: &mut RdbEncoder<W>, saved: &SavedKey<'_>) -> io::Result<()> {
+    if let Some(stream) = saved.value.stored_stream() {
+        value::write_active_times(encoder, stream)?;
+    }
+    write_expiry(encoder, saved.expiry_ms)?;
+    if let Some(idle_seconds) = saved.idle_seconds {
+        encoder.write_byte(opcode::IDLE)?;
+        encoder.write_length(idle_seconds)?;
+    }
+    if let Some(frequency) = saved.frequency {
+        encoder.out.write_all(&[opcode::FREQUENCY, frequency])?;
+    }
+    encoder.write_byte(saved.value.type_byte(encoder.dialect))?;
+    encoder.write_string(saved.key)?;
+    value::write(encoder, &saved.value)
 }

@@ -319,7 +319,13 @@ impl Buckets {
     }
 
     /// Calls `visit` for every entry whose position is in `from..to`. `hash` must return the hash of a key.
-    pub fn visit_range(&self, from: u32, to: u64, hash: impl Fn(&[u8]) -> u64, mut visit: impl FnMut(EntryRef<'_>)) {
+    pub fn visit_range<'a>(
+        &'a self,
+        from: u32,
+        to: u64,
+        hash: impl Fn(&[u8]) -> u64,
+        mut visit: impl FnMut(EntryRef<'a>),
+    ) {
         if self.bucket_count() == 0 || self.live_words == 0 {
             return;
         }

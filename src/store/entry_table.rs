@@ -11,7 +11,7 @@ use std::ptr::addr_of;
 
 use crate::base::hash::KeyHasher;
 
-use super::buckets::{BUCKET_WORDS, Buckets};
+use super::buckets::{BUCKET_WORDS, Buckets, hash_position};
 use super::entry::{Entry, EntryRef};
 use super::lazyfree::LAZYFREE_QUEUE;
 
@@ -226,7 +226,7 @@ impl EntryTable {
     ///
     /// The cursor is a position in hash order. So an entry that stays in the table during the whole scan is visited
     /// exactly once, even if the table grows or shrinks meanwhile.
-    pub fn scan(&self, cursor: u32, hasher: &KeyHasher, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u32, hasher: &KeyHasher, mut visit: impl FnMut(EntryRef<'a>)) -> u64 {
         let mut end = self.current.home_bucket_end(cursor);
         if self.current.bucket_count() <= 1 << SHORT_CURSOR_BITS {
             end = end.next_multiple_of(1 << (u32::BITS - SHORT_CURSOR_BITS));
@@ -259,6 +259,11 @@ impl EntryTable {
         };
         Some(buckets.entry(index))
     }
+}
+
+/// Returns the cursor at which [`EntryTable::scan`] reaches the keys with this hash.
+pub fn scan_position(hash: u64) -> u32 {
+    hash_position(hash)
 }
 
 /// Returns the next table size in the series 1, 2, 3, 4, 6, 8, 12, ...

@@ -1,5 +1,6 @@
 //! The whole keyspace: all slots, and the settings and the observer that they share.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
@@ -60,17 +61,23 @@ impl Drop for ObserverRegistration<'_> {
     }
 }
 
-/// Callbacks that run before a slot changes. They let the observer copy the old data, and so take a snapshot as of the
+/// The part of a slot that is about to change. Keys are identified by their database and their hash.
+pub enum Change {
+    /// Any keys.
+    Slot,
+    /// A key is added, replaced or removed.
+    Key { db: DbIndex, hash: u64 },
+    /// The expiry of a key or items of its collection change. The key keeps its value object.
+    Items { db: DbIndex, hash: u64 },
+    /// These bytes of a string change. The string may grow.
+    Bytes { db: DbIndex, hash: u64, range: Range<usize> },
+}
+
+/// Callback that runs before a slot changes. It lets the observer read the old data, and so take a snapshot as of the
 /// time when it was added. Read-only commands do not call the observer.
 pub trait SlotObserver: Send + Sync {
-    /// Called before the first change of a slot, and possibly again before later changes.
-    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>);
-
-    /// Called before expiry or eviction removes an entry. An observer can copy this entry now, and the rest of the slot
-    /// later.
-    fn before_removal(&self, id: SlotId, slot: &mut SlotGuard<'_>, _db: DbIndex, _at: EntryPosition) {
-        self.before_change(id, slot);
-    }
+    /// Must not add or remove keys, because the caller may have found the position of an entry already.
+    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change);
 }
 
 /// Statistics of one database, for the keyspace section of INFO.
@@ -99,9 +106,11 @@ impl Keyspace {
         }
     }
 
-    /// Adds an observer of all changes from now on. The caller must hold the global lock exclusively. So the observer
-    /// sees either all changes of a command, transaction or script, or none of them. Dropping the result removes the
-    /// observer.
+    /// Adds an observer of all changes from now on. Dropping the result removes the observer.
+    ///
+    /// The caller must hold the global lock exclusively. For an observer of one slot, the lock of this slot is enough,
+    /// unless another thread has the exclusive lock. So the observer sees either all changes of a command, transaction
+    /// or script, or none of them.
     pub fn add_observer(&self, observer: Arc<dyn SlotObserver>) -> ObserverRegistration<'_> {
         let id = self.change_observers(|observers| {
             observers.last_id += 1;
@@ -123,16 +132,22 @@ impl Keyspace {
         self.has_observers.load(Ordering::Acquire)
     }
 
-    /// Calls the observers before anything in a locked slot changes.
+    /// Calls the observers before a locked slot changes.
     #[cold]
+    pub fn notify(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change) {
+        self.observers.read().installed.iter().for_each(|(_, observer)| observer.before_change(id, slot, change));
+    }
+
+    /// Calls the observers before any keys of a locked slot change.
     pub fn notify_before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>) {
-        self.observers.read().installed.iter().for_each(|(_, observer)| observer.before_change(id, slot));
+        self.notify(id, slot, &Change::Slot);
     }
 
     /// Calls the observers before expiry or eviction removes an entry.
     #[cold]
     pub fn notify_before_removal(&self, id: SlotId, slot: &mut SlotGuard<'_>, db: DbIndex, at: EntryPosition) {
-        self.observers.read().installed.iter().for_each(|(_, observer)| observer.before_removal(id, slot, db, at));
+        let hash = self.hasher.hash(slot.db_mut(db).entry(at).key());
+        self.notify(id, slot, &Change::Key { db, hash });
     }
 
     fn set_change_flag(&self, flag: u8, on: bool) {

@@ -219,6 +219,7 @@ impl<'e> ListMut<'e> {
             && self.limits.allows(2 * list.framed_bytes(), 2usize.saturating_mul(list.count()))
         {
             let list = list.bytes().to_vec();
+            self.large_list().before_conversion();
             self.entry.set_packed(Encoding::Packed, &list);
         }
     }

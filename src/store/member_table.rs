@@ -94,7 +94,7 @@ struct ItemPosition {
 }
 
 #[inline]
-fn hash_position(hash: u64) -> u64 {
+pub(super) fn hash_position(hash: u64) -> u64 {
     hash >> (u64::BITS - POSITION_BITS)
 }
 
@@ -548,7 +548,13 @@ impl<T: TableItem> MemberTable<T> {
     ///
     /// The cursor is a position in hash order. So an item that stays in the table during the whole scan is visited
     /// exactly once, even if the table changes meanwhile.
-    pub fn scan(&self, cursor: u64, count: usize, hash_of: impl Fn(&T) -> u64, mut visit: impl FnMut(&T)) -> u64 {
+    pub fn scan<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        hash_of: impl Fn(&T) -> u64,
+        mut visit: impl FnMut(&'a T),
+    ) -> u64 {
         const END: u64 = 1 << POSITION_BITS;
         let (mut from, mut visited) = (cursor, 0);
         let mut groups_left = count.max(1).saturating_mul(SCAN_GROUPS_PER_ITEM);

@@ -33,6 +33,7 @@ pub mod slot;
 pub mod sort;
 pub mod spin_lock;
 pub mod stream;
+pub mod value_reader;
 pub mod zset;
 
 pub use collection::{CollectionValue, Encoding, LargeCollection, ValueType};

@@ -20,6 +20,7 @@ use super::intset::Intset;
 use super::listpack::{Element, Listpack};
 use super::member::{self, Member};
 use super::member_table::MemberTable;
+use super::value_reader::{Readers, Table};
 use crate::base::digest::Digest;
 
 pub use edit::{SetMut, StandaloneSet};
@@ -29,6 +30,7 @@ pub struct LargeSet {
     members: MemberTable<Member>,
     /// Allocated bytes of all members.
     heap_bytes: usize,
+    pub(super) readers: Readers,
 }
 
 impl LargeSet {
@@ -44,12 +46,20 @@ impl LargeSet {
         self.members.find(member::hash(member), |other| other.as_bytes() == member).is_some()
     }
 
+    #[inline]
+    fn before_change(&mut self, hash: u64) {
+        if self.readers.exist() {
+            self.readers = std::mem::take(&mut self.readers).before_member_change(Table::Set(self), hash);
+        }
+    }
+
     /// Adds a member. Returns false if the set contains it already.
     pub fn insert(&mut self, member: &[u8]) -> bool {
         let hash = member::hash(member);
         if self.members.find(hash, |other| other.as_bytes() == member).is_some() {
             return false;
         }
+        self.before_change(hash);
         let member = Member::new(member);
         self.heap_bytes += member.heap_bytes();
         self.members.insert(hash, member, Member::hash);
@@ -58,7 +68,9 @@ impl LargeSet {
 
     /// Removes a member. Returns false if the set does not contain it.
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        let removed = self.members.remove(member::hash(member), |other| other.as_bytes() == member, Member::hash);
+        let hash = member::hash(member);
+        self.before_change(hash);
+        let removed = self.members.remove(hash, |other| other.as_bytes() == member, Member::hash);
         self.heap_bytes -= removed.as_ref().map_or(0, Member::heap_bytes);
         removed.is_some()
     }

@@ -1,6 +1,7 @@
 //! Tests of maxmemory: which commands fail when the memory is full, which still work, and which keys are evicted.
 
 mod jobs;
+mod large_slots;
 mod overhead;
 
 use crate::support::{Client, DataDirectory, Reply, Server, check, encode_command, wait_until};

@@ -117,7 +117,7 @@ impl CommandKeyspace<'_> {
     #[inline]
     fn update_entry<R>(&mut self, location: KeyLocation, at: EntryPosition, change: impl FnOnce(&mut Entry) -> R) -> R {
         let (clock, updates_lru) = (self.access_clock, self.updates_lru);
-        self.db_for_change(location).update(at, |entry| {
+        self.db_for_item_change(location).update(at, |entry| {
             if updates_lru {
                 entry.set_lru(clock.after_access(entry.view().lru(), random::below));
             }

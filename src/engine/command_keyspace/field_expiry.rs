@@ -18,13 +18,12 @@ impl CommandKeyspace<'_> {
             return;
         }
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());
-        let db = self.db_for_change(location);
-        let is_empty = db.update(at, |entry| {
+        let is_empty = self.db_for_item_change(location).update(at, |entry| {
             HashMut::for_removal(entry).remove_all(names);
             entry.view().is_empty_collection()
         });
         if is_empty {
-            lazyfree::free_entry(db.remove(at, hasher));
+            lazyfree::free_entry(self.db_for_change(location).remove(at, hasher));
         }
         // The result only says if clients are blocked on the key. It is ignored, because no command blocks on a hash.
         let _ = self.slots.slot(location.slot).touch_watched_key(index, key);
@@ -43,7 +42,7 @@ impl CommandKeyspace<'_> {
     /// Records a new expiry of a hash field, so that the expiry cycle finds it.
     pub fn track_field_expiry(&mut self, key: &[u8], expiry_ms: u64) {
         let location = self.locate(key);
-        self.db_for_change(location).update_earliest_expiry(expiry_ms);
+        self.db_for_item_change(location).update_earliest_expiry(expiry_ms);
         self.track_expiry(key, expiry_ms);
     }
 }

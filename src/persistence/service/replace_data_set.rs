@@ -19,7 +19,7 @@ use crate::persistence::log_store::{LogOptions, LogStore};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 use crate::persistence::{discarded_writes, functions, import, slot_loader};
 use crate::store::DbIndex;
-use crate::store::keyspace::SlotObserver;
+use crate::store::keyspace::{Change, SlotObserver};
 
 impl PersistenceService {
     /// Replaces the data set by the snapshot of a primary. Returns the database that is selected in the replication
@@ -223,7 +223,7 @@ impl PersistenceService {
             if let Some(reason) = log.stop_reason() {
                 return Err(reason);
             }
-            initial_log_writer.before_change(id, &mut engine.keyspace.lock(id));
+            initial_log_writer.before_change(id, &mut engine.keyspace.lock(id), &Change::Slot);
             pacer.pause();
         }
         drop(observer);

@@ -70,6 +70,7 @@ fn options(rng: &mut Rng) -> LogOptions {
             preallocate_bytes: segment_bytes >> rng.below(2),
             file_units_max: FILE_UNITS,
             fsync_period_ms: 1 + rng.below(4),
+            large_slot_bytes: [256, 2048, u64::MAX][rng.below(3) as usize],
         },
     }
 }

@@ -162,50 +162,75 @@ fn zipmap_fields(bytes: &[u8]) -> Option<Vec<&[u8]>> {
 
 /// Returns the type byte for writing the hash.
 pub fn type_byte(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
-    let large = entry.collection_encoding() == Encoding::Large;
-    match (HashRef::new(entry).earliest_expiry_ms().is_some(), large) {
+    let is_expiring = HashRef::new(entry).earliest_expiry_ms().is_some();
+    match (is_expiring, is_written_by_field(entry, is_expiring, dialect)) {
+        (_, true) => large_type_byte(is_expiring, dialect),
         (false, false) => LISTPACK,
-        (false, true) => PAIRS,
-        (true, _) if dialect == RdbDialect::Valkey => EXPIRING_VALKEY,
         (true, false) => EXPIRING_LISTPACK,
-        (true, true) => EXPIRING,
     }
+}
+
+/// Returns the type byte of a hash that is written field by field.
+pub fn large_type_byte(is_expiring: bool, dialect: RdbDialect) -> u8 {
+    match (is_expiring, dialect) {
+        (false, _) => PAIRS,
+        (true, RdbDialect::Valkey) => EXPIRING_VALKEY,
+        (true, RdbDialect::Redis) => EXPIRING,
+    }
+}
+
+/// Returns false if the hash is written as a listpack. Valkey has no listpack with expiries.
+fn is_written_by_field(entry: EntryRef<'_>, is_expiring: bool, dialect: RdbDialect) -> bool {
+    entry.collection_encoding() == Encoding::Large || is_expiring && dialect == RdbDialect::Valkey
 }
 
 pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
     let hash = HashRef::new(entry);
     let earliest_ms = hash.earliest_expiry_ms();
-    if earliest_ms.is_some() && encoder.dialect == RdbDialect::Valkey {
-        return write_for_valkey(encoder, hash);
+    if is_written_by_field(entry, earliest_ms.is_some(), encoder.dialect) {
+        let mut outcome = write_large_start(encoder, hash.len(), earliest_ms);
+        hash.for_each(|field| {
+            if outcome.is_ok() {
+                outcome = write_field(encoder, &field.name.text(), &field.value.text(), field.expiry_ms, earliest_ms);
+            }
+        });
+        return outcome;
     }
     if let Some(earliest_ms) = earliest_ms {
         encoder.out.write_all(&earliest_ms.to_le_bytes())?;
     }
     match (hash, entry.collection_encoding()) {
         (HashRef::Packed(list, _), Encoding::Packed) => encoder.write_string(&list.framed()),
-        (HashRef::Packed(..), _) => {
-            encoder.write_string(&Listpack::new(&pack_by_expiry(hash, earliest_ms.is_some())).framed())
-        }
-        (HashRef::Large(large), _) => {
-            encoder.write_length(hash.len() as u64)?;
-            for entry in large.iter() {
-                if let Some(earliest_ms) = earliest_ms {
-                    encoder.write_length(entry.expiry_ms().map_or(0, |expiry_ms| expiry_ms - earliest_ms + 1))?;
-                }
-                encoder.write_string(entry.key())?;
-                encoder.write_string(entry.value())?;
-            }
-            Ok(())
-        }
+        _ => encoder.write_string(&Listpack::new(&pack_by_expiry(hash, earliest_ms.is_some())).framed()),
     }
 }
 
-fn write_for_valkey<W: Write>(encoder: &mut RdbEncoder<W>, hash: HashRef<'_>) -> io::Result<()> {
-    encoder.write_length(hash.len() as u64)?;
-    for field in fields(hash) {
-        encoder.write_string(&field.name.text())?;
-        encoder.write_string(&field.value.text())?;
-        encoder.out.write_all(&field.expiry_ms.map_or(-1, |expiry_ms| expiry_ms as i64).to_le_bytes())?;
+/// Writes what comes before the fields. `earliest_ms` is the earliest expiry of all fields.
+pub fn write_large_start<W: Write>(
+    encoder: &mut RdbEncoder<W>,
+    len: usize,
+    earliest_ms: Option<u64>,
+) -> io::Result<()> {
+    if let (Some(earliest_ms), RdbDialect::Redis) = (earliest_ms, encoder.dialect) {
+        encoder.out.write_all(&earliest_ms.to_le_bytes())?;
+    }
+    encoder.write_length(len as u64)
+}
+
+pub fn write_field<W: Write>(
+    encoder: &mut RdbEncoder<W>,
+    name: &[u8],
+    value: &[u8],
+    expiry_ms: Option<u64>,
+    earliest_ms: Option<u64>,
+) -> io::Result<()> {
+    if let (Some(earliest_ms), RdbDialect::Redis) = (earliest_ms, encoder.dialect) {
+        encoder.write_length(expiry_ms.map_or(0, |expiry_ms| expiry_ms - earliest_ms + 1))?;
+    }
+    encoder.write_string(name)?;
+    encoder.write_string(value)?;
+    if let (Some(_), RdbDialect::Valkey) = (earliest_ms, encoder.dialect) {
+        encoder.out.write_all(&expiry_ms.map_or(-1, |expiry_ms| expiry_ms as i64).to_le_bytes())?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use crate::rdb::primitives::RdbEncoder;
 use crate::rdb::ziplist;
 use crate::store::EntryRef;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::list::{ListBuilder, ListRef, NodeContent};
+use crate::store::list::{ListBuilder, ListNode, ListRef, NodeContent};
 use crate::store::listpack::Listpack;
 
 pub const ELEMENTS: u8 = 1;
@@ -77,19 +77,20 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::
         }
         ListRef::Large(list) => {
             encoder.write_length(list.node_count() as u64)?;
-            for node in list.nodes() {
-                match node.content() {
-                    NodeContent::Plain(bytes) => {
-                        encoder.write_length(PLAIN)?;
-                        encoder.write_string(bytes)?;
-                    }
-                    NodeContent::Packed(bytes) => {
-                        encoder.write_length(PACKED)?;
-                        encoder.write_string(&Listpack::new(&bytes).framed())?;
-                    }
-                }
-            }
-            Ok(())
+            list.nodes().try_for_each(|node| write_node(encoder, node))
+        }
+    }
+}
+
+pub fn write_node<W: Write>(encoder: &mut RdbEncoder<W>, node: &ListNode) -> io::Result<()> {
+    match node.content() {
+        NodeContent::Plain(bytes) => {
+            encoder.write_length(PLAIN)?;
+            encoder.write_string(bytes)
+        }
+        NodeContent::Packed(bytes) => {
+            encoder.write_length(PACKED)?;
+            encoder.write_string(&Listpack::new(&bytes).framed())
         }
     }
 }

@@ -4,6 +4,7 @@
 //! types.
 
 mod hash;
+pub(super) mod large;
 mod list;
 mod set;
 mod stream;
@@ -18,6 +19,7 @@ use super::error::{RdbError, RdbFault};
 use super::format::{RdbDialect, opcode};
 use super::primitives::RdbEncoder;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::store::stream::Stream;
 use crate::store::{CollectionValue, EntryRef, ValueType};
 
 const STRING: u8 = 0;
@@ -62,6 +64,12 @@ pub enum RdbValue<'a> {
 }
 
 impl RdbValue<'_> {
+    /// Returns the stream if the value is a stream to be written.
+    pub(super) fn stored_stream(&self) -> Option<&Stream> {
+        let RdbValue::Stored(entry) = self else { return None };
+        (entry.value_type() == ValueType::Stream).then(|| entry.downcast_large())
+    }
+
     /// Returns the type byte for writing the value.
     pub(super) fn type_byte(&self, dialect: RdbDialect) -> u8 {
         match self {
@@ -169,9 +177,9 @@ fn item_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> 
     }
 }
 
-/// Writes the AUX field [`ACTIVE_TIMES`], if the value is a stream that needs it.
-pub(super) fn write_active_times<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>) -> io::Result<()> {
-    let Some(times) = stream::active_times(value) else { return Ok(()) };
+/// Writes the AUX field [`ACTIVE_TIMES`], if the stream needs it.
+pub(super) fn write_active_times<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
+    let Some(times) = stream::active_times(stream) else { return Ok(()) };
     encoder.write_byte(opcode::AUX)?;
     encoder.write_string(ACTIVE_TIMES)?;
     encoder.write_string(&times)

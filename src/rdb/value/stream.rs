@@ -34,10 +34,10 @@ use crate::rdb::checksum_reader::ChecksumReader;
 use crate::rdb::error::{RdbError, RdbFault};
 use crate::rdb::format::opcode;
 use crate::rdb::primitives::RdbEncoder;
+use crate::store::CollectionValue;
 use crate::store::stream::{
     COUNT_MAX, Consumer, ConsumerGroup, ConsumerTimes, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
 };
-use crate::store::{CollectionValue, ValueType};
 
 pub const LISTPACKS: u8 = 15;
 /// Type byte of the second stream format, which Cairn writes. It adds the counters `entries_added` and `entries_read`.
@@ -201,10 +201,8 @@ fn read_consumer<R: Read>(
     Ok(())
 }
 
-/// Returns the value of the field [`ACTIVE_TIMES`], or `None` if `value` needs no such field.
-pub fn active_times(value: &RdbValue<'_>) -> Option<Vec<u8>> {
-    let RdbValue::Stored(entry) = value else { return None };
-    let stream = (entry.value_type() == ValueType::Stream).then(|| entry.downcast_large::<Stream>())?;
+/// Returns the value of the field [`ACTIVE_TIMES`], or `None` if the stream needs no such field.
+pub fn active_times(stream: &Stream) -> Option<Vec<u8>> {
     let times = || stream.groups().flat_map(|(_, group)| group.consumers()).map(|consumer| consumer.times);
     let is_needed = times().any(|times| times.active_ms != Some(times.seen_ms));
     is_needed.then(|| times().flat_map(|times| times.active_ms.unwrap_or(UNKNOWN).to_le_bytes()).collect())
@@ -242,10 +240,18 @@ fn read_trailing_field<R: Read>(source: &mut ChecksumReader<R>) -> Option<Vec<u8
 pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
     let entries = &stream.entries;
     encoder.write_length(entries.block_count() as u64)?;
-    for (base, block) in entries.blocks() {
-        encoder.write_string(&base.to_bytes())?;
-        encoder.write_string(&block.framed())?;
-    }
+    entries.blocks().try_for_each(|(base, block)| write_block(encoder, base, block))?;
+    write_state(encoder, stream)
+}
+
+pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {
+    encoder.write_string(&base.to_bytes())?;
+    encoder.write_string(&block.framed())
+}
+
+/// Writes everything that follows the blocks.
+pub fn write_state<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
+    let entries = &stream.entries;
     encoder.write_length(entries.len())?;
     for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
         write_id(encoder, id)?;

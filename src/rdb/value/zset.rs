@@ -110,11 +110,12 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::
         return encoder.write_string(&list.framed());
     }
     encoder.write_length(zset.len())?;
-    for (member, score) in zset.range(0..zset.len(), true) {
-        encoder.write_string(&member)?;
-        encoder.out.write_all(&score.to_le_bytes())?;
-    }
-    Ok(())
+    zset.range(0..zset.len(), true).try_for_each(|(member, score)| write_member(encoder, &member, score))
+}
+
+pub fn write_member<W: Write>(encoder: &mut RdbEncoder<W>, member: &[u8], score: f64) -> io::Result<()> {
+    encoder.write_string(member)?;
+    encoder.out.write_all(&score.to_le_bytes())
 }
 
 #[cfg(test)]

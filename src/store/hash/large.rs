@@ -12,6 +12,7 @@ use super::FieldExpiry;
 use crate::store::collection::PrefetchHint;
 use crate::store::member;
 use crate::store::member_table::{MemberTable, TableItem};
+use crate::store::value_reader::{Readers, Table};
 use crate::store::{Entry, EntryRef, LargeCollection, StringEncoding, ValueType};
 
 /// Memory per element of `expiries`, including its share of the tree's nodes, in bytes.
@@ -52,6 +53,7 @@ pub struct LargeHash {
     expiries: BTreeSet<(u64, u64)>,
     /// Allocated bytes of all fields.
     pair_bytes: usize,
+    pub(in crate::store) readers: Readers,
 }
 
 // SAFETY: no other type returns `ValueType::Hash`.
@@ -117,13 +119,21 @@ impl LargeHash {
     }
 
     /// Visits about `count` fields, starting at `cursor`. Returns the next cursor, or 0 at the end.
-    pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(EntryRef<'a>)) -> u64 {
         self.fields.scan(cursor, count, FieldPair::hash, |pair| visit(pair.view()))
+    }
+
+    #[inline]
+    fn before_change(&mut self, hash: u64) {
+        if self.readers.exist() {
+            self.readers = std::mem::take(&mut self.readers).before_member_change(Table::Hash(self), hash);
+        }
     }
 
     /// Sets a field. Returns true if it is new.
     pub fn set(&mut self, field: &[u8], value: &[u8], expiry: FieldExpiry) -> bool {
         let hash = member::hash(field);
+        self.before_change(hash);
         let Some(FieldPair(entry)) = self.fields.find_mut(hash, |pair| pair.view().key() == field) else {
             let expiry_ms = if let FieldExpiry::At(expiry_ms) = expiry { Some(expiry_ms) } else { None };
             let entry = Entry::new_string(field, value, expiry_ms, StringEncoding::Auto, 0);
@@ -151,6 +161,7 @@ impl LargeHash {
     /// Sets or removes the expiry of a field. Returns false if the field does not exist.
     pub fn set_expiry(&mut self, field: &[u8], expiry_ms: Option<u64>) -> bool {
         let hash = member::hash(field);
+        self.before_change(hash);
         let Some(FieldPair(entry)) = self.fields.find_mut(hash, |pair| pair.view().key() == field) else {
             return false;
         };
@@ -173,6 +184,7 @@ impl LargeHash {
     /// Removes a field. Returns false if it does not exist.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let hash = member::hash(field);
+        self.before_change(hash);
         let Some(FieldPair(entry)) = self.fields.remove(hash, |pair| pair.view().key() == field, FieldPair::hash)
         else {
             return false;

@@ -13,6 +13,7 @@
 #![allow(unsafe_code)]
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use super::node::ListNode;
 use super::{ListLimits, Side};
@@ -20,6 +21,7 @@ use crate::store::buckets::{CACHE_LINE_BYTES, prefetch};
 use crate::store::collection::{LargeCollection, PrefetchHint, PrefetchTarget, ValueType};
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
 use crate::store::listpack::{Element, Listpack};
+use crate::store::value_reader::{NodeChange, Readers};
 
 /// Maximum number of nodes in a chunk. A full chunk is split when a node is added.
 const CHUNK_NODES_MAX: usize = 256;
@@ -72,6 +74,7 @@ pub struct LargeList {
     total_nodes: usize,
     /// Total size of the buffers of all nodes.
     buffer_bytes: usize,
+    pub(in crate::store) readers: Readers,
 }
 
 /// Position of an element: the chunk, the node in the chunk, and the index in the node.
@@ -104,6 +107,37 @@ impl LargeList {
         node.filter(|node| self.total_nodes == 1 && node.is_packed()).map(|node| Listpack::new(node.listpack()))
     }
 
+    /// Returns the node with this index, which must exist.
+    pub fn node(&self, index: usize) -> &ListNode {
+        let (chunk, at) = self.nth_node(Side::Head, index).expect("the list has this node");
+        &self.chunks[chunk].nodes[at]
+    }
+
+    // ---- readers ------------------------------------------------------------------------------------------------
+
+    /// Must be called before the node at this position changes.
+    #[inline]
+    fn before_change(&mut self, chunk: usize, at: usize, change: NodeChange) {
+        if self.readers.exist() {
+            self.notify_readers(chunk, at..at + 1, change);
+        }
+    }
+
+    #[cold]
+    fn notify_readers(&mut self, chunk: usize, nodes: Range<usize>, change: NodeChange) {
+        let before: usize = self.chunks.range(..chunk).map(|chunk| chunk.nodes.len()).sum();
+        // Backwards, because a removal changes the indexes of the later nodes.
+        for at in nodes.rev() {
+            let node = self.chunks[chunk].nodes.get(at);
+            self.readers = std::mem::take(&mut self.readers).before_node_change(before + at, node, change);
+        }
+    }
+
+    /// Must be called before a packed list replaces this list, which has one node.
+    pub fn before_conversion(&mut self) {
+        self.before_change(0, 0, NodeChange::Update);
+    }
+
     // ---- counters -----------------------------------------------------------------------------------------------
 
     fn add_to_totals(&mut self, node: &ListNode) {
@@ -121,6 +155,7 @@ impl LargeList {
     /// Calls `work` to change a node, and updates the counters of the list and the chunk.
     #[inline]
     fn update_node<R>(&mut self, chunk: usize, node: usize, work: impl FnOnce(&mut ListNode) -> R) -> R {
+        self.before_change(chunk, node, NodeChange::Update);
         let chunk = &mut self.chunks[chunk];
         let node = &mut chunk.nodes[node];
         let (count, bytes) = (node.count(), node.buffer_bytes());
@@ -154,6 +189,7 @@ impl LargeList {
     /// Inserts a node into a chunk, before the node at `at`. Returns the chunk and the index of the new node. They can
     /// differ from the arguments, because a full chunk is split.
     fn insert_node(&mut self, mut chunk: usize, mut at: usize, node: ListNode) -> (usize, usize) {
+        self.before_change(chunk, at, NodeChange::Insert);
         self.add_to_totals(&node);
         if self.chunks[chunk].nodes.len() >= CHUNK_NODES_MAX {
             let nodes = self.chunks[chunk].nodes.split_off(CHUNK_NODES_MAX / 2);
@@ -171,6 +207,8 @@ impl LargeList {
     }
 
     fn remove_node(&mut self, chunk: usize, at: usize) -> Option<ListNode> {
+        self.chunks[chunk].nodes.get(at)?;
+        self.before_change(chunk, at, NodeChange::Remove);
         let node = self.chunks[chunk].nodes.remove(at)?;
         self.subtract_from_totals(&node);
         self.chunks[chunk].element_count -= node.count();
@@ -482,6 +520,9 @@ impl LargeList {
         {
             count -= chunk.element_count;
             let at = end(&self.chunks);
+            if self.readers.exist() {
+                self.notify_readers(at, 0..self.chunks[at].nodes.len(), NodeChange::Remove);
+            }
             let Some(removed) = self.chunks.remove(at) else { return };
             self.len -= removed.element_count;
             self.total_nodes -= removed.nodes.len();

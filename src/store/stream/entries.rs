@@ -10,6 +10,7 @@ use super::block::{StreamBlock, StreamBlockLimits, StreamEntry};
 use super::{NewId, StreamId};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::listpack::BYTES_MAX;
+use crate::store::value_reader::Readers;
 
 /// If a trim removes more blocks than this, the blocks are freed in the background.
 const SYNC_FREE_BLOCKS_MAX: usize = 32;
@@ -30,6 +31,7 @@ pub struct StreamEntries {
     pub entries_added: u64,
     /// Allocated bytes of all blocks.
     bytes: usize,
+    pub(in crate::store) readers: Readers,
     /// The id of the first entry, or zero if there is none.
     first_id: StreamId,
     /// The largest id that was deleted with XDEL.
@@ -106,6 +108,31 @@ impl StreamEntries {
         self.sealed.iter().chain(self.open_block()).map(|(base, block)| (*base, block))
     }
 
+    pub fn last_block_id(&self) -> Option<StreamId> {
+        self.open_block().map(|(base, _)| *base)
+    }
+
+    /// Returns the first block whose id is at least `id`.
+    pub fn block_from(&self, id: StreamId) -> Option<(StreamId, &StreamBlock)> {
+        let mut blocks = self.sealed.range(id..).chain(self.open_block().filter(|(base, _)| **base >= id));
+        blocks.next().map(|(base, block)| (*base, block))
+    }
+
+    /// Returns a copy of the ids and counters. It has no blocks, so it must not be changed.
+    pub fn clone_without_blocks(&self) -> StreamEntries {
+        StreamEntries { open: None, bytes: 0, readers: Readers::default(), sealed: BTreeMap::new(), ..*self }
+    }
+
+    /// Must be called before the block with this id is added, changed or removed.
+    #[inline]
+    fn before_change(&mut self, base: impl FnOnce(&StreamEntries) -> Option<StreamId>) {
+        if self.readers.exist()
+            && let Some(base) = base(self)
+        {
+            self.readers = std::mem::take(&mut self.readers).before_block_change(self, base);
+        }
+    }
+
     fn first_block(&self) -> Option<(StreamId, &StreamBlock)> {
         self.blocks().next()
     }
@@ -160,6 +187,7 @@ impl StreamEntries {
     ) -> Result<(), StreamAppendError> {
         let bytes = StreamEntries::check_size(pairs)?;
         let mut has_room = false;
+        self.before_change(StreamEntries::last_block_id);
         if let Some((base, block)) = &mut self.open {
             let before = block.memory_bytes();
             has_room = block.try_push(*base, id, pairs, bytes, limits);
@@ -169,6 +197,7 @@ impl StreamEntries {
             self.bytes = self.bytes + block.memory_bytes() - before;
         }
         if !has_room {
+            self.before_change(|_| Some(id));
             let block = StreamBlock::new(pairs);
             self.bytes += block.memory_bytes();
             self.sealed.extend(self.open.replace((id, block)));
@@ -186,7 +215,11 @@ impl StreamEntries {
     /// because the ids in the blocks must ascend.
     pub fn set_last_id(&mut self, id: StreamId) {
         self.last_id = id;
-        while let Some((base, block)) = self.open.take_if(|(base, block)| block.last_id(*base) > Some(id)) {
+        loop {
+            self.before_change(StreamEntries::last_block_id);
+            let Some((base, block)) = self.open.take_if(|(base, block)| block.last_id(*base) > Some(id)) else {
+                return;
+            };
             self.bytes -= block.memory_bytes();
             if let Some(cleaned) = block.without_deleted(base) {
                 self.bytes += cleaned.memory_bytes();
@@ -248,6 +281,10 @@ impl StreamEntries {
 
     /// Deletes an entry. Returns false if it does not exist.
     pub fn delete(&mut self, id: StreamId) -> bool {
+        self.before_change(|entries| {
+            let open = entries.open_block().filter(|(base, _)| **base <= id);
+            open.or_else(|| entries.sealed.range(..=id).next_back()).map(|(base, _)| *base)
+        });
         let block = match &mut self.open {
             Some((base, block)) if *base <= id => Some((*base, block)),
             _ => self.sealed.range_mut(..=id).next_back().map(|(base, block)| (*base, block)),
@@ -287,6 +324,9 @@ impl StreamEntries {
                 TrimStrategy::MaxLen(kept) => self.length - count >= kept,
                 TrimStrategy::MinId(id) => first.last_id(base).is_none_or(|last| last < id),
             };
+            if remove_block || !trim.whole_blocks {
+                self.before_change(|_| Some(base));
+            }
             if remove_block {
                 let first = self.sealed.pop_first().or_else(|| self.open.take());
                 let Some((_, block)) = first else { break };
@@ -302,7 +342,8 @@ impl StreamEntries {
             break;
         }
         if freed.len() > SYNC_FREE_BLOCKS_MAX {
-            LAZYFREE_QUEUE.push(Box::new(freed));
+            let bytes = freed.iter().map(StreamBlock::memory_bytes).sum();
+            LAZYFREE_QUEUE.push_sized(Box::new(freed), bytes);
         }
         if removed > 0 {
             self.update_first_id();

@@ -12,6 +12,7 @@ use crate::base::number::parse_i64;
 use crate::store::collection::{PrefetchHint, PrefetchTarget};
 use crate::store::member::hash;
 use crate::store::member_table::{MemberTable, TableItem};
+use crate::store::value_reader::{Readers, Table};
 
 /// Number of elements that are removed from the index in one batch.
 const REMOVAL_BATCH: u64 = 16;
@@ -22,6 +23,7 @@ const REMOVAL_BATCH: u64 = 16;
 pub struct LargeZset {
     tree: RankTree,
     index: MemberTable<ScoredMemberRef>,
+    pub(in crate::store) readers: Readers,
 }
 
 impl TableItem for ScoredMemberRef {
@@ -111,6 +113,13 @@ impl LargeZset {
         Some((self.tree.rank_of(score, member), score))
     }
 
+    #[inline]
+    fn before_change(&mut self, hash: u64) {
+        if self.readers.exist() {
+            self.readers = std::mem::take(&mut self.readers).before_member_change(Table::Zset(self), hash);
+        }
+    }
+
     /// Inserts or updates a member. The callback `score` receives the current score, or `None` for a new member. It
     /// returns the score to set, or `None` to change nothing.
     pub fn upsert(&mut self, member: &[u8], score: impl FnOnce(Option<f64>) -> Option<f64>) {
@@ -118,6 +127,7 @@ impl LargeZset {
         match self.index.find(hash, |element| element.member() == member).copied() {
             Some(element) => {
                 if let Some(score) = score(Some(element.score())) {
+                    self.before_change(hash);
                     self.tree.set_score(element, score);
                 }
             }
@@ -140,12 +150,15 @@ impl LargeZset {
     }
 
     fn insert_new(&mut self, hash: u64, element: ScoredMember) {
+        self.before_change(hash);
         self.index.insert(hash, element.reference(), hash_of);
         self.tree.insert(element);
     }
 
     pub fn remove(&mut self, member: &[u8]) -> bool {
-        match self.index.remove(hash(member), |element| element.member() == member, hash_of) {
+        let hash = hash(member);
+        self.before_change(hash);
+        match self.index.remove(hash, |element| element.member() == member, hash_of) {
             Some(element) => {
                 drop(self.tree.remove(element));
                 true
@@ -169,6 +182,7 @@ impl LargeZset {
             }
             drop(elements);
             for hash in hashes {
+                self.before_change(hash);
                 let removed = self.tree.remove_at(ranks.start);
                 let reference = removed.reference();
                 self.index.remove(hash, |element| *element == reference, hash_of);
@@ -191,7 +205,7 @@ impl LargeZset {
 
     /// Visits about `count` elements, starting at `cursor`. The first cursor is 0. Returns the next cursor, or 0 at the
     /// end.
-    pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(&[u8], f64)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(&'a [u8], f64)) -> u64 {
         self.index.scan(cursor, count, hash_of, |element| visit(element.member(), element.score()))
     }
 }
@@ -281,7 +295,7 @@ impl SortedMembers {
     }
 
     pub fn into_zset(self) -> LargeZset {
-        let mut zset = LargeZset { tree: RankTree::default(), index: self.0.index };
+        let mut zset = LargeZset { index: self.0.index, ..LargeZset::default() };
         self.0.elements.into_iter().for_each(|element| zset.tree.insert(element));
         zset
     }

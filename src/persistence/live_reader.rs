@@ -1,0 +1,376 @@
+//! Reads slots of the live data set as they were at one moment, while commands change them. Snapshots, full syncs and
+//! the compaction of large slots use this.
+//!
+//! ```text
+//! the job's thread: scans the slots in short steps --+
+//!                                                    +--> KeyEncoder --> Spool --> the job's thread writes the bytes
+//! a writer: reads the old key before it changes it --+
+//! ```
+//! Each key is read once. If a writer has read a key early, the scan skips this key. For each such key, writers also
+//! advance the scan a little, so that there are few of them. A large value is read item by item in the same way: see
+//! `store/value_reader.rs`. The spool moves its bytes to a file if the job falls behind.
+//!
+//! So the memory of a job and the time for which it locks a slot do not depend on the size of a key or slot. But a
+//! command that removes or replaces unread data waits until this data is in the spool.
+//!
+//! The progress in a slot changes only under the lock of this slot. One gauge counts all memory of the reader.
+
+mod spool;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use self::spool::{ChunkQueue, Spool};
+use crate::base::hash::KeyHasher;
+use crate::base::key_slot::SlotId;
+use crate::base::memory::Gauge;
+use crate::log::checkpoint::Pacer;
+use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
+use crate::store::keyspace::{Change, SlotObserver};
+use crate::store::value_reader::{DEBT_PER_MARK_BYTES, ITEM_BYTES, Item, ItemSink, LargeKey, ValueHead, ValueReader};
+use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
+
+/// Bytes that are read in one step.
+const STEP_BYTES: usize = 16 << 10;
+
+/// Format of the keys that a [`LiveReader`] reads. All methods append to `out`. Their results must be valid in any
+/// order, but a large key is always its start, its items and its end.
+pub trait KeyEncoder: Send + Sync {
+    /// Encodes small keys of one database.
+    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>);
+
+    /// Returns true if [`KeyEncoder::start`] needs the encoded length of all items.
+    fn needs_item_bytes(&self, _key: &LargeKey) -> bool {
+        false
+    }
+
+    fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>);
+
+    fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>);
+
+    fn end(&self, key: &LargeKey, out: &mut Vec<u8>);
+}
+
+/// Receiver of encoded bytes, and of the number of keys that begin in them.
+pub type WriteKeys<'a> = dyn FnMut(&[u8], usize) -> io::Result<()> + 'a;
+
+/// The parts of a reader that all threads use to add bytes.
+struct Output {
+    encoder: Box<dyn KeyEncoder>,
+    spool: Spool,
+}
+
+/// The encoded items of a large key.
+struct ValueOutput {
+    key: LargeKey,
+    output: Arc<Output>,
+    items: Mutex<ChunkQueue>,
+}
+
+impl ValueOutput {
+    fn encode(&self, items: &[Item<'_>]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.output.encoder.items(&self.key, items, &mut bytes);
+        bytes
+    }
+}
+
+impl ItemSink for ValueOutput {
+    fn add(&self, position: u128, items: &[Item<'_>]) {
+        let mut queue = self.items.lock();
+        queue.release_early(position);
+        if !items.is_empty() {
+            queue.push(&self.output.spool, self.encode(items), 0);
+            queue.seal(&self.output.spool);
+        }
+    }
+
+    fn add_early(&self, position: u128, item: Item<'_>) {
+        self.items.lock().push_early(&self.output.spool, position, self.encode(&[item]));
+    }
+}
+
+struct LargeValue {
+    slot: SlotId,
+    hash: u64,
+    reader: ValueReader,
+    output: Arc<ValueOutput>,
+}
+
+#[derive(Default)]
+struct SlotProgress {
+    /// Database and cursor at which the scan continues. The database is above all others at the end.
+    next: (u32, u32),
+    /// Databases and hashes of the keys that the scan must skip.
+    saved: BTreeSet<(DbIndex, u64)>,
+    /// Bytes that writers must scan before their next change.
+    debt_bytes: usize,
+    /// Large values that are not read completely, by database and hash of their keys.
+    values: BTreeMap<(DbIndex, u64), Vec<Arc<LargeValue>>>,
+}
+
+const SCAN_END: (u32, u32) = (u32::MAX, 0);
+
+/// Reader of a range of slots. It reads them as they were when it became an observer of the keyspace.
+pub struct LiveReader {
+    hasher: KeyHasher,
+    slots: Range<usize>,
+    progress: Box<[Mutex<SlotProgress>]>,
+    output: Arc<Output>,
+    small_keys: Mutex<ChunkQueue>,
+    large_values: Mutex<VecDeque<Arc<LargeValue>>>,
+    memory: Arc<Gauge>,
+}
+
+impl LiveReader {
+    /// Creates a reader for the slots with these indexes.
+    pub fn new(keyspace: &Keyspace, slots: Range<usize>, encoder: Box<dyn KeyEncoder>) -> LiveReader {
+        let memory = Arc::new(Gauge::default());
+        LiveReader {
+            hasher: keyspace.hasher().clone(),
+            progress: memory.measure(|| slots.clone().map(|_| Mutex::default()).collect()),
+            slots,
+            output: Arc::new(Output { encoder, spool: Spool::default() }),
+            small_keys: Mutex::default(),
+            large_values: Mutex::default(),
+            memory,
+        }
+    }
+
+    /// Passes all keys to `write`. The reader must be an observer of `keyspace`. If the pacer cancels the work, the
+    /// error is `Interrupted`.
+    pub fn read(&self, keyspace: &Keyspace, pacer: &mut dyn Pacer, write: &mut WriteKeys<'_>) -> io::Result<()> {
+        for (id, progress) in SlotId::all().skip(self.slots.start).zip(&self.progress) {
+            let mut is_scanned = false;
+            while !is_scanned {
+                let mut slot = keyspace.lock(id);
+                let mut progress = progress.lock();
+                self.memory.measure(|| self.scan(id, &mut slot, &mut progress, STEP_BYTES));
+                is_scanned = progress.next == SCAN_END;
+                drop((progress, slot));
+                self.write_queue(&self.small_keys, pacer, write)?;
+                while let Some(value) = self.next_large_value() {
+                    self.write_large_value(keyspace, &value, pacer, write)?;
+                    self.memory.measure(|| drop(value));
+                }
+            }
+        }
+        self.output.spool.check()
+    }
+
+    fn next_large_value(&self) -> Option<Arc<LargeValue>> {
+        self.large_values.lock().pop_front()
+    }
+
+    fn write_large_value(
+        &self,
+        keyspace: &Keyspace,
+        value: &Arc<LargeValue>,
+        pacer: &mut dyn Pacer,
+        write: &mut WriteKeys<'_>,
+    ) -> io::Result<()> {
+        let (encoder, ValueOutput { key, items, .. }) = (&self.output.encoder, &*value.output);
+        let step = || {
+            let mut slot = keyspace.lock(value.slot);
+            let mut progress = self.progress[value.slot.index() - self.slots.start].lock();
+            self.memory.measure(|| self.advance(&mut slot, &mut progress, value, STEP_BYTES))
+        };
+        while encoder.needs_item_bytes(key) && !step() {
+            self.pause(pacer)?;
+        }
+        let mut bytes = Vec::new();
+        encoder.start(key, items.lock().total_bytes(), &mut bytes);
+        write(&bytes, 1)?;
+        let mut is_complete = false;
+        while !is_complete {
+            is_complete = step();
+            self.write_queue(items, pacer, write)?;
+        }
+        bytes.clear();
+        encoder.end(key, &mut bytes);
+        write(&bytes, 0)
+    }
+
+    fn write_queue(
+        &self,
+        queue: &Mutex<ChunkQueue>,
+        pacer: &mut dyn Pacer,
+        write: &mut WriteKeys<'_>,
+    ) -> io::Result<()> {
+        loop {
+            self.pause(pacer)?;
+            let Some(chunk) = queue.lock().pop() else { return Ok(()) };
+            let outcome = self.output.spool.read(&chunk).and_then(|bytes| write(&bytes, chunk.keys));
+            self.memory.measure(|| self.output.spool.free(chunk));
+            outcome?;
+        }
+    }
+
+    fn pause(&self, pacer: &mut dyn Pacer) -> io::Result<()> {
+        pacer.pause();
+        if pacer.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { self.output.spool.check() }
+    }
+
+    /// Continues the scan of a slot for about `bytes`.
+    fn scan(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, bytes: usize) {
+        let mut scanned_bytes = 0;
+        while scanned_bytes < bytes && progress.next != SCAN_END {
+            let (next_db, cursor) = progress.next;
+            let Some((index, db)) = slot.dbs().find(|(index, db)| u32::from(*index) >= next_db && !db.is_empty())
+            else {
+                progress.next = SCAN_END;
+                break;
+            };
+            let mut cursor = if u32::from(index) == next_db { u64::from(cursor) } else { 0 };
+            let (mut entries, mut batch_bytes) = (Vec::new(), 0);
+            while cursor < CURSOR_END && batch_bytes < STEP_BYTES {
+                batch_bytes += ITEM_BYTES;
+                cursor = db.table().scan(cursor as u32, &self.hasher, |entry| {
+                    if progress.saved.is_empty() || !progress.saved.contains(&(index, self.hasher.hash(entry.key()))) {
+                        batch_bytes += ITEM_BYTES + entry.memory_bytes().min(STEP_BYTES);
+                        entries.push(entry);
+                    }
+                });
+            }
+            scanned_bytes += batch_bytes;
+            progress.next =
+                if cursor < CURSOR_END { (u32::from(index), cursor as u32) } else { (u32::from(index) + 1, 0) };
+            let large_keys = self.add_small_keys(index, entries);
+            self.add_large_keys(id, slot, progress, large_keys);
+        }
+        progress.debt_bytes = progress.debt_bytes.saturating_sub(scanned_bytes);
+        while progress.saved.first().is_some_and(|(db, hash)| progress.has_scanned(*db, *hash)) {
+            progress.saved.pop_first();
+        }
+    }
+
+    /// Encodes the small entries. Returns the others.
+    fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<LargeKey> {
+        let mut large_keys = Vec::new();
+        entries.retain(|entry| {
+            let Some(head) = ValueHead::of(*entry) else { return true };
+            large_keys.push(LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), head });
+            false
+        });
+        if !entries.is_empty() {
+            let mut bytes = Vec::new();
+            self.output.encoder.keys(db, &entries, &mut bytes);
+            self.small_keys.lock().push(&self.output.spool, bytes, entries.len());
+        }
+        large_keys
+    }
+
+    /// Begins to read the values of these keys.
+    fn add_large_keys(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, keys: Vec<LargeKey>) {
+        for key in keys {
+            let (index, hash) = (key.db, self.hasher.hash(&key.key));
+            let at = find(slot, &key, hash).expect("the slot was locked since the key was found");
+            let output = Arc::new(ValueOutput { key, output: self.output.clone(), items: Mutex::default() });
+            let reader = (slot.db_mut(index))
+                .update(at, |entry| ValueReader::new(entry, &output.key.head, output.clone(), self.memory.clone()));
+            let value = Arc::new(LargeValue { slot: id, hash, reader, output });
+            progress.values.entry((index, hash)).or_default().push(value.clone());
+            self.large_values.lock().push_back(value);
+        }
+    }
+
+    /// Reads about `bytes` of a large value. Returns true if the whole value is read.
+    fn advance(&self, slot: &mut SlotData, progress: &mut SlotProgress, value: &Arc<LargeValue>, bytes: usize) -> bool {
+        let key = &value.output.key;
+        let Some(values) = progress.values.get_mut(&(key.db, value.hash)) else { return true };
+        let Some(index) = values.iter().position(|other| Arc::ptr_eq(other, value)) else { return true };
+        let outcome = find(slot, key, value.hash)
+            .and_then(|at| slot.db_mut(key.db).update(at, |entry| value.reader.advance(entry, bytes).ok()));
+        match outcome {
+            Some(false) => return false,
+            Some(true) => value.output.items.lock().release_early(u128::MAX),
+            None => self.output.spool.fail(io::Error::other("a value was lost before it was read")),
+        }
+        values.swap_remove(index);
+        if values.is_empty() {
+            progress.values.remove(&(key.db, value.hash));
+        }
+        true
+    }
+
+    /// Reads the keys with this hash if the scan has not read them, and makes the scan skip them.
+    fn save_key(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, index: DbIndex, hash: u64) {
+        if progress.has_scanned(index, hash) || !progress.saved.insert((index, hash)) {
+            return;
+        }
+        let mut entries = Vec::new();
+        if let Some(db) = slot.db(index).filter(|db| !db.is_empty()) {
+            db.table().scan(scan_position(hash), &self.hasher, |entry| {
+                entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
+            });
+        }
+        let large_keys = self.add_small_keys(index, entries);
+        self.add_large_keys(id, slot, progress, large_keys);
+        progress.debt_bytes += DEBT_PER_MARK_BYTES;
+        if progress.debt_bytes >= STEP_BYTES {
+            self.scan(id, slot, progress, STEP_BYTES);
+        }
+    }
+
+    fn save(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, change: &Change) {
+        let values = match *change {
+            Change::Slot => {
+                self.scan(id, slot, progress, usize::MAX);
+                progress.values.values().flatten().cloned().collect()
+            }
+            Change::Key { db, hash } | Change::Items { db, hash } | Change::Bytes { db, hash, .. } => {
+                self.save_key(id, slot, progress, db, hash);
+                progress.values.get(&(db, hash)).cloned().unwrap_or_default()
+            }
+        };
+        for value in values {
+            let key = &value.output.key;
+            if let Change::Bytes { range, .. } = change
+                && let Some(at) = find(slot, key, value.hash)
+                && let Some(entry) = slot.db(key.db).map(|db| db.entry(at)).filter(|entry| entry.is_string())
+            {
+                value.reader.before_string_change(entry.value(), range.clone());
+            }
+            let bytes = match change {
+                Change::Slot | Change::Key { .. } => usize::MAX,
+                Change::Items { .. } | Change::Bytes { .. } => value.reader.debt_bytes(),
+            };
+            if bytes >= STEP_BYTES {
+                self.advance(slot, progress, &value, bytes);
+            }
+        }
+    }
+}
+
+impl SlotProgress {
+    fn has_scanned(&self, db: DbIndex, hash: u64) -> bool {
+        (u32::from(db), scan_position(hash)) < self.next
+    }
+}
+
+fn find(slot: &SlotData, key: &LargeKey, hash: u64) -> Option<EntryPosition> {
+    slot.db(key.db)?.find(hash, &key.key)
+}
+
+impl SlotObserver for LiveReader {
+    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change) {
+        if self.slots.contains(&id.index()) && !self.output.spool.has_failed() {
+            let mut progress = self.progress[id.index() - self.slots.start].lock();
+            self.memory.measure(|| self.save(id, slot, &mut progress, change));
+        }
+    }
+}
+
+impl Drop for LiveReader {
+    fn drop(&mut self) {
+        let LiveReader { progress, small_keys, large_values, memory, .. } = self;
+        memory.measure(|| drop((std::mem::take(progress), std::mem::take(small_keys), std::mem::take(large_values))));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,210 @@
+//! Reads a slot with large values of each type while random commands change them. The result must be the data set as it
+//! was at the start.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::base::digest::Digest;
+use crate::base::random::Rng;
+use crate::config::Config;
+use crate::engine::Engine;
+use crate::execution::replay::Replayer;
+use crate::execution::testing::TestServer;
+use crate::log::checkpoint::LiveSlots;
+use crate::log::record;
+use crate::log::slot_log_reader::raw_records;
+use crate::persistence::live_slots::EngineSlots;
+use crate::persistence::snapshot::SnapshotWriter;
+use crate::persistence::{import, live_snapshot};
+use crate::rdb::RdbDialect;
+use crate::store::digest;
+
+/// Number of items of each large value, and of small keys.
+const ITEMS: u64 = 1200;
+/// Number of changes that keep the values of the large keys. They are the first ones of [`random_change`].
+const EDITS: u64 = 27;
+const FAR_FUTURE_MS: u64 = 1 << 45;
+
+fn item(number: u64) -> String {
+    format!("{number:0120}")
+}
+
+fn filled_server() -> TestServer {
+    let mut server = TestServer::with_config(|config| config.list_max_listpack_size = 3);
+    for number in 1..=ITEMS {
+        let item = item(number);
+        for line in [
+            format!("RPUSH {{t}}list {item}"),
+            format!("SADD {{t}}set {item}"),
+            format!("ZADD {{t}}zset {number} {item}"),
+            format!("HSET {{t}}hash {item} {number}"),
+            format!("XADD {{t}}stream {number} field {item}"),
+            format!("APPEND {{t}}string {item}"),
+            format!("SET {{t}}{number} old"),
+        ] {
+            server.run(&line);
+        }
+    }
+    server.run(&format!("HPEXPIREAT {{t}}hash {FAR_FUTURE_MS} FIELDS 2 {} {}", item(1), item(2)));
+    server.run(&format!("PEXPIREAT {{t}}zset {FAR_FUTURE_MS}"));
+    server.run("XGROUP CREATE {t}stream group 0");
+    server.run("XREADGROUP GROUP group consumer COUNT 5 STREAMS {t}stream >");
+    server.run("COPY {t}set {t}set DB 3");
+    server.run("COPY {t}1 {t}1 DB 5");
+    server
+}
+
+/// Returns one of the first `kinds` kinds of changes.
+fn random_change(rng: &mut Rng, kinds: u64) -> String {
+    let number = rng.below(ITEMS + 100);
+    let (item, few, some) = (item(number), rng.below(20), rng.below(ITEMS / 2));
+    let large = ["list", "set", "zset", "hash", "stream", "string"][rng.below(6) as usize];
+    match rng.below(kinds) {
+        0 => format!("LPUSH {{t}}list {item} {item}"),
+        1 => format!("RPUSH {{t}}list {item}"),
+        2 => format!("LPOP {{t}}list {few}"),
+        3 => format!("LTRIM {{t}}list {few} -{}", 1 + few),
+        4 => format!("LSET {{t}}list {some} new"),
+        5 => format!("LINSERT {{t}}list BEFORE {item} new"),
+        6 => format!("LREM {{t}}list 0 {item}"),
+        7 => format!("SADD {{t}}set {item}"),
+        8 => format!("SREM {{t}}set {item}"),
+        9 => format!("SPOP {{t}}set {few}"),
+        10 => format!("ZINCRBY {{t}}zset 0.5 {item}"),
+        11 => format!("ZREM {{t}}zset {item}"),
+        12 => format!("ZREMRANGEBYRANK {{t}}zset {some} {}", some + few),
+        13 => format!("HSET {{t}}hash {item} new"),
+        14 => format!("HDEL {{t}}hash {item}"),
+        15 => format!("HPEXPIREAT {{t}}hash {} FIELDS 1 {item}", FAR_FUTURE_MS - 1),
+        16 => "XADD {t}stream * field new".into(),
+        17 => format!("XDEL {{t}}stream {number}"),
+        18 => format!("XTRIM {{t}}stream MINID {some}"),
+        19 => "XREADGROUP GROUP group other COUNT 2 STREAMS {t}stream >".into(),
+        20 => format!("SETRANGE {{t}}string {} new", number * 120),
+        21 => format!("SETBIT {{t}}string {} 1", number * 960),
+        22 => format!("BITFIELD {{t}}string INCRBY u8 {} 1 INCRBY u8 {} 1", number * 960, some * 960),
+        23 => "APPEND {t}string new".into(),
+        24 => format!("SET {{t}}{number} new"),
+        25 => format!("DEL {{t}}{number}"),
+        26 => format!("PEXPIREAT {{t}}{large} {}", FAR_FUTURE_MS + number),
+        27 => format!("DEL {{t}}{large}"),
+        28 => format!("RENAME {{t}}{large} {{t}}{number}"),
+        29 => format!("LTRIM {{t}}list {some} {some}"),
+        30 => format!("SPOP {{t}}set {ITEMS}"),
+        31 => "XTRIM {t}stream MAXLEN 0".into(),
+        32 => format!("SET {{t}}{large} new"),
+        _ => ["SWAPDB 0 3", "FLUSHALL"][rng.below(2) as usize].into(),
+    }
+}
+
+/// Runs commands between the steps of a reader.
+struct Writer<F>(F);
+
+impl<F: FnMut()> Pacer for Writer<F> {
+    fn pause(&mut self) {
+        self.0();
+    }
+}
+
+fn slot() -> SlotId {
+    SlotId::of_key(b"t")
+}
+
+fn contents(engine: &Engine) -> BTreeMap<(DbIndex, Vec<u8>), Digest> {
+    let mut contents = BTreeMap::new();
+    for (index, db) in engine.keyspace.lock(slot()).dbs().filter(|(_, db)| !db.is_empty()) {
+        let mut cursor = 0;
+        while cursor < CURSOR_END {
+            cursor = db.table().scan(cursor as u32, engine.keyspace.hasher(), |entry| {
+                contents.insert((index, entry.key().to_vec()), digest::of_entry(index, entry));
+            });
+        }
+    }
+    contents
+}
+
+fn slot_reader(engine: &Engine, config: &Config, dialect: RdbDialect) -> Arc<LiveReader> {
+    let encoder = Box::new(crate::persistence::snapshot::write_options(config, dialect));
+    Arc::new(LiveReader::new(&engine.keyspace, slot().index()..slot().index() + 1, encoder))
+}
+
+/// Returns the data set that a snapshot from `reader` contains.
+fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pacer: &mut dyn Pacer) -> Arc<Engine> {
+    let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), dialect, 0, std::iter::empty()).unwrap();
+    live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
+    let (written_keys, copy) = (file.key_count, TestServer::new().engine);
+    let (stats, _) = import::replace_data_set(&file.finish().unwrap()[..], &copy).unwrap();
+    assert_eq!(stats.keys, written_keys);
+    copy
+}
+
+#[test]
+fn readers_see_the_slot_as_it_was_when_they_began() {
+    for seed in 0..6 {
+        let (mut server, mut rng) = (filled_server(), Rng::from_seed(seed));
+        let engine = server.engine.clone();
+        // In half of the runs, some commands remove or replace whole values.
+        let mut change = |count: u64| {
+            for _ in 0..count {
+                let kinds = if seed % 2 == 1 && rng.below(8) == 0 { EDITS + 7 } else { EDITS };
+                server.run(&random_change(&mut rng, kinds));
+            }
+        };
+        let dialect = [RdbDialect::Redis, RdbDialect::Valkey][usize::from(seed % 3 == 2)];
+        let reader = slot_reader(&engine, &Config { rdbcompression: seed < 4, ..Config::default() }, dialect);
+        let (before_snapshot, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        change(20);
+
+        // A second reader begins later and ends first.
+        let (before_base, mut records) = (contents(&engine), Vec::new());
+        let mut write = |bytes: &[u8]| io::Write::write_all(&mut records, bytes);
+        EngineSlots(engine.clone()).write_base(slot(), &mut Writer(|| change(seed % 3 + 1)), &mut write).unwrap();
+        let replayed = TestServer::new().engine;
+        let mut replayer = Replayer::new(replayed.clone());
+        raw_records(&records).for_each(|raw| replayer.replay_record(&record::read_trusted(raw).0).unwrap());
+        assert!(contents(&replayed) == before_base, "the base of seed {seed}");
+
+        let loaded = load_snapshot(&engine, &reader, dialect, &mut Writer(|| change(2)));
+        assert!(contents(&loaded) == before_snapshot, "the snapshot of seed {seed}");
+    }
+}
+
+#[test]
+fn a_change_of_one_item_reads_little() {
+    let mut server = filled_server();
+    let engine = server.engine.clone();
+    let mut rng = Rng::from_seed(1);
+    for _ in 0..100 {
+        let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+        let _observer = engine.keyspace.add_observer(reader.clone());
+        let line = random_change(&mut rng, EDITS);
+        // These two commands may change many items.
+        if line.starts_with("XTRIM") || line.starts_with("BITFIELD") {
+            continue;
+        }
+        server.run(&line);
+        let bytes: u64 = reader.large_values.lock().iter().map(|value| value.output.items.lock().total_bytes()).sum();
+        let bytes = bytes + reader.small_keys.lock().total_bytes();
+        assert!(bytes < 40 << 10, "{line}: {bytes} bytes");
+    }
+}
+
+#[test]
+fn a_reader_that_falls_behind_needs_little_memory() {
+    const VALUE_BYTES: usize = 20_000;
+    let mut server = TestServer::new();
+    let (engine, value) = (server.engine.clone(), vec![b'x'; VALUE_BYTES]);
+    for number in 0..500 {
+        server.call(&[b"RPUSH", b"{t}list", &value]);
+        server.call(&[b"SET", format!("{{t}}{number}").as_bytes(), &value]);
+    }
+    let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+    let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+    for number in 0..500 {
+        server.run("RPOP {t}list");
+        server.run(&format!("DEL {{t}}{number}"));
+    }
+    assert!(reader.memory.bytes() < 6 << 20, "{} bytes", reader.memory.bytes());
+    assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+    assert!(reader.memory.bytes() < 1 << 20, "{} bytes", reader.memory.bytes());
+}

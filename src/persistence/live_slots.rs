@@ -1,0 +1,126 @@
+//! Gives checkpoints the content of large slots from memory. See `log/checkpoint/large_slots.rs`.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{Ordering, fence};
+use std::time::Duration;
+
+use super::live_reader::{KeyEncoder, LiveReader};
+use crate::base::clock;
+use crate::base::key_slot::SlotId;
+use crate::engine::Engine;
+use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
+use crate::log::checkpoint::{BaseMoment, LiveSlots, Pacer};
+use crate::log::record::{self, RecordHeader, RecordKind};
+use crate::store::entry_table::CURSOR_END;
+use crate::store::value_reader::{Item, LargeKey};
+use crate::store::{DbIndex, EntryRef, SlotState};
+
+/// Number of buckets that are scanned while a slot is locked.
+const BUCKETS_PER_LOCK: usize = 64;
+/// Pause before the next attempt to begin a base.
+const RETRY_PAUSE: Duration = Duration::from_micros(200);
+
+pub struct EngineSlots(pub Arc<Engine>);
+
+impl LiveSlots for EngineSlots {
+    fn is_larger_than(&self, id: SlotId, bytes: u64, pacer: &mut dyn Pacer) -> bool {
+        let keyspace = &self.0.keyspace;
+        let (mut next_db, mut cursor, mut used_bytes) = (0, 0, 0);
+        while used_bytes <= bytes {
+            let slot = keyspace.lock(id);
+            let Some((index, db)) = slot.dbs().find(|(index, db)| u32::from(*index) >= next_db && !db.is_empty())
+            else {
+                return false;
+            };
+            for _ in 0..BUCKETS_PER_LOCK {
+                let count = |entry: EntryRef<'_>| used_bytes += entry.memory_bytes() as u64;
+                cursor = db.table().scan(cursor as u32, keyspace.hasher(), count);
+                if cursor >= CURSOR_END {
+                    (next_db, cursor) = (u32::from(index) + 1, 0);
+                    break;
+                }
+            }
+            drop(slot);
+            pacer.pause();
+        }
+        true
+    }
+
+    fn write_base(
+        &self,
+        id: SlotId,
+        pacer: &mut dyn Pacer,
+        write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<BaseMoment> {
+        let keyspace = &self.0.keyspace;
+        let (moment, reader, _observer) = loop {
+            // While this thread holds the slot, all changes of the slot have their records.
+            let slot = keyspace.lock(id);
+            let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
+            let encoder = Box::new(RecordEncoder { slot: id, moment });
+            let reader = Arc::new(LiveReader::new(keyspace, id.index()..id.index() + 1, encoder));
+            let observer = keyspace.add_observer(reader.clone());
+            // A command with the exclusive lock looks for observers once, before it locks this slot.
+            fence(Ordering::SeqCst);
+            if !self.0.global_lock.is_exclusive() {
+                break (moment, reader, observer);
+            }
+            drop((observer, slot));
+            if pacer.is_cancelled() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            std::thread::sleep(RETRY_PAUSE);
+        };
+        reader.read(keyspace, pacer, &mut |records, _| write(records))?;
+        if keyspace.lock(id).state().has(SlotState::REFUSED) {
+            return Err(io::Error::other("the slot is refused, so its keys are not in memory"));
+        }
+        Ok(moment)
+    }
+}
+
+/// Encodes keys as the records of a base.
+struct RecordEncoder {
+    slot: SlotId,
+    moment: BaseMoment,
+}
+
+impl RecordEncoder {
+    /// Returns a function that appends a command to `out`.
+    fn appender<'a>(&self, database: DbIndex, out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
+        let BaseMoment { sequence, time_ms } = self.moment;
+        let header = RecordHeader {
+            kind: RecordKind::Effect,
+            slot: Some(self.slot),
+            database,
+            sequence,
+            time_ms,
+            parts_after: 0,
+        };
+        move |arguments| {
+            let (at, effect_bytes) = (out.len(), record::effect_bytes(arguments));
+            out.resize(at + record::record_bytes(effect_bytes), 0);
+            record::write(&mut out[at..], header, arguments, effect_bytes, 0);
+        }
+    }
+}
+
+impl KeyEncoder for RecordEncoder {
+    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+        let mut append = self.appender(db, out);
+        entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
+    }
+
+    fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
+        emit_start(key, &mut self.appender(key.db, out));
+    }
+
+    fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
+        emit_items(&key.key, items, &mut self.appender(key.db, out));
+    }
+
+    fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
+        emit_end(key, &mut self.appender(key.db, out));
+    }
+}

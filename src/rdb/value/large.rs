@@ -1,0 +1,49 @@
+//! Writes a large value in parts: its start, its items and its end. Together they have the format of the value's type.
+
+use std::io::{self, Write};
+
+use super::{STRING, hash, list, set, stream, zset};
+use crate::rdb::format::RdbDialect;
+use crate::rdb::primitives::RdbEncoder;
+use crate::store::value_reader::{Item, ValueHead};
+
+pub fn type_byte(head: &ValueHead, dialect: RdbDialect) -> u8 {
+    match head {
+        ValueHead::String { .. } => STRING,
+        ValueHead::List { .. } => list::NODES,
+        ValueHead::Set { .. } => set::MEMBERS,
+        ValueHead::Zset { .. } => zset::PAIRS,
+        ValueHead::Hash { earliest_expiry_ms, .. } => hash::large_type_byte(earliest_expiry_ms.is_some(), dialect),
+        ValueHead::Stream { .. } => stream::LISTPACKS_2,
+    }
+}
+
+/// Writes what comes before the items. Only a compressed string needs `item_bytes`, the written length of all items.
+pub fn write_start<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead, item_bytes: u64) -> io::Result<()> {
+    match *head {
+        ValueHead::String { bytes } => encoder.begin_string_parts(bytes as u64, item_bytes),
+        ValueHead::Hash { fields, earliest_expiry_ms } => hash::write_large_start(encoder, fields, earliest_expiry_ms),
+        ValueHead::List { nodes: count }
+        | ValueHead::Set { members: count }
+        | ValueHead::Zset { members: count }
+        | ValueHead::Stream { blocks: count, .. } => encoder.write_length(count as u64),
+    }
+}
+
+pub fn write_item<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead, item: Item<'_>) -> io::Result<()> {
+    match item {
+        Item::Page { bytes, .. } => encoder.write_string_part(bytes),
+        Item::Node(node) => list::write_node(encoder, node),
+        Item::Member(member) => encoder.write_string(member),
+        Item::ScoredMember(member, score) => zset::write_member(encoder, member, score),
+        Item::Field(field) => {
+            let ValueHead::Hash { earliest_expiry_ms, .. } = *head else { unreachable!("only a hash has fields") };
+            hash::write_field(encoder, field.key(), field.value(), field.expiry_ms(), earliest_expiry_ms)
+        }
+        Item::Block(id, block) => stream::write_block(encoder, id, block),
+    }
+}
+
+pub fn write_end<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead) -> io::Result<()> {
+    if let ValueHead::Stream { state, .. } = head { stream::write_state(encoder, state) } else { Ok(()) }
+}

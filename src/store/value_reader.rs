@@ -1,0 +1,481 @@
+//! Reads a large value in short steps, as it was when the reading began. Commands can change the value between two
+//! steps, and nobody copies the whole value.
+//!
+//! A value consists of items: pages of a string, nodes of a list, blocks of a stream, members or fields. A
+//! [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls its
+//! [`Readers`]. They pass on the old item at once, and skip this item later.
+//!
+//! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
+//! reader must read the rest of the value.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use super::hash::LargeHash;
+use super::list::{LargeList, ListNode};
+use super::set::LargeSet;
+use super::stream::{Stream, StreamBlock, StreamEntries, StreamId};
+use super::zset::LargeZset;
+use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
+use crate::base::memory::Gauge;
+
+/// Values that use more memory than this are read in steps.
+const LARGE_VALUE_BYTES: usize = 128 << 10;
+/// Size of the pages of a string, and of a batch of members.
+const PAGE_BYTES: usize = 16 << 10;
+/// Work for one item besides copying it, in bytes.
+pub const ITEM_BYTES: usize = 64;
+/// Bytes that writers must read for each item that a reader must skip later. So the marks of such items need less than
+/// one percent of the size of the data.
+pub const DEBT_PER_MARK_BYTES: usize = 4096;
+
+/// A part of a large value.
+#[derive(Clone, Copy)]
+pub enum Item<'a> {
+    Page { offset: usize, bytes: &'a [u8] },
+    Node(&'a ListNode),
+    Member(&'a [u8]),
+    ScoredMember(&'a [u8], f64),
+    Field(EntryRef<'a>),
+    Block(StreamId, &'a StreamBlock),
+}
+
+/// A key whose value is read in steps.
+pub struct LargeKey {
+    pub db: DbIndex,
+    pub key: Box<[u8]>,
+    pub expiry_ms: Option<u64>,
+    pub head: ValueHead,
+}
+
+/// Everything about a large value besides its items.
+pub enum ValueHead {
+    String {
+        bytes: usize,
+    },
+    List {
+        nodes: usize,
+    },
+    Set {
+        members: usize,
+    },
+    Zset {
+        members: usize,
+    },
+    Hash {
+        fields: usize,
+        earliest_expiry_ms: Option<u64>,
+    },
+    /// `state` has the counters and the consumer groups, but no blocks.
+    Stream {
+        blocks: usize,
+        state: Box<Stream>,
+    },
+}
+
+impl ValueHead {
+    /// Returns `None` if the value is small or packed, so that it is read in one step.
+    pub fn of(entry: EntryRef<'_>) -> Option<ValueHead> {
+        if entry.is_string() {
+            let bytes = entry.value().len();
+            return (bytes > LARGE_VALUE_BYTES).then_some(ValueHead::String { bytes });
+        }
+        if !entry.is_large() || entry.memory_bytes() <= LARGE_VALUE_BYTES {
+            return None;
+        }
+        Some(match entry.value_type() {
+            ValueType::String => unreachable!("strings were handled before"),
+            ValueType::List => ValueHead::List { nodes: entry.downcast_large::<LargeList>().node_count() },
+            ValueType::Set => ValueHead::Set { members: entry.large_len() },
+            ValueType::Zset => ValueHead::Zset { members: entry.large_len() },
+            ValueType::Hash => {
+                let earliest_expiry_ms = entry.downcast_large::<LargeHash>().earliest_expiry_ms();
+                ValueHead::Hash { fields: entry.large_len(), earliest_expiry_ms }
+            }
+            ValueType::Stream => {
+                let stream = entry.downcast_large::<Stream>();
+                let mut state = Box::new(stream.clone_without_entries());
+                state.entries = stream.entries.clone_without_blocks();
+                ValueHead::Stream { blocks: stream.entries.block_count(), state }
+            }
+        })
+    }
+}
+
+/// Receiver of the items of one value. It puts them in the order of their positions. Members and fields have no order,
+/// so their position is 0.
+pub trait ItemSink: Send + Sync {
+    /// Adds the next items. They follow all early items with a lower position.
+    fn add(&self, position: u128, items: &[Item<'_>]);
+
+    /// Adds an item before its turn, because it is about to change.
+    fn add_early(&self, position: u128, item: Item<'_>);
+}
+
+/// Error of a reader whose value was replaced before it was read.
+#[derive(Debug)]
+pub struct ValueLost;
+
+pub struct ValueReader(Arc<Mutex<Reading>>);
+
+struct Reading {
+    unread: Unread,
+    /// Bytes that writers must read before their next change.
+    debt_bytes: usize,
+    sink: Arc<dyn ItemSink>,
+    memory: Arc<Gauge>,
+}
+
+/// The items that the sink does not have yet. Each variant leaves out the items in `saved`.
+enum Unread {
+    Pages {
+        pages: Range<usize>,
+        string_bytes: usize,
+        saved: BTreeSet<usize>,
+    },
+    Nodes(NodeRuns),
+    /// Members or fields from a scan cursor on. `saved` contains their hashes.
+    Members {
+        cursor: u64,
+        saved: BTreeSet<u64>,
+    },
+    Blocks {
+        first: StreamId,
+        last: StreamId,
+        saved: BTreeSet<StreamId>,
+    },
+    Nothing,
+}
+
+impl ValueReader {
+    /// Begins to read the value of `entry`, which has this head. `memory` counts what changes of the value allocate for
+    /// the reader.
+    pub fn new(entry: &mut Entry, head: &ValueHead, sink: Arc<dyn ItemSink>, memory: Arc<Gauge>) -> ValueReader {
+        let unread = match *head {
+            ValueHead::String { bytes } => {
+                Unread::Pages { pages: 0..bytes.div_ceil(PAGE_BYTES), string_bytes: bytes, saved: BTreeSet::new() }
+            }
+            ValueHead::List { nodes } => Unread::Nodes(NodeRuns(vec![NodeRun { at: 0, positions: 0..nodes }])),
+            ValueHead::Stream { .. } => match entry.view().downcast_large::<Stream>().entries.last_block_id() {
+                Some(last) => Unread::Blocks { first: StreamId::MIN, last, saved: BTreeSet::new() },
+                None => Unread::Nothing,
+            },
+            ValueHead::Set { .. } | ValueHead::Zset { .. } | ValueHead::Hash { .. } => {
+                Unread::Members { cursor: 0, saved: BTreeSet::new() }
+            }
+        };
+        let reading = Arc::new(Mutex::new(Reading { unread, debt_bytes: 0, sink, memory }));
+        if let Some(readers) = Readers::of(entry) {
+            let list = readers.0.get_or_insert_default();
+            list.retain(|other| other.strong_count() > 0);
+            list.push(Arc::downgrade(&reading));
+        }
+        ValueReader(reading)
+    }
+
+    /// Returns the bytes that a writer must read before it changes the value.
+    pub fn debt_bytes(&self) -> usize {
+        self.0.lock().debt_bytes
+    }
+
+    /// Reads items of about `bytes` from the value, which `entry` has now. Returns true if all items are read.
+    pub fn advance(&self, entry: &mut Entry, bytes: usize) -> Result<bool, ValueLost> {
+        let mut reading = self.0.lock();
+        let is_same_value = match &reading.unread {
+            // A list may have become a packed list since it gave away its last node.
+            Unread::Nothing => true,
+            Unread::Nodes(runs) if runs.0.is_empty() => true,
+            Unread::Pages { string_bytes, .. } => {
+                entry.view().is_string() && entry.view().value().len() >= *string_bytes
+            }
+            _ => Readers::of(entry).is_some_and(|readers| readers.contain(&self.0)),
+        };
+        if !is_same_value {
+            return Err(ValueLost);
+        }
+        let mut read_bytes = 0;
+        while read_bytes < bytes && !matches!(reading.unread, Unread::Nothing) {
+            read_bytes += ITEM_BYTES + reading.read_next(entry.view());
+        }
+        reading.debt_bytes = reading.debt_bytes.saturating_sub(read_bytes);
+        let is_complete = matches!(reading.unread, Unread::Nothing);
+        if is_complete && let Some(readers) = Readers::of(entry) {
+            readers.retain(|other| !Arc::ptr_eq(&other, &self.0));
+        }
+        Ok(is_complete)
+    }
+
+    /// Must be called before `range` of the string `value` changes. Strings have no [`Readers`].
+    pub fn before_string_change(&self, value: &[u8], range: Range<usize>) {
+        let Reading { unread, sink, debt_bytes, .. } = &mut *self.0.lock();
+        let Unread::Pages { pages, string_bytes, saved } = unread else { return };
+        for page in (range.start / PAGE_BYTES).max(pages.start)..range.end.div_ceil(PAGE_BYTES).min(pages.end) {
+            if saved.insert(page) {
+                sink.add_early(page as u128, string_page(&value[..*string_bytes], page));
+                *debt_bytes += DEBT_PER_MARK_BYTES;
+            }
+        }
+    }
+}
+
+fn string_page(value: &[u8], page: usize) -> Item<'_> {
+    let offset = page * PAGE_BYTES;
+    Item::Page { offset, bytes: &value[offset..value.len().min(offset + PAGE_BYTES)] }
+}
+
+fn block_position(id: StreamId) -> u128 {
+    u128::from_be_bytes(id.to_bytes())
+}
+
+impl Reading {
+    /// Passes the next item or batch of items to the sink. Returns their size in bytes.
+    fn read_next(&mut self, entry: EntryRef<'_>) -> usize {
+        let (mut bytes, sink) = (0, &self.sink);
+        let has_more = match &mut self.unread {
+            Unread::Pages { pages, string_bytes, saved } => {
+                if let Some(page) = pages.next().filter(|page| !saved.remove(page)) {
+                    sink.add(page as u128, &[string_page(&entry.value()[..*string_bytes], page)]);
+                    bytes = PAGE_BYTES;
+                }
+                pages.start < pages.end
+            }
+            Unread::Nodes(runs) => {
+                if let Some(at) = runs.0.first().map(|run| run.at)
+                    && let Some(position) = runs.take(at)
+                {
+                    let node = entry.downcast_large::<LargeList>().node(at);
+                    sink.add(position as u128, &[Item::Node(node)]);
+                    bytes = node.content_bytes();
+                }
+                !runs.0.is_empty()
+            }
+            Unread::Members { cursor, saved } => {
+                let (table, mut items) = (Table::of(entry), Vec::new());
+                loop {
+                    *cursor = table.scan(*cursor, |name, item| {
+                        bytes += ITEM_BYTES + name.len();
+                        if let Item::Field(field) = item {
+                            bytes += field.value().len();
+                        }
+                        if saved.is_empty() || !saved.contains(&member::hash(name)) {
+                            items.push(item);
+                        }
+                    });
+                    if *cursor == 0 || bytes >= PAGE_BYTES {
+                        break;
+                    }
+                }
+                sink.add(0, &items);
+                while saved.first().is_some_and(|hash| member_table::hash_position(*hash) < *cursor) {
+                    saved.pop_first();
+                }
+                *cursor != 0
+            }
+            Unread::Blocks { first, last, saved } => {
+                let found = entry.downcast_large::<Stream>().entries.block_from(*first).filter(|(id, _)| id <= last);
+                if let Some((id, block)) = found.filter(|(id, _)| !saved.remove(id)) {
+                    sink.add(block_position(id), &[Item::Block(id, block)]);
+                    bytes = block.memory_bytes();
+                }
+                found.and_then(|(id, _)| id.next()).inspect(|next| *first = *next).is_some()
+            }
+            Unread::Nothing => false,
+        };
+        if !has_more {
+            self.unread = Unread::Nothing;
+        }
+        bytes
+    }
+}
+
+/// A collection whose items are in a hash table.
+#[derive(Clone, Copy)]
+pub(super) enum Table<'a> {
+    Set(&'a LargeSet),
+    Zset(&'a LargeZset),
+    Hash(&'a LargeHash),
+}
+
+impl<'a> Table<'a> {
+    fn of(entry: EntryRef<'a>) -> Table<'a> {
+        match entry.value_type() {
+            ValueType::Set => Table::Set(entry.downcast_large()),
+            ValueType::Zset => Table::Zset(entry.downcast_large()),
+            _ => Table::Hash(entry.downcast_large()),
+        }
+    }
+
+    /// Visits a few items with their names, starting at `cursor`. Returns the next cursor, or 0 at the end.
+    fn scan(self, cursor: u64, mut visit: impl FnMut(&'a [u8], Item<'a>)) -> u64 {
+        match self {
+            Table::Set(set) => set.table().scan(cursor, 1, member::Member::hash, |member| {
+                visit(member.as_bytes(), Item::Member(member.as_bytes()));
+            }),
+            Table::Zset(zset) => zset.scan(cursor, 1, |member, score| visit(member, Item::ScoredMember(member, score))),
+            Table::Hash(hash) => hash.scan(cursor, 1, |field| visit(field.key(), Item::Field(field))),
+        }
+    }
+}
+
+/// What happens to a node of a list.
+#[derive(Clone, Copy)]
+pub(super) enum NodeChange {
+    Insert,
+    Update,
+    Remove,
+}
+
+/// Unread nodes that follow each other in the list.
+struct NodeRun {
+    /// Index that the first node has now.
+    at: usize,
+    /// Indexes that the nodes had when the reading began. Never empty.
+    positions: Range<usize>,
+}
+
+/// The unread nodes of a list, in order.
+struct NodeRuns(Vec<NodeRun>);
+
+impl NodeRuns {
+    /// Splits the run that contains the node `at`. Returns the number of runs before this node.
+    fn split(&mut self, at: usize) -> usize {
+        let count = self.0.partition_point(|run| run.at < at);
+        if let Some(run) = self.0[..count].last_mut()
+            && at - run.at < run.positions.len()
+        {
+            let positions = run.positions.start + (at - run.at)..run.positions.end;
+            run.positions.end = positions.start;
+            self.0.insert(count, NodeRun { at, positions });
+        }
+        count
+    }
+
+    /// Removes the node `at` from its run, and returns its position. Returns `None` if the node is in no run.
+    fn take(&mut self, at: usize) -> Option<usize> {
+        let index = self.split(at);
+        let run = self.0.get_mut(index).filter(|run| run.at == at)?;
+        let position = run.positions.next();
+        run.at += 1;
+        if run.positions.is_empty() {
+            self.0.remove(index);
+        }
+        position
+    }
+
+    /// Changes the indexes of the nodes from `at` on.
+    fn shift(&mut self, at: usize, by: isize) {
+        let index = self.split(at);
+        self.0[index..].iter_mut().for_each(|run| run.at = run.at.wrapping_add_signed(by));
+    }
+}
+
+type ReaderList = SmallVec<[Weak<Mutex<Reading>>; 1]>;
+
+/// The readers of a collection. A copy of the collection has none.
+#[derive(Debug, Default)]
+pub(super) struct Readers(Option<Box<ReaderList>>);
+
+impl Clone for Readers {
+    fn clone(&self) -> Readers {
+        Readers::default()
+    }
+}
+
+impl Readers {
+    /// Returns `None` if the value is no large collection.
+    fn of(entry: &mut Entry) -> Option<&mut Readers> {
+        match entry.view().value_type() {
+            _ if !entry.view().is_large() => None,
+            ValueType::String => None,
+            ValueType::List => Some(&mut entry.downcast_large_mut::<LargeList>().readers),
+            ValueType::Set => Some(&mut entry.downcast_large_mut::<LargeSet>().readers),
+            ValueType::Zset => Some(&mut entry.downcast_large_mut::<LargeZset>().readers),
+            ValueType::Hash => Some(&mut entry.downcast_large_mut::<LargeHash>().readers),
+            ValueType::Stream => Some(&mut entry.downcast_large_mut::<Stream>().entries.readers),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn exist(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn contain(&self, reading: &Arc<Mutex<Reading>>) -> bool {
+        self.0.iter().flat_map(|list| list.iter()).any(|other| other.as_ptr() == Arc::as_ptr(reading))
+    }
+
+    /// Removes the readers that were dropped, and those for which `keep` returns false.
+    fn retain(&mut self, mut keep: impl FnMut(Arc<Mutex<Reading>>) -> bool) {
+        self.0.take_if(|list| {
+            list.retain(|reading| reading.upgrade().is_some_and(&mut keep));
+            list.is_empty()
+        });
+    }
+
+    /// Calls `save` for each reader. It returns true if it has marked an item. Returns the readers that still exist.
+    fn notify(mut self, save: impl Fn(&mut Unread, &dyn ItemSink) -> bool) -> Readers {
+        self.retain(|reading| {
+            let Reading { unread, debt_bytes, sink, memory } = &mut *reading.lock();
+            if memory.measure(|| save(unread, &**sink)) {
+                *debt_bytes += DEBT_PER_MARK_BYTES;
+            }
+            true
+        });
+        self
+    }
+
+    /// Must be called before a member or field with this hash is added, changed or removed.
+    #[cold]
+    pub(super) fn before_member_change(self, table: Table<'_>, hash: u64) -> Readers {
+        let position = member_table::hash_position(hash);
+        self.notify(|unread, sink| {
+            let Unread::Members { cursor, saved } = unread else { return false };
+            let is_unread = position >= *cursor && saved.insert(hash);
+            if is_unread {
+                table.scan(position, |name, item| {
+                    if member::hash(name) == hash {
+                        sink.add(0, &[item]);
+                    }
+                });
+            }
+            is_unread
+        })
+    }
+
+    /// Must be called before a change at the index `at` of a list. `node` is the node that has this index now.
+    #[cold]
+    pub(super) fn before_node_change(self, at: usize, node: Option<&ListNode>, change: NodeChange) -> Readers {
+        self.notify(|unread, sink| {
+            let Unread::Nodes(runs) = unread else { return false };
+            let run_count = runs.0.len();
+            if let (NodeChange::Update | NodeChange::Remove, Some(node)) = (change, node)
+                && let Some(position) = runs.take(at)
+            {
+                sink.add_early(position as u128, Item::Node(node));
+            }
+            match change {
+                NodeChange::Insert => runs.shift(at, 1),
+                NodeChange::Update => {}
+                NodeChange::Remove => runs.shift(at, -1),
+            }
+            runs.0.len() > run_count
+        })
+    }
+
+    /// Must be called before the block with this id is added, changed or removed.
+    #[cold]
+    pub(super) fn before_block_change(self, entries: &StreamEntries, id: StreamId) -> Readers {
+        self.notify(|unread, sink| {
+            let Unread::Blocks { first, last, saved } = unread else { return false };
+            let is_unread = (*first..=*last).contains(&id) && saved.insert(id);
+            if is_unread && let Some((_, block)) = entries.block_from(id).filter(|(found, _)| *found == id) {
+                sink.add_early(block_position(id), Item::Block(id, block));
+            }
+            is_unread
+        })
+    }
+}
