@@ -10,7 +10,7 @@ use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::config::choices::PropagationError;
 use crate::engine::copy_failure::{CommandFailure, FailureCause, LinkFault};
 use crate::engine::session::CloseMode;
-use crate::engine::{Session, Worker};
+use crate::engine::{Engine, Session, Worker};
 use crate::resp::ReplyError;
 
 /// Codes of errors that depend on the state of the server, and not on the command.
@@ -36,17 +36,17 @@ pub fn note_failure(
     let cause =
         if SERVER_STATE_CODES.contains(&error.code()) { FailureCause::ServerState } else { FailureCause::Command };
     let name = match command {
-        Some(command) => command.full_name.as_bytes(),
-        None => args.first().copied().unwrap_or_default(),
+        Some(command) => command.full_name.to_ascii_uppercase(),
+        None => quote(args.first().copied().unwrap_or_default()),
     };
     // The text for an unknown command quotes its arguments. They can be data of users.
     let reason = if command.is_none() { b"ERR unknown command" } else { error.bytes() };
-    let text = format!("the command {} cannot be run: {}", quote(&name.to_ascii_uppercase()), quote(reason));
+    let text = format!("the command {name} cannot be run: {}", quote(reason));
     // Messages and commands for the cluster change no data.
     if cause == FailureCause::Command && command.is_some_and(|one| one.has(ADMIN | PUBSUB) && !one.has(WRITE)) {
         return tracing::warn!("No data is affected, but {text}");
     }
-    if cause == FailureCause::Command && name == b"select" && !session.in_script {
+    if cause == FailureCause::Command && name == "SELECT" && !session.in_script {
         session.lacks_database = true;
     }
     session.failures.push(CommandFailure { text, cause, may_have_changed: has_changed || session.in_script });
@@ -116,13 +116,27 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
         }
     };
     session.close_mode = CloseMode::CloseAfterReply;
-    let role = &engine.replication.role;
-    let generation = role.link_target().generation;
-    // After a REPLICAOF, this link is no longer the link to the primary.
-    if role.link().is_some_and(|link| link.id == session.handle.id) {
+    if let Some(generation) = link_generation(engine, session) {
         if failures.iter().any(|failure| failure.may_have_changed) {
             engine.require_full_sync();
         }
         engine.replication.last_link_fault.set(generation, Some(fault));
     }
+}
+
+/// Reports bytes that are no request, if they come from the primary. The caller closes the connection.
+#[cold]
+pub fn note_protocol_error(worker: &Worker, session: &Session, error: &[u8]) {
+    if let Some(generation) = session.relay_buffer.as_ref().and_then(|_| link_generation(&worker.engine, session)) {
+        let text = format!("the replication stream cannot be read: {}", quote(error));
+        tracing::warn!("Closing the link to the primary for now, because {text}");
+        worker.engine.replication.last_link_fault.set(generation, Some(LinkFault::Retrying(text)));
+    }
+}
+
+/// Returns the role generation of the link to the primary. Returns `None` if a REPLICAOF has replaced this link.
+fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
+    let role = &engine.replication.role;
+    let generation = role.link_target().generation;
+    role.link().filter(|link| link.id == session.handle.id).map(|_| generation)
 }

@@ -159,7 +159,10 @@ pub fn import_into_log(
             .filter(|first| warn_if_not_marked(first, import_state::mark_importing(first))),
         ImportSource::Snapshot(_) => None,
     };
-    let imported = read_data_set(source, engine)?;
+    let imported = read_data_set(source, engine).inspect_err(|_| {
+        // The threads of the log must stop before its directory is removed.
+        let _ = log.close();
+    })?;
     log.activate(new)?;
     let is_marked = marked.is_some_and(|first| warn_if_not_marked(&first, import_state::mark_imported(&first)));
     tracing::info!(

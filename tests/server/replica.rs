@@ -301,6 +301,7 @@ fn a_replica_keeps_its_data_if_the_primary_sends_invalid_data() {
             .concat();
     fake_primary(&listener, &stream);
     assert_eq!(reader.run("KEYS *").items().len(), 2);
+    wait_until("the replica has logged the error", || replica.log().contains("replication stream cannot be read"));
     assert_eq!(reader.run("MGET k a"), Reply::Array(vec![Reply::bulk("v"), Reply::bulk("b")]));
     assert_eq!(reader.run("REPLICAOF NO ONE"), Reply::ok());
     assert_eq!(reader.run("SET own 2"), Reply::ok());

@@ -10,7 +10,7 @@ use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
 use crate::execution::delays::DelayReason;
 use crate::execution::dispatch::BATCH_REQUESTS_MAX;
-use crate::execution::{Executor, RequestBatch};
+use crate::execution::{Executor, RequestBatch, copy_check};
 use crate::net::worker::WorkerShared;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed, PartialRequest, ProtocolError, RequestLimits};
@@ -159,6 +159,7 @@ impl Connection {
                         self.handle.id,
                         String::from_utf8_lossy(&text)
                     );
+                    copy_check::note_protocol_error(&executor.worker, &self.session, &text);
                     ReplyWriter::new(output, self.session.protocol).error_bytes(&text);
                     executor.worker.engine.statistics.count_error("ERR");
                     self.session.close_mode = CloseMode::CloseAfterReply;

@@ -152,7 +152,7 @@ fn all_copies_give_the_same_replies() {
     let seed = seed_from_environment("CAIRN_COPIES_SEED");
     println!("CAIRN_COPIES_SEED={seed}");
     let (mut random, directory) = (Random::new(seed), DataDirectory::new());
-    let primary = Server::start_on(&directory, OPTIONS);
+    let mut primary = Server::start_on(&directory, OPTIONS);
     write_random_commands(&primary, &mut random);
     let replica = start_replica(&primary);
     assert_copy("a replica after its full sync", &everything(&primary), &replica);
@@ -166,7 +166,9 @@ fn all_copies_give_the_same_replies() {
     assert_copy("a snapshot", &expected, &Server::start_on(&of_primary, &[]));
     assert_copy("a snapshot of the replica", &expected, &Server::start_on(&of_replica, &["--appendonly", "no"]));
     drop(replica);
-    let mut primary = primary.kill_and_restart(&directory, OPTIONS);
+    // DEBUG DIGEST can differ after the restart, because it contains the sign of the score -0.
+    primary.kill();
+    let mut primary = Server::start_on(&directory, OPTIONS);
     assert_copy("a restart after a kill", &expected, &primary);
 
     write_random_commands(&primary, &mut random);
@@ -224,6 +226,20 @@ fn unusual_values_are_equal_in_a_snapshot() {
          ZADD z 3 a 0 b 2 c 1 d 0 e 3 f 1 g 2 h 0 i 1 j\nCOPY z y\nZREMRANGEBYLEX z [c [h\nZREMRANGEBYLEX y [a [e
          CONFIG SET zset-max-listpack-entries 128",
     );
+    assert_copy("a snapshot", &everything(&server), &Server::start_on(&copy_snapshot(&server), &[]));
+}
+
+/// The log gets several commands for a large value that is copied to another slot.
+#[test]
+fn large_values_are_equal_in_a_snapshot() {
+    let server = Server::start();
+    let mut client = server.client();
+    add_consumers(&mut client);
+    let fill = "for i = 2, 700 do local text = string.rep('x', 100) .. i redis.call('XADD', 's', i, 'f', text) \
+                redis.call('HSETEX', 'h', 'PX', 100000000 + i, 'FIELDS', 1, i, text) redis.call('ZADD', 'z', i, i) end";
+    assert_eq!(client.command(&["EVAL", fill, "3", "s", "h", "z"]), Reply::Null);
+    check(&mut client, "XREADGROUP GROUP g bob COUNT 9 STREAMS s >\nXDEL s 3 700\nCOPY s s2\nCOPY h h2");
+    check(&mut client, "COPY z z2");
     assert_copy("a snapshot", &everything(&server), &Server::start_on(&copy_snapshot(&server), &[]));
 }
 
