@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use super::failure::has_ended;
 use super::message::{Body, Header, Message, message_flag};
-use super::node::{NodeKey, flag};
+use super::node::{Node, NodeKey, flag};
+use super::position::ShardData;
 use super::state::ClusterState;
 use super::step::{Action, LinkId};
 
@@ -90,20 +91,23 @@ impl ClusterState {
         }
     }
 
-    /// Returns true if the data is too old for a failover, according to `cluster-replica-validity-factor`, or if it may
-    /// belong to another shard.
+    /// Returns true if this node must not ask for votes now. Its data may belong to another shard, be too old for
+    /// `cluster-replica-validity-factor`, or lack writes of a primary that can still return.
     fn has_old_data(&mut self, primary: NodeKey) -> bool {
         let settings = &self.settings;
         let allowed_ms =
             settings.replication_ping_ms + settings.node_timeout_ms * (settings.replica_validity_factor + 1);
         let is_too_old = settings.replica_validity_factor > 0 && self.environment.replication_age_ms > allowed_ms;
-        // With data from an earlier primary, first give the primary and its synced replicas the whole node timeout.
-        let silent_since_ms = self.node(primary).data_received_ms;
-        let has_waited = self.environment.now_ms > silent_since_ms + settings.node_timeout_ms;
-        let has_data = self.environment.has_shard_data || self.environment.has_earlier_data && has_waited;
-        let is_old = is_too_old || !has_data;
+        let silent_since_ms = self.node(primary).data_received_ms.max(self.started_ms);
+        let has_waited = self.started_ms > 0 && self.environment.now_ms > silent_since_ms + settings.node_timeout_ms;
+        let may_ask = match self.environment.data {
+            ShardData::Missing => false,
+            ShardData::Earlier => has_waited,
+            ShardData::Synced => has_waited || self.may_take_over_early(self.myself()),
+        };
+        let is_old = is_too_old || !may_ask;
         if is_old && !self.election.has_logged_old_data {
-            tracing::warn!("This node cannot replace its primary, because its data is too old.");
+            tracing::warn!("This node cannot replace its primary now, because its data is too old.");
         }
         self.election.has_logged_old_data = is_old;
         is_old
@@ -111,13 +115,12 @@ impl ClusterState {
 
     /// Returns the number of replicas that have more data than this node. If two have the same data, the ids decide.
     fn rank(&self, primary: NodeKey) -> u64 {
-        let (myself, mine) = (self.myself, (self.environment.offset, self.myself().id));
-        let is_better = |key: NodeKey| {
-            let node = self.node(key);
-            let can_stand = !node.has(flag::NO_FAILOVER | flag::FAILED | flag::SUSPECTED);
-            key != myself && can_stand && (node.offset, node.id) > mine
+        let score = |node: &Node, offset: u64| {
+            (self.may_take_over_early(node), offset > 0 && !self.has_old_history(node), offset, node.id)
         };
-        self.replicas_of(primary).filter(|(key, _)| is_better(*key)).count() as u64
+        let mine = score(self.myself(), self.environment.announced_offset());
+        let others = self.replicas_of(primary).filter(|(key, node)| *key != self.myself && node.is_candidate());
+        others.filter(|(_, node)| score(node, node.offset) > mine).count() as u64
     }
 
     fn schedule_election(&mut self, rank: u64) {
@@ -216,8 +219,11 @@ impl ClusterState {
         if !is_forced && self.is_rejoining() && !has_ended(self.node(primary), self.environment.now_ms) {
             return Err("the network has just returned, so its primary may answer soon");
         }
-        if !is_forced && self.must_wait_for_restart(primary, header.offset) {
+        if !is_forced && self.may_return(primary) && !self.may_take_over_early(node) {
             return Err("it lacks data of its primary, which may start again within the node timeout");
+        }
+        if !is_forced && self.has_old_history(node) && self.expects_better_candidate(primary) {
+            return Err("another replica has the writes since the last start of its primary");
         }
         let has_newer_owner = |owner: NodeKey| self.node(owner).config_epoch > header.config_epoch;
         if header.slots.iter().any(|slot| self.owner(slot).is_some_and(has_newer_owner)) {
@@ -226,13 +232,21 @@ impl ClusterState {
         node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
     }
 
-    /// Returns true if the vote must wait, because the replica (at `offset`) lags behind its primary. A failover would
-    /// lose data, but a restart would not. So the primary gets the whole node timeout to restart, as in Redis.
-    fn must_wait_for_restart(&self, primary: NodeKey, offset: u64) -> bool {
+    /// Returns true if `primary` has not been unreachable for the whole node timeout yet.
+    fn may_return(&self, primary: NodeKey) -> bool {
         let node = self.node(primary);
-        self.environment.now_ms <= node.data_received_ms + self.settings.node_timeout_ms
-            && !node.has_no_log
-            && offset < node.offset_expected_of_replicas(node.ended_ms)
+        self.environment.now_ms <= node.data_received_ms.max(node.ping_sent_ms) + self.settings.node_timeout_ms
+    }
+
+    /// Returns true if a working replica has synced since the last start of `primary`, and still has time for its
+    /// election.
+    fn expects_better_candidate(&self, primary: NodeKey) -> bool {
+        let node = self.node(primary);
+        let is_better = |replica: &Node| {
+            replica.is_candidate() && replica.announcement.replication_id == node.announcement.replication_id
+        };
+        self.environment.now_ms <= node.failed_ms + self.settings.node_timeout_ms
+            && self.replicas_of(primary).any(|(_, replica)| is_better(replica))
     }
 
     /// Makes this node the primary. It gets the slots of the old primary.
@@ -243,6 +257,7 @@ impl ClusterState {
         }
         tracing::warn!("This node replaces the primary {}.", self.node(primary).id);
         self.set_primary(self.myself);
+        self.reset_announcement();
         self.actions.push(Action::BecomePrimary);
         let slots = self.node(primary).slots.clone();
         slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));

@@ -40,13 +40,11 @@ impl ClusterState {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
         }
-        let now_ms = self.environment.now_ms;
         let node = self.node_mut(sender);
-        node.set_offset(header.offset, now_ms);
+        node.offset = header.offset;
         if header.config_epoch > node.config_epoch {
             node.config_epoch = header.config_epoch;
             self.changes.commitment = true;
         }
-        self.read_paused_offset(sender, header);
     }
 }

@@ -9,8 +9,8 @@
 //!    +------------- it answers, and no replica has taken over its slots ---------------+
 //! ```
 //! A silent node may only be slow, so others must wait for the whole `cluster-node-timeout`. If the process of a node
-//! has ended, its port refuses connections, and the connections that it had opened are closed. If both happen, other
-//! nodes suspect the node after a short time, and a replica can replace it within a second.
+//! has ended, its port refuses connections, and the connections that it had opened are closed. If both happen and a
+//! replica is current, other nodes suspect the node after a short time. The replica can replace it within a second.
 
 use super::heartbeat::HANDSHAKE_MS_MIN;
 use super::message::{Body, HeartbeatKind};
@@ -45,7 +45,8 @@ impl ClusterState {
         // A new node ignores the content of pings until its handshake ends. So ping it again after that time.
         let handshake_end_ms = node.inbound_created_ms + HANDSHAKE_MS_MIN;
         let is_new = handshake_end_ms < now_ms && node.answered_ping_ms <= handshake_end_ms;
-        node.ping_sent_ms == 0 && (is_quiet || is_new || node.is_failed()) || self.manual_failover.is_for(key)
+        let is_due = is_quiet || is_new || node.is_failed() || self.must_repeat_declaration(node);
+        node.ping_sent_ms == 0 && is_due || self.manual_failover.is_for(key)
     }
 
     fn check_node(&mut self, key: NodeKey) {
@@ -69,15 +70,15 @@ impl ClusterState {
         // A node without an address gets no pings, but must still be suspected. Example: the node has lost its disk,
         // and its old address now answers with a new id.
         let is_silent = (is_waiting || node.has(flag::NO_ADDRESS)) && silent_ms > timeout_ms;
-        if is_silent || has_ended(node, now_ms) && self.has_successor(key) {
+        let is_ready = |(_, replica): (NodeKey, &Node)| replica.is_candidate() && self.may_take_over_early(replica);
+        if is_silent || has_ended(node, now_ms) && node.is_primary() && self.replicas_of(key).any(is_ready) {
             self.suspect(key);
         }
     }
 
     /// Returns true if a replica can take over the slots of this node.
     fn has_successor(&self, key: NodeKey) -> bool {
-        let can_replace = |node: &Node| !node.has(flag::FAILED | flag::SUSPECTED | flag::NO_FAILOVER);
-        self.node(key).is_primary() && self.replicas_of(key).any(|(_, node)| can_replace(node))
+        self.node(key).is_primary() && self.replicas_of(key).any(|(_, node)| node.is_candidate())
     }
 
     fn suspect(&mut self, key: NodeKey) {
@@ -142,7 +143,10 @@ impl ClusterState {
     /// second.
     pub(super) fn on_fail_message(&mut self, id: NodeId) {
         let now_ms = self.environment.now_ms;
-        let works = |node: &Node| node.is_connected && now_ms.saturating_sub(node.data_received_ms) < RECENT_MS;
+        // The connection can lead to another node, which has the hostname of an ended process.
+        let works = |node: &Node| {
+            node.is_connected && now_ms.saturating_sub(node.data_received_ms) < RECENT_MS && !has_ended(node, now_ms)
+        };
         let key = self.find(&id).filter(|key| !self.node(*key).has(flag::FAILED | flag::MYSELF));
         if let Some(key) = key.filter(|key| !works(self.node(*key))) {
             self.set_failed(key);

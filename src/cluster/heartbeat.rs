@@ -7,7 +7,7 @@
 //!      -> suspect nodes that do not answer (`failure`)
 //! ```
 
-use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind};
+use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind};
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
@@ -26,6 +26,7 @@ impl ClusterState {
             self.started_ms = self.environment.now_ms;
         }
         self.forget_expired();
+        self.update_announcement();
         self.connect_nodes();
         if self.tick_count.is_multiple_of(TICKS_PER_SECOND) {
             self.ping_silent_node();
@@ -153,7 +154,7 @@ impl ClusterState {
         }
         let gossip = self.gossip_entries(receiver);
         let extensions = if understands_extensions { self.extensions(receiver) } else { Extensions::default() };
-        self.send(link, Body::Heartbeat { kind, gossip, extensions });
+        self.send(link, Body::Heartbeat { kind, gossip, extensions: Box::new(extensions) });
     }
 
     fn extensions(&self, receiver: Option<NodeKey>) -> Extensions {
@@ -161,12 +162,15 @@ impl ClusterState {
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let forgotten =
             self.forgotten.iter().map(|(id, until_ms)| (*id, until_ms.saturating_sub(now_ms).div_ceil(1000)));
+        let is_to_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
         Extensions {
             hostname: some(&myself.hostname),
             human_name: some(&myself.human_name),
             forgotten: forgotten.collect(),
             shard_id: Some(myself.shard_id),
-            has_no_log: !self.settings.has_log && receiver.is_some_and(|key| self.node(key).is_cairn),
+            has_no_log: !self.settings.has_log && is_to_cairn,
+            announcement: if is_to_cairn { myself.announcement.clone() } else { Announcement::default() },
+            asks_for_takeover: is_to_cairn && receiver.is_some_and(|key| self.manual_failover.is_offered_to(key)),
             open_slots: self.open_slots_for(receiver),
             ..Extensions::default()
         }
@@ -228,10 +232,15 @@ impl ClusterState {
             self.report_successor(link, sender, header);
             self.report_slots_of_predecessor(link, sender);
         }
-        // Read the open slots only from the connection that the primary has opened, because it announces changes there.
-        // A message on the other connection could be older.
-        if self.my_primary() == Some(sender) && link.is_inbound {
-            self.read_open_slots(header, &extensions.open_slots);
+        // A node announces changes on the connection that it has opened. A message on the other connection could be older.
+        if link.is_inbound {
+            self.read_announcement(sender, &extensions.announcement);
+        }
+        if self.my_primary() == Some(sender) {
+            if link.is_inbound {
+                self.read_open_slots(header, &extensions.open_slots);
+            }
+            self.read_handover(header, extensions);
         }
         self.resolve_epoch_collision(sender);
         self.read_gossip(sender, gossip);

@@ -1,26 +1,32 @@
-//! An operator asks a replica to replace its working primary (CLUSTER FAILOVER). No write is lost.
+//! A replica replaces its working primary, and no write is lost. An operator asks for this with CLUSTER FAILOVER. A
+//! primary that stops asks for it itself.
 //!
 //! ```text
 //! replica                                                   primary
-//! CLUSTER FAILOVER
-//! WAITING FOR OFFSET  ------- start of the failover ----->  PAUSING   running writes still finish
-//!                     <------ ping with its offset -------  PAUSED
+//! CLUSTER FAILOVER, or <----- "take over" ----------------  OFFERING  only if it stops
+//! WAITING FOR OFFSET  ------- start of the failover ----->  SYNCING   until the replica has completed a sync
+//!                                                           PAUSING   running writes still finish
+//!                     <------ ping with its position -----  PAUSED
 //! CATCHING UP         <------ replication stream ---------
 //! CAN START           the replica has all data: election, without delay
 //! ```
 //! With FORCE, the replica does not ask the primary first, and writes can be lost. If the failover takes too long, both
-//! nodes give up, and the primary accepts writes again.
+//! nodes give up, and the primary accepts writes again. The time of a full sync does not count.
 
-use super::message::{Body, Header, HeartbeatKind, message_flag};
-use super::node::{NodeKey, flag};
+use super::message::{Body, Extensions, Header, HeartbeatKind, message_flag};
+use super::node::{Node, NodeAddress, NodeKey, flag};
+use super::node_id::NodeId;
+use super::position::{Position, ReplicationId};
 use super::state::ClusterState;
-use super::step::Action;
+use super::step::{Action, PrimaryLink};
 
 /// The primary and the replica give up after this time.
 const TIMEOUT_MS: u64 = 5000;
 /// If the primary does not pause writes within this time, the replica asks again. The first request is lost if the
 /// connection to the primary was just being replaced.
 const RETRY_MS: u64 = 1000;
+/// Time in which a primary that stops finds a replica that has just started again.
+const RECONNECT_MS: u64 = 300;
 /// Maximum pause of writes. It is longer than `TIMEOUT_MS`, so that clients can be redirected to the new primary.
 const PAUSE_MS: u64 = 2 * TIMEOUT_MS;
 
@@ -32,17 +38,23 @@ enum Phase {
     WaitingForOffset,
     /// This node is a replica and waits until it has all data.
     CatchingUp {
+        /// `None` if the primary does not announce its replication id.
+        id: Option<ReplicationId>,
         offset: u64,
     },
-    CanStart,
+    CanStart {
+        /// The replication id of the primary at its pause. `None` with FORCE, or if the primary announces none.
+        id: Option<ReplicationId>,
+    },
+    /// This node is a primary that stops. It asks the replica to start a manual failover.
+    Offering { replica: NodeKey },
+    /// This node is a primary, and the replica wants to replace it. Writes continue until the replica has completed a
+    /// sync with this process.
+    Syncing { replica: NodeKey },
     /// This node is a primary, and the replica wants to replace it. No new writes start, but some may still run.
-    Pausing {
-        replica: NodeKey,
-    },
+    Pausing { replica: NodeKey },
     /// No more writes run, so the replication offset does not change.
-    Paused {
-        replica: NodeKey,
-    },
+    Paused { replica: NodeKey },
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -59,7 +71,7 @@ impl ManualFailover {
     }
 
     pub fn can_start(&self) -> bool {
-        self.phase == Phase::CanStart
+        matches!(self.phase, Phase::CanStart { .. })
     }
 
     /// Returns true if the offset of this primary does not change.
@@ -67,9 +79,17 @@ impl ManualFailover {
         matches!(self.phase, Phase::Paused { .. })
     }
 
-    /// Returns true if writes are paused for the replica `key`. The replica then gets a ping at each tick.
+    pub fn pauses_writes(&self) -> bool {
+        matches!(self.phase, Phase::Pausing { .. } | Phase::Paused { .. })
+    }
+
+    pub fn is_offered_to(&self, key: NodeKey) -> bool {
+        self.phase == Phase::Offering { replica: key }
+    }
+
+    /// Returns true if the next step is up to the replica `key`. The replica then gets a ping at each tick.
     pub fn is_for(&self, key: NodeKey) -> bool {
-        self.phase == Phase::Paused { replica: key }
+        self.phase == Phase::Paused { replica: key } || self.is_offered_to(key)
     }
 }
 
@@ -77,17 +97,28 @@ impl ClusterState {
     /// Starts a manual failover on a replica. If `is_forced` is true, the primary is not asked to pause writes.
     pub(super) fn begin_manual_failover(&mut self, is_forced: bool) {
         self.reset_manual_failover();
-        let phase = if is_forced { Phase::CanStart } else { Phase::WaitingForOffset };
-        self.manual_failover = ManualFailover { phase, deadline_ms: self.environment.now_ms + TIMEOUT_MS, retry_ms: 0 };
+        self.enter_phase(if is_forced { Phase::CanStart { id: None } } else { Phase::WaitingForOffset });
         self.request_pause();
+    }
+
+    /// Sets the phase, and starts the time limit again.
+    fn enter_phase(&mut self, phase: Phase) {
+        self.manual_failover = ManualFailover { phase, deadline_ms: self.environment.now_ms + TIMEOUT_MS, retry_ms: 0 };
     }
 
     /// Asks the primary to pause writes, if this is due.
     fn request_pause(&mut self) {
         let now_ms = self.environment.now_ms;
         if self.manual_failover.phase == Phase::WaitingForOffset && now_ms >= self.manual_failover.retry_ms {
+            let primary = self.my_primary().map(|key| self.node(key));
+            let link = primary.and_then(|node| node.link);
+            // Other primaries pause at once, so their time limit already runs.
+            let waits_for_sync = primary.is_some_and(|node| node.announcement.replication_id.is_some());
+            if waits_for_sync && self.environment.primary_link == PrimaryLink::ReceivingFullSync {
+                self.enter_phase(Phase::WaitingForOffset);
+            }
             self.manual_failover.retry_ms = now_ms + RETRY_MS;
-            if let Some(link) = self.my_primary().and_then(|key| self.node(key).link) {
+            if let Some(link) = link {
                 self.send(link, Body::ManualFailoverStart);
             }
         }
@@ -98,12 +129,27 @@ impl ClusterState {
         if self.node(sender).primary != Some(self.myself) || !self.myself().is_primary() {
             return;
         }
-        let now_ms = self.environment.now_ms;
-        tracing::warn!("The replica {} wants to replace this node. Writes are paused.", self.node(sender).id);
+        if self.is_linked(sender) {
+            self.pause_for(sender);
+        } else if !self.manual_failover.pauses_writes() {
+            tracing::info!("The replica {} wants to replace this node, and needs a sync first.", self.node(sender).id);
+            self.enter_phase(Phase::Syncing { replica: sender });
+        }
+    }
+
+    /// Returns true if the offsets of the replica `key` refer to the replication stream of this process.
+    fn is_linked(&self, key: NodeKey) -> bool {
+        let node = self.node(key);
+        // Redis sends no node id, so its link can have an unknown address. It takes over only at an equal offset.
+        let may_be_unknown = !node.is_cairn && !node.is_valkey() && self.has_unknown_link();
+        self.acked_offset(node).is_some() || may_be_unknown
+    }
+
+    fn pause_for(&mut self, replica: NodeKey) {
+        tracing::warn!("The replica {} wants to replace this node. Writes are paused.", self.node(replica).id);
         // If writes are already paused, keep them paused. The replica may already rely on the current offset.
-        let phase = Phase::Pausing { replica: sender };
-        self.manual_failover = ManualFailover { phase, deadline_ms: now_ms + TIMEOUT_MS, retry_ms: 0 };
-        self.actions.push(Action::PauseWrites { until_ms: now_ms + PAUSE_MS });
+        self.enter_phase(Phase::Pausing { replica });
+        self.actions.push(Action::PauseWrites { until_ms: self.environment.now_ms + PAUSE_MS });
     }
 
     /// Called when no write runs any more. Sends the final replication offset to the replica.
@@ -115,47 +161,132 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn read_paused_offset(&mut self, sender: NodeKey, header: &Header) {
-        let is_paused = header.message_flags & message_flag::PAUSED != 0;
-        if is_paused && self.manual_failover.phase == Phase::WaitingForOffset && self.my_primary() == Some(sender) {
-            tracing::info!("The primary has paused writes at offset {}.", header.offset);
-            self.manual_failover.phase = Phase::CatchingUp { offset: header.offset };
+    /// Reads what a heartbeat of the primary says about a manual failover.
+    pub(super) fn read_handover(&mut self, header: &Header, extensions: &Extensions) {
+        if extensions.asks_for_takeover && !self.manual_failover.is_running() {
+            tracing::warn!("The primary stops, and asks this node to take over.");
+            self.begin_manual_failover(false);
+        }
+        let (id, offset) = (extensions.announcement.replication_id, header.offset);
+        match self.manual_failover.phase {
+            Phase::WaitingForOffset if header.message_flags & message_flag::PAUSED != 0 => {
+                tracing::info!("The primary has paused writes at offset {offset}.");
+                self.manual_failover.phase = Phase::CatchingUp { id, offset };
+            }
+            Phase::CatchingUp { id: Some(paused), .. } | Phase::CanStart { id: Some(paused) } if id != Some(paused) => {
+                tracing::warn!("The manual failover ends, because the primary has started again.");
+                self.reset_manual_failover();
+            }
+            _ => {}
         }
     }
 
     pub(super) fn advance_manual_failover(&mut self) {
-        if !self.manual_failover.is_running() {
-            return;
-        }
-        if self.environment.now_ms > self.manual_failover.deadline_ms {
-            tracing::warn!("The manual failover has taken too long.");
-            if self.manual_failover.is_paused() {
-                // The replica may have won without this node knowing it. So ask a majority before writing again.
-                self.confirm_ownership();
+        match self.manual_failover.phase {
+            Phase::None => return,
+            _ if self.environment.now_ms > self.manual_failover.deadline_ms => {
+                tracing::warn!("The manual failover has taken too long.");
+                if self.manual_failover.is_paused() {
+                    // The replica may have won without this node knowing it. So ask a majority before writing again.
+                    self.confirm_ownership();
+                }
+                self.reset_manual_failover();
             }
-            self.reset_manual_failover();
-        } else if let Phase::CatchingUp { offset } = self.manual_failover.phase
-            && self.environment.has_shard_data
-            && self.environment.offset >= offset
-        {
-            self.manual_failover.phase = Phase::CanStart;
+            Phase::CatchingUp { id, offset } if self.has_stream_until(id, offset) => {
+                self.manual_failover.phase = Phase::CanStart { id };
+            }
+            Phase::Offering { replica } | Phase::Syncing { replica } if !self.nodes.contains_key(&replica) => {
+                self.reset_manual_failover();
+            }
+            Phase::Syncing { replica } if self.is_linked(replica) => self.pause_for(replica),
+            Phase::Syncing { .. } => self.actions.push(Action::StartFullSyncs),
+            _ => {}
         }
         self.request_pause();
     }
 
+    /// Returns true if this replica has the stream of its primary up to `offset`.
+    fn has_stream_until(&self, id: Option<ReplicationId>, offset: u64) -> bool {
+        let here = &self.environment;
+        let has_stream = match id.zip(here.replication_id) {
+            Some((id, own_id)) => Position { id: own_id, offset: here.offset }.covers(Position { id, offset }),
+            // Without an id, only a working link shows that both offsets belong to the same history.
+            None => here.primary_link == PrimaryLink::Up && here.offset >= offset,
+        };
+        has_stream && self.is_synced()
+    }
+
     pub(super) fn reset_manual_failover(&mut self) {
-        if let Phase::Pausing { .. } | Phase::Paused { .. } = self.manual_failover.phase {
+        if self.manual_failover.pauses_writes() {
             self.actions.push(Action::ResumeWrites);
         }
         self.manual_failover = ManualFailover::default();
     }
 
-    /// Returns the replica that should replace this primary when it stops. This is the replica with the most data.
-    pub fn best_replica(&self) -> Option<NodeKey> {
-        let works = |node: &super::node::Node| {
-            node.is_connected && !node.has(flag::FAILED | flag::SUSPECTED | flag::NO_FAILOVER)
-        };
-        let replicas = self.replicas_of(self.myself).filter(|(_, node)| works(node));
-        replicas.max_by_key(|(_, node)| (node.offset, node.id)).map(|(key, _)| key)
+    // ---- a primary that stops -----------------------------------------------------------------------------------
+
+    /// Returns the working replicas of this node that may replace it.
+    fn candidates(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
+        self.replicas_of(self.myself).filter(|(_, node)| node.is_connected && node.is_candidate())
     }
+
+    pub fn has_candidate(&self) -> bool {
+        self.candidates().next().is_some()
+    }
+
+    /// Returns the candidate with the most data, if one has completed a sync with this process.
+    fn best_candidate(&self) -> Option<NodeKey> {
+        let linked = self.candidates().filter(|(key, _)| self.is_linked(*key));
+        linked.max_by_key(|(_, node)| (self.acked_offset(node), node.id)).map(|(key, _)| key)
+    }
+
+    /// Returns true if a replica could take over, but needs a sync first. `stop_ms` is the time at which this node began
+    /// to stop.
+    pub fn is_waiting_for_candidate(&self, stop_ms: u64) -> bool {
+        let may_connect = self.environment.now_ms < stop_ms + RECONNECT_MS;
+        let may_sync =
+            |node: &Node| !node.has(flag::NO_FAILOVER) && (may_connect || node.is_connected && node.is_candidate());
+        let has_replica = self.replicas_of(self.myself).any(|(_, node)| may_sync(node));
+        has_replica && self.has_slots_or_imports() && self.best_candidate().is_none()
+    }
+
+    /// Chooses the replica that replaces this primary. Returns `None` if no replica can.
+    pub fn begin_handover(&mut self) -> Option<Handover> {
+        let replica = self.best_candidate().filter(|_| self.has_slots_or_imports())?;
+        let node = self.node(replica);
+        let request = match (node.is_cairn, node.announcement.replication_id) {
+            (true, Some(_)) => HandoverRequest::Bus,
+            (true, None) => HandoverRequest::BusAndCommand,
+            (false, _) => HandoverRequest::Command,
+        };
+        let handover = Handover { replica: node.id, address: node.address.clone(), request };
+        if !self.manual_failover.pauses_writes() {
+            self.enter_phase(Phase::Offering { replica });
+            self.ping_replicas();
+        }
+        Some(handover)
+    }
+
+    /// Returns true until this node is a replica. Also returns false if the chosen replica has stopped, too.
+    pub fn is_handing_over(&self, handover: &Handover) -> bool {
+        self.myself().is_primary() && self.find(&handover.replica).is_some_and(|key| self.node(key).is_connected)
+    }
+}
+
+/// The replica to which a stopping primary hands over.
+#[derive(Clone, Debug)]
+pub struct Handover {
+    replica: NodeId,
+    pub address: NodeAddress,
+    pub request: HandoverRequest,
+}
+
+/// How a replica learns that it must take over. The caller sends the command, which is CLUSTER FAILOVER.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverRequest {
+    Bus,
+    /// The replica may be an earlier version of Cairn, which ignores the request on the bus.
+    BusAndCommand,
+    /// The replica is Redis or Valkey.
+    Command,
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::node::NodeAddress;
 use super::node_id::NodeId;
+use super::position::ReplicationId;
 use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
 
@@ -71,9 +72,22 @@ pub struct Extensions {
     pub open_slots: Vec<OpenSlot>,
     /// True if the sender has `appendonly no`. Only in heartbeats to Cairn nodes.
     pub has_no_log: bool,
+    /// Only in heartbeats to Cairn nodes.
+    pub announcement: Announcement,
+    /// True if the sender stops, and the receiver must replace it by a manual failover.
+    pub asks_for_takeover: bool,
     /// The addresses and the port that a Valkey node announces only to clients.
     pub client_ips: Vec<IpAddr>,
     pub client_port: Option<u16>,
+}
+
+/// What a node says about its data. See `current_replicas`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announcement {
+    /// The history to which [`Header::offset`] belongs. `None` on a replica that has not synced with its primary.
+    pub replication_id: Option<ReplicationId>,
+    /// The replicas that have all writes of the sender, except those of the last tenths of a second.
+    pub current_replicas: Vec<NodeId>,
 }
 
 /// A slot whose keys are moving from the sender to `peer`, or from `peer` to the sender if `is_import` is true.
@@ -97,7 +111,7 @@ pub enum Body {
     Heartbeat {
         kind: HeartbeatKind,
         gossip: Vec<GossipEntry>,
-        extensions: Extensions,
+        extensions: Box<Extensions>,
     },
     /// A majority of the primaries cannot reach the node with this id.
     Fail(NodeId),

@@ -13,6 +13,7 @@
 //! The protocol is that of Redis 7 and Valkey 9, so nodes of these servers and of Cairn can be in one cluster.
 
 pub mod admin;
+pub mod current_replicas;
 mod election;
 mod epochs;
 mod failure;
@@ -20,12 +21,13 @@ mod gossip;
 mod handshake;
 mod health;
 mod heartbeat;
-mod manual_failover;
+pub mod manual_failover;
 pub mod message;
 pub mod node;
 pub mod node_id;
 pub mod nodes_file;
 mod open_slots;
+pub mod position;
 mod replica_migration;
 pub mod settings;
 mod shards;

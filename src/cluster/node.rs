@@ -4,12 +4,10 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::message::Announcement;
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use super::step::LinkId;
-
-/// Tolerated replication delay. A replica that is further behind its primary counts as lagging.
-const LAG_MS_MAX: u64 = 1000;
 
 /// Bits of [`Node::flags`], as in messages.
 pub mod flag {
@@ -92,10 +90,9 @@ pub struct Node {
     pub voted_ms: u64,
     /// Replication offset in the last message of the node.
     pub offset: u64,
-    /// A recent replication offset and its time. A new sample replaces it after [`LAG_MS_MAX`].
-    offset_sample: (u64, u64),
-    /// The offset of the sample before `offset_sample`.
-    older_offset: u64,
+    pub announcement: Announcement,
+    /// Time when `announcement` last arrived.
+    pub announced_ms: u64,
     pub is_cairn: bool,
     /// True if the node has announced `appendonly no`.
     pub has_no_log: bool,
@@ -143,8 +140,8 @@ impl Node {
             failed_ms: 0,
             voted_ms: 0,
             offset: 0,
-            offset_sample: (0, 0),
-            older_offset: 0,
+            announcement: Announcement::default(),
+            announced_ms: 0,
             is_cairn: false,
             has_no_log: false,
             orphaned_since_ms: 0,
@@ -198,6 +195,11 @@ impl Node {
         self.shard_id == other.shard_id && self.config_epoch > other.config_epoch
     }
 
+    /// Returns true if the node works and is willing to replace its primary.
+    pub fn is_candidate(&self) -> bool {
+        !self.has(flag::FAILED | flag::SUSPECTED | flag::NO_FAILOVER)
+    }
+
     pub fn is_valkey(&self) -> bool {
         self.has(flag::SHORT_HEADER)
     }
@@ -208,20 +210,6 @@ impl Node {
         if !self.is_failed() {
             self.ended_ms = since_ms;
         }
-    }
-
-    pub fn set_offset(&mut self, offset: u64, now_ms: u64) {
-        if now_ms >= self.offset_sample.1 + LAG_MS_MAX {
-            (self.older_offset, self.offset_sample) = (self.offset_sample.0, (offset, now_ms));
-        }
-        self.offset = offset;
-    }
-
-    /// Returns the minimum offset that a replica of this node needs at `time_ms` to count as up to date.
-    pub fn offset_expected_of_replicas(&self, time_ms: u64) -> u64 {
-        let (sample, sample_ms) = self.offset_sample;
-        // After a restart, the offset is lower than the samples.
-        self.offset.min(if time_ms >= sample_ms + LAG_MS_MAX { sample } else { self.older_offset })
     }
 
     /// Returns the last time at which the node was alive, according to its own messages or to gossip.

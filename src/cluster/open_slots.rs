@@ -117,7 +117,7 @@ impl ClusterState {
     /// node has only missed their deletion. Otherwise they may be the only copy.
     pub(super) fn check_inherited_keys(&mut self) {
         self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.exported_by_primary))));
-        if self.environment.has_shard_data && self.has_slots_or_imports() {
+        if self.is_synced() && self.has_slots_or_imports() {
             self.check_exports(SlotId::all().filter(|slot| !self.is_mine(*slot)).collect());
         }
     }

@@ -3,6 +3,7 @@
 use super::message::OpenSlot;
 use super::node::NodeKey;
 use super::node_id::NodeId;
+use super::position::ShardData;
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
 use super::step::Action;
@@ -121,11 +122,12 @@ impl ClusterState {
         if !is_same_shard {
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
-            self.environment.has_earlier_data = false;
         }
         if self.my_primary() != Some(primary) {
             // `environment` was computed before this change. This node has no data of its new primary yet.
-            self.environment.has_shard_data = false;
+            let has_data = is_same_shard && self.environment.data != ShardData::Missing;
+            self.environment.data = if has_data { ShardData::Earlier } else { ShardData::Missing };
+            self.reset_announcement();
         }
         self.set_replica(self.myself, Some(primary));
         self.changes.commitment = true;

@@ -8,11 +8,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::current_replicas::ReplicaProgress;
 use super::election::Election;
 use super::manual_failover::ManualFailover;
 use super::message::{Header, MESSAGE_TYPES, OpenSlot, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
+use super::position::ShardData;
 use super::settings::Settings;
 use super::slot_set::SlotSet;
 use super::step::{Action, Environment, LinkId};
@@ -116,6 +118,7 @@ pub struct ClusterState {
     pub(super) promoted_sibling: Option<NodeKey>,
     pub(super) election: Election,
     pub(super) manual_failover: ManualFailover,
+    pub(super) replica_progress: ReplicaProgress,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
     pub(super) forgotten: BTreeMap<NodeId, u64>,
     /// True if a saved change is not in nodes.conf itself yet. That file is replaced at most once a second.
@@ -173,6 +176,7 @@ impl ClusterState {
             promoted_sibling: None,
             election: Election::default(),
             manual_failover: ManualFailover::default(),
+            replica_progress: ReplicaProgress::default(),
             forgotten: BTreeMap::new(),
             has_recent_config: false,
             tick_count: 0,
@@ -245,6 +249,11 @@ impl ClusterState {
 
     pub fn replicas_of(&self, primary: NodeKey) -> impl Iterator<Item = (NodeKey, &Node)> {
         self.nodes().filter(move |(_, node)| node.primary == Some(primary))
+    }
+
+    /// Returns false if this node is a replica that has not synced with its primary.
+    pub fn is_synced(&self) -> bool {
+        self.environment.data == ShardData::Synced
     }
 
     /// Returns true if a node with Valkey has this address.
@@ -446,7 +455,7 @@ impl ClusterState {
             current_epoch: self.current_epoch,
             config_epoch: slots_of.config_epoch,
             slots: slots_of.slots.clone(),
-            offset: self.environment.offset,
+            offset: self.environment.announced_offset(),
             primary: primary.filter(|_| myself.is_replica()).map(|node| node.id),
             address: NodeAddress { ip: self.settings.announced.ip.clone(), ..myself.address.clone() },
             node_flags: myself.flags,

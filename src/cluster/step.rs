@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::current_replicas::Acknowledgements;
 use super::message::{Body, HeartbeatKind, Message};
 use super::node::{Node, NodeAddress, NodeKey, flag};
+use super::position::{ReplicationId, ShardData};
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
 
@@ -20,15 +22,33 @@ pub struct LinkId {
 pub struct Environment {
     /// Unix time in milliseconds. It must never decrease.
     pub now_ms: u64,
+    /// The history to which `offset` belongs.
+    pub replication_id: Option<ReplicationId>,
     /// Replication offset: how much of the stream this server has written or received.
     pub offset: u64,
-    /// On a replica, the time since its primary last sent something.
+    /// On a replica, the time since a primary last sent something. `u64::MAX` if none has since the start.
     pub replication_age_ms: u64,
-    /// False on a replica that has not had a complete sync with its primary yet. Its data may belong to another shard.
-    pub has_shard_data: bool,
-    /// True on a replica with data from an earlier primary of its shard. This data may have writes that the current
-    /// primary never had, so its offset is not comparable.
-    pub has_earlier_data: bool,
+    /// On a primary, always [`ShardData::Synced`].
+    pub data: ShardData,
+    pub primary_link: PrimaryLink,
+}
+
+impl Environment {
+    /// Returns the offset for other nodes. It is 0 unless the data comes from the primary of this node. Then no node
+    /// offers this replica to readers, and other replicas ask for votes first.
+    pub(super) fn announced_offset(&self) -> u64 {
+        if self.data == ShardData::Synced { self.offset } else { 0 }
+    }
+}
+
+/// State of the replication link of a replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PrimaryLink {
+    /// There is no link, or the replica waits for the start of a full sync.
+    #[default]
+    Down,
+    ReceivingFullSync,
+    Up,
 }
 
 #[derive(Clone, Debug)]
@@ -49,6 +69,8 @@ pub enum Input {
     },
     /// [`Action::PauseWrites`] is in force, and no write runs any more.
     WritesPaused,
+    /// The progress of the replicas. Needed before each tick, and when a replica has completed a sync.
+    Acknowledgements(Acknowledgements),
 }
 
 /// The two ends of a connection.
@@ -88,7 +110,7 @@ pub enum Action {
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
     /// Become a replica of this primary, or follow it at its new address. If `is_same_shard` is true, this node
-    /// was already a replica in the shard of this primary. See [`Environment::has_earlier_data`].
+    /// was already a replica in the shard of this primary. See [`ShardData::Earlier`].
     Follow {
         address: NodeAddress,
         is_same_shard: bool,
@@ -100,6 +122,10 @@ pub enum Action {
         until_ms: u64,
     },
     ResumeWrites,
+    /// Ask the replicas for their offsets, in the replication stream.
+    RequestAcks,
+    /// End the delay of the full syncs that have not begun.
+    StartFullSyncs,
     /// Deliver a published message to the clients of this server.
     Deliver {
         channel: Vec<u8>,
@@ -119,6 +145,7 @@ impl ClusterState {
             Input::Disconnected { link, refused } => self.on_disconnected(link, refused),
             Input::Received { link, message, peer } => self.on_message(link, *message, &peer),
             Input::WritesPaused => self.on_writes_paused(),
+            Input::Acknowledgements(acknowledgements) => self.on_acknowledgements(acknowledgements),
         }
         self.finish(saves_now)
     }

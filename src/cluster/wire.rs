@@ -31,6 +31,7 @@ use std::sync::Arc;
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
+use super::position::ReplicationId;
 use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
@@ -67,6 +68,12 @@ mod extension {
     pub const OPEN_SLOT: u16 = 0xCA01;
     /// Only between Cairn nodes. Has no data.
     pub const NO_LOG: u16 = 0xCA02;
+    /// Only between Cairn nodes: the 40 characters of the replication id.
+    pub const REPLICATION_ID: u16 = 0xCA03;
+    /// Only between Cairn nodes: id[40] of a current replica.
+    pub const CURRENT_REPLICA: u16 = 0xCA04;
+    /// Only between Cairn nodes. Has no data.
+    pub const TAKE_OVER: u16 = 0xCA05;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -181,6 +188,15 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
     if extensions.has_no_log {
         put_extension(out, extension::NO_LOG, &[]);
     }
+    if let Some(id) = &extensions.announcement.replication_id {
+        put_extension(out, extension::REPLICATION_ID, id.as_bytes());
+    }
+    for replica in &extensions.announcement.current_replicas {
+        put_extension(out, extension::CURRENT_REPLICA, replica.as_bytes());
+    }
+    if extensions.asks_for_takeover {
+        put_extension(out, extension::TAKE_OVER, &[]);
+    }
     for OpenSlot { slot, is_import, peer } in &extensions.open_slots {
         let data = [peer.as_bytes(), &slot.number().to_be_bytes()[..], &[u8::from(*is_import)]].concat();
         put_extension(out, extension::OPEN_SLOT, &data);
@@ -212,8 +228,16 @@ fn put_padded(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
 
 impl Extensions {
     fn count(&self) -> usize {
-        let single = [self.hostname.is_some(), self.human_name.is_some(), self.shard_id.is_some(), self.has_no_log];
-        single.iter().filter(|is_there| **is_there).count() + self.forgotten.len() + self.open_slots.len()
+        let single = [
+            self.hostname.is_some(),
+            self.human_name.is_some(),
+            self.shard_id.is_some(),
+            self.has_no_log,
+            self.announcement.replication_id.is_some(),
+            self.asks_for_takeover,
+        ];
+        let listed = self.forgotten.len() + self.open_slots.len() + self.announcement.current_replicas.len();
+        single.iter().filter(|is_there| **is_there).count() + listed
     }
 }
 
@@ -337,7 +361,7 @@ fn decode_heartbeat(
     fields: &mut FieldReader<'_>,
 ) -> Option<Body> {
     let gossip = (0..gossip_count).map(|_| decode_gossip(fields)).collect::<Option<_>>()?;
-    let extensions = decode_extensions(extension_count, fields)?;
+    let extensions = Box::new(decode_extensions(extension_count, fields)?);
     Some(Body::Heartbeat { kind, gossip, extensions })
 }
 
@@ -377,6 +401,9 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 extensions.client_port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
             }
             extension::NO_LOG => extensions.has_no_log = true,
+            extension::REPLICATION_ID => extensions.announcement.replication_id = ReplicationId::parse(data),
+            extension::CURRENT_REPLICA => extensions.announcement.current_replicas.push(NodeId::parse(data)?),
+            extension::TAKE_OVER => extensions.asks_for_takeover = true,
             extension::OPEN_SLOT => {
                 let mut data = FieldReader { bytes: data };
                 let (peer, slot) = (data.node_id()?, SlotId::new(data.u16()?)?);
@@ -394,6 +421,7 @@ const _: () = assert!(HEADER_BYTES + UPDATE_BYTES == 4352);
 mod tests {
     use super::*;
     use crate::base::random::Rng;
+    use crate::cluster::message::Announcement;
 
     fn message(body: Body) -> Message {
         let mut rng = Rng::from_seed(3);
@@ -424,12 +452,21 @@ mod tests {
             forgotten: vec![(id, 60), (id, 1)],
             shard_id: Some(id),
             has_no_log: true,
+            announcement: Announcement {
+                replication_id: ReplicationId::parse(id.as_bytes()),
+                current_replicas: vec![id],
+            },
+            asks_for_takeover: true,
             open_slots: vec![OpenSlot { slot: SlotId::new(300).unwrap(), is_import: true, peer: id }],
             ..Extensions::default()
         };
         vec![
-            Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Extensions::default() },
-            Body::Heartbeat { kind: HeartbeatKind::Meet, gossip: vec![entry.clone(), entry], extensions },
+            Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Box::default() },
+            Body::Heartbeat {
+                kind: HeartbeatKind::Meet,
+                gossip: vec![entry.clone(), entry],
+                extensions: Box::new(extensions),
+            },
             Body::Fail(id),
             Body::Publish { channel: b"c".to_vec(), message: b"hello".to_vec(), is_sharded: true },
             Body::VoteRequest,
@@ -441,7 +478,8 @@ mod tests {
 
     #[test]
     fn every_body_survives_a_round_trip() {
-        let expected_bytes = [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 + 8 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
+        let expected_bytes =
+            [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 * 3 + 8 * 2 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
         for (body, expected) in bodies().into_iter().zip(expected_bytes) {
             let message = message(body);
             let bytes = encode(&message);
@@ -486,7 +524,8 @@ mod tests {
             client_ips: vec![[10, 0, 0, 1].into()],
             ..Extensions::default()
         };
-        let message = message(Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions });
+        let message =
+            message(Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Box::new(extensions) });
         let mut bytes = encode(&message);
         bytes[2214..2216].copy_from_slice(&4u16.to_be_bytes());
         // In Redis 8, type 4 is a secret. In Valkey 9, it is an address for clients, and type 8 an availability zone.
@@ -500,9 +539,9 @@ mod tests {
     fn names_cannot_write_lines_into_the_file_of_nodes() {
         let extensions =
             Extensions { hostname: Some("a\nb".into()), human_name: Some("x,y=z".into()), ..Extensions::default() };
-        let heartbeat = Body::Heartbeat { kind: HeartbeatKind::Pong, gossip: vec![], extensions };
+        let heartbeat = Body::Heartbeat { kind: HeartbeatKind::Pong, gossip: vec![], extensions: Box::new(extensions) };
         let decoded = decode(&encode(&message(heartbeat))).unwrap();
-        assert!(matches!(decoded.body, Body::Heartbeat { extensions, .. } if extensions == Extensions::default()));
+        assert!(matches!(decoded.body, Body::Heartbeat { extensions, .. } if *extensions == Extensions::default()));
         assert_eq!(message_len(b"RCmb\0\0\0\x10"), Err(InvalidMessage::CloseLink));
         assert_eq!(message_len(b"GET / HT"), Err(InvalidMessage::CloseLink));
     }

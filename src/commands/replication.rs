@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::base::number::parse_i64;
+use crate::cluster::NodeId;
 use crate::engine::Engine;
 use crate::engine::failover::FailoverRequest;
 use crate::engine::persistence_state::restriction;
@@ -134,8 +135,7 @@ fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRe
             let is_new = major >= VALKEY_WITH_FIELD_EXPIRIES;
             capabilities.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
         }
-        // Ignored. Cairn starts a failover through the cluster bus, so it does not need the node id here.
-        b"set-cluster-node-id" => {}
+        b"set-cluster-node-id" => capabilities.node_id = NodeId::parse(value),
         b"rdb-only" => capabilities.rdb_only = parse_u64(value)? == 1,
         // Lists the parts of the data set that the full sync must contain. The other parts are left out.
         b"rdb-filter-only" => {
@@ -165,7 +165,11 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
         _ => None,
     };
     if let Ok(offset) = parse_u64(words[1]) {
+        let is_first = !replica.has_acked();
         replica.update_ack(offset, durable, cx.worker.now_ms);
+        if is_first {
+            cx.engine().report_acknowledgements();
+        }
         cx.worker.engine.replication.replicas.wake_waiting_clients();
     }
     Ok(())

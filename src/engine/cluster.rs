@@ -27,10 +27,15 @@ use super::feeds::Propagator;
 use super::notify;
 use super::persistence_state::restriction;
 use super::pubsub::SubscriptionKind;
+use super::replica_role::LinkState;
+use super::replicas::Replica;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
 use crate::cluster::node::NodeAddress;
+use crate::cluster::position::{ReplicationId, ShardData};
+use crate::cluster::step::PrimaryLink;
 use crate::cluster::topology::SlotOwner;
 use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings, SlotSet, Topology};
 use crate::config::Config;
@@ -145,11 +150,14 @@ pub fn bus_port(config: &Config) -> u16 {
 
 impl Engine {
     fn cluster_environment(&self, state: &ClusterState) -> Environment {
+        // A full sync changes the status before the position. So read the position first.
+        let replication_id = ReplicationId::parse(self.replication.ids.lock().current.as_bytes());
+        let offset = self.feeds.replication_stream.end();
         let status = self.replication.role.status();
-        let replication_age_ms = status.as_ref().map_or(0, |status| {
-            let last_ms = if status.last_received_ms > 0 { status.last_received_ms } else { status.down_since_ms };
-            clock::unix_ms().saturating_sub(last_ms)
-        });
+        let replication_age_ms = match status.as_ref().map(|status| status.last_received_ms) {
+            None | Some(0) => u64::MAX,
+            Some(last_ms) => clock::unix_ms().saturating_sub(last_ms),
+        };
         // Another thread applies a new role. Until then, `status` describes the old role.
         let primary = state.my_primary().map(|key| &state.node(key).address);
         let status = status.filter(|status| {
@@ -161,13 +169,40 @@ impl Engine {
                 && !self.is_replication_stopped()
                 && self.effect_sink().is_none_or(|log| log.is_running())
         });
-        let has_shard_data = primary.is_none() || status.as_ref().is_some_and(|status| status.has_primary_data);
-        let has_earlier_data = status.is_some_and(|status| status.has_earlier_data);
-        // Report offset 0 if the data comes from another shard, because offsets of different shards are not comparable.
-        // Also report 0 while loading, so that CLUSTER SLOTS omits this node.
-        let offset =
-            if has_shard_data && !self.persistence.is_loading() { self.feeds.replication_stream.end() } else { 0 };
-        Environment { now_ms: clock::steady_ms(), offset, replication_age_ms, has_shard_data, has_earlier_data }
+        let data = match &status {
+            _ if primary.is_none() => ShardData::Synced,
+            Some(status) if !self.persistence.is_loading() => status.data,
+            _ => ShardData::Missing,
+        };
+        let primary_link = match status.map(|status| status.link_state) {
+            Some(LinkState::Connected) => PrimaryLink::Up,
+            Some(LinkState::Sync) => PrimaryLink::ReceivingFullSync,
+            None | Some(LinkState::Connect | LinkState::Connecting | LinkState::Handshake) => PrimaryLink::Down,
+        };
+        Environment { now_ms: clock::steady_ms(), replication_id, offset, replication_age_ms, data, primary_link }
+    }
+
+    /// Returns the origin of the data set of this node.
+    pub fn shard_data(&self, state: &ClusterState) -> ShardData {
+        self.cluster_environment(state).data
+    }
+
+    /// Tells the cluster state what the replicas of this primary have acknowledged.
+    pub fn report_acknowledgements(&self) {
+        if !self.cluster.is_enabled() || self.is_replica() {
+            return;
+        }
+        // Read the offsets while the state is locked. Otherwise an older report could replace a newer one.
+        self.change_cluster(|state, environment| {
+            let link = |replica: &Arc<Replica>| {
+                let node_id = replica.options.lock().node_id;
+                AckedLink { node_id, address: replica.address(), offset: replica.acked_offset() }
+            };
+            let written_offset = self.feeds.replication_stream.written_offset();
+            let links =
+                self.replication.replicas.all().iter().filter(|replica| replica.has_acked()).map(link).collect();
+            ((), state.step(environment, Input::Acknowledgements(Acknowledgements { written_offset, links })))
+        });
     }
 
     /// Handles an input of the cluster bus.
@@ -203,12 +238,6 @@ impl Engine {
             self.cluster.run_actions();
         }
         Some(result)
-    }
-
-    /// Passes the caller's own actions to the driver, after the actions that are already queued.
-    pub fn run_cluster_actions(&self, actions: Vec<Action>) {
-        self.cluster.actions.lock().extend(actions);
-        self.cluster.run_actions();
     }
 
     /// Sends a published message to all other nodes. If `is_sharded` is true, sends it only to the nodes of this shard.

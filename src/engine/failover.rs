@@ -74,6 +74,7 @@ impl Engine {
         let FailoverState::Waiting(request) = &waiting else { return };
         let is_late = request.deadline_ms.is_some_and(|deadline_ms| clock::steady_ms() >= deadline_ms);
         if !is_late && self.replica_with_all_writes(request).is_none() {
+            self.start_full_syncs_now();
             return;
         }
         let _exclusive_guard = self.global_lock.lock_exclusive();

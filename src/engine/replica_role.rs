@@ -24,6 +24,7 @@ use super::persistence_state::restriction;
 use super::replicas::replication_ids::ReplicationIds;
 use super::state::Engine;
 use crate::base::clock;
+use crate::cluster::position::ShardData;
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -96,10 +97,7 @@ pub struct ReplicaStatus {
     /// Bytes of the replication stream that have arrived, but whose commands have not run yet.
     pub unapplied_bytes: u64,
     pub sync_progress: IncomingSyncProgress,
-    /// See [`RoleState::has_primary_data`].
-    pub has_primary_data: bool,
-    /// See [`RoleState::has_earlier_data`].
-    pub has_earlier_data: bool,
+    pub data: ShardData,
 }
 
 /// The keys of a writable replica whose expiry was set by clients of this replica. The replica must expire these keys
@@ -128,11 +126,7 @@ struct RoleState {
     /// The connection on which the primary sends its stream.
     link: Option<Arc<ClientHandle>>,
     sync_progress: IncomingSyncProgress,
-    /// True if the data set is a copy of the primary's data set, up to some point of its stream. False until the first
-    /// sync with this primary is complete.
-    has_primary_data: bool,
-    /// True if the data set comes from an earlier primary of the same shard.
-    has_earlier_data: bool,
+    data: ShardData,
 }
 
 #[derive(Default)]
@@ -161,8 +155,7 @@ impl ReplicaRole {
             last_received_ms: link.map_or(state.last_received_ms, |link| link.last_active_ms.load(Ordering::Relaxed)),
             unapplied_bytes: link.map_or(0, |link| link.query_buffer_bytes.load(Ordering::Relaxed) as u64),
             sync_progress: state.sync_progress,
-            has_primary_data: state.has_primary_data,
-            has_earlier_data: state.has_earlier_data,
+            data: state.data,
         })
     }
 
@@ -170,8 +163,13 @@ impl ReplicaRole {
     /// exclusively since it read `before`.
     pub fn keep_earlier_data(&self, before: &ReplicaStatus) {
         let mut state = self.state.lock();
-        state.has_earlier_data = before.has_primary_data || before.has_earlier_data;
+        state.data = if before.data == ShardData::Missing { ShardData::Missing } else { ShardData::Earlier };
         state.last_received_ms = before.last_received_ms;
+    }
+
+    /// Records that the data set on the disk belongs to the shard of this replica. Call this before the first link.
+    pub fn keep_loaded_data(&self) {
+        self.state.lock().data = ShardData::Earlier;
     }
 
     // ---- the link's thread --------------------------------------------------------------------------------------
@@ -315,7 +313,7 @@ impl Engine {
         }
         self.persistence.begin_loading(bytes);
         let mut state = self.replication.role.state.lock();
-        (state.has_primary_data, state.has_earlier_data) = (false, false);
+        state.data = ShardData::Missing;
         drop(state);
         drop(exclusive_guard);
         *self.replication.ids.lock() = ReplicationIds::default();
@@ -363,7 +361,7 @@ impl Engine {
             return false;
         }
         (state.link_state, state.link) = (LinkState::Connected, Some(link.clone()));
-        state.has_primary_data = true;
+        state.data = ShardData::Synced;
         // The old value may be an offset of another primary.
         self.replication.role.durable_offset.store(0, Ordering::Relaxed);
         self.persistence.set_restriction(restriction::PRIMARY_DOWN, false);

@@ -15,6 +15,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
 use crate::cluster::Topology;
+use crate::cluster::position::ShardData;
 use crate::cluster::topology::{SlotOwner, TopologyNode};
 use crate::config::Config;
 use crate::config::choices::EndpointType;
@@ -177,8 +178,9 @@ fn check_slot(
     let config = engine.config.load();
     let (owner, node) = (topology.owner(slot), topology.owner_node(slot).ok_or(NOT_SERVED)?);
     check_health(engine, &config, routed)?;
-    let may_read_here =
-        owner == SlotOwner::MyPrimary && !routed.writes && (session.reads_replicas || routed.are_channels);
+    let may_read_here = owner == SlotOwner::MyPrimary
+        && !routed.writes
+        && (routed.are_channels || session.reads_replicas && !lacks_shard_data(engine));
     let is_served_here = owner == SlotOwner::Myself || may_read_here;
     let target = topology.migrating_to(slot).filter(|_| is_served_here);
     let is_importing = target.is_none() && topology.is_importing(slot);
@@ -200,6 +202,12 @@ fn check_slot(
         return if is_split { Err(TRY_AGAIN) } else { Ok(()) };
     }
     if is_served_here { Ok(()) } else { Err(redirect(&config, "MOVED", slot, node)) }
+}
+
+/// Returns true on a replica that would report existing keys as missing, because it waits for its first full sync.
+fn lacks_shard_data(engine: &Engine) -> bool {
+    engine.persistence.restrictions() & restriction::PRIMARY_DOWN != 0
+        && engine.replication.role.status().is_some_and(|status| status.data == ShardData::Missing)
 }
 
 /// Returns an error if the cluster is down.

@@ -57,7 +57,7 @@ enum HandshakeStep {
     Replconf,
     /// Errors are ignored, because the user of the replica may not have the permission.
     Info,
-    /// The first line of the reply to CLUSTER MYID. Errors are ignored, as for `Info`.
+    /// The first line of the reply to CLUSTER MYID. After an error, the primary is not identified.
     NodeIdLength,
     NodeId,
     Psync,
@@ -83,6 +83,8 @@ pub struct Handshake {
     /// Number of bytes of the reply to INFO that are not read yet. The lines that were read are in `primary_info`.
     unread_info_bytes: usize,
     primary_info: Vec<String>,
+    /// True if the primary has sent the expected node id, or if none is expected.
+    is_primary_identified: bool,
 }
 
 fn to_text(line: &[u8]) -> String {
@@ -95,7 +97,14 @@ impl Handshake {
         let mut ping = Vec::new();
         write_command(&mut ping, &["PING"]);
         let pending_steps = VecDeque::from([HandshakeStep::Ping]);
-        (Handshake { info, pending_steps, unread_info_bytes: 0, primary_info: Vec::new() }, ping)
+        let is_primary_identified = info.primary_node_id.is_none();
+        (Handshake { info, pending_steps, unread_info_bytes: 0, primary_info: Vec::new(), is_primary_identified }, ping)
+    }
+
+    /// Returns false if the server has refused to tell its node id. The replication user may lack the permission, or the
+    /// server is no node of a cluster. The caller must then check the id on the cluster bus before a full sync.
+    pub fn is_primary_identified(&self) -> bool {
+        self.is_primary_identified
     }
 
     /// Processes a line from the primary, without its line end. After an error the connection must be closed.
@@ -122,7 +131,8 @@ impl Handshake {
             HandshakeStep::NodeId if self.info.primary_node_id != Some(to_text(line)) => {
                 return Err(format!("another node has this address now: {}", to_text(line)));
             }
-            HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::NodeId => {}
+            HandshakeStep::NodeId => self.is_primary_identified = true,
+            HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength => {}
             HandshakeStep::Info => {
                 let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 self.unread_info_bytes = length.map_or(0, |length: usize| length.saturating_add(LINE_END_BYTES));

@@ -1,6 +1,7 @@
 //! Stops the server after a signal or the command SHUTDOWN. This runs on the main thread.
 //!
-//! 1. Delay writes, and wait until the replicas have all changes. SHUTDOWN ABORT can cancel this step.
+//! 1. Delay writes, and wait until the replicas have all changes. This includes full syncs, which begin without their
+//!    delay. SHUTDOWN ABORT can cancel this step.
 //! 2. In a cluster, hand over to a replica.
 //! 3. Save the data set and close the log. If this fails, the server continues.
 //!
@@ -15,7 +16,6 @@ use tokio::task::{JoinError, spawn_blocking};
 
 use crate::base::clock;
 use crate::engine::Engine;
-use crate::engine::replicas::ReplicaState;
 use crate::engine::shutdown::{ShutdownKind, ShutdownRequest};
 use crate::net::links::bus;
 use crate::persistence::{PersistenceService, snapshot};
@@ -58,7 +58,8 @@ async fn shut_down(
     service: &Arc<PersistenceService>,
     request: &ShutdownRequest,
 ) -> Result<bool, JoinError> {
-    if !request.is_urgent && !engine.is_replica() && engine.replication.replicas.count() > 0 {
+    let has_replicas = engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, clock::steady_ms());
+    if !request.is_urgent && !engine.is_replica() && has_replicas {
         engine.shutdown.schedule();
         engine.pause.set_shutdown(true);
         wait_for_replicas(engine).await;
@@ -73,10 +74,16 @@ async fn shut_down(
     close_data_set(service, request.kind).await
 }
 
+/// Returns true if a node of the cluster could replace this primary, but has not synced with it yet.
+fn is_waiting_for_candidate(engine: &Engine, started_ms: u64) -> bool {
+    engine.cluster.read(|state| state.is_waiting_for_candidate(started_ms)) == Some(true)
+}
+
 /// Waits until the replicas have all changes, for at most `shutdown-timeout`. Writes must be delayed.
 async fn wait_for_replicas(engine: &Arc<Engine>) {
     let (shutdown, stream) = (&engine.shutdown, &engine.feeds.replication_stream);
-    let deadline_ms = clock::steady_ms() + u64::from(engine.config.load().shutdown_timeout) * 1000;
+    let started_ms = clock::steady_ms();
+    let deadline_ms = started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000;
     shutdown.deadline_ms.store(deadline_ms, Ordering::Relaxed);
     let may_wait = || {
         clock::steady_ms() < deadline_ms
@@ -94,16 +101,23 @@ async fn wait_for_replicas(engine: &Arc<Engine>) {
     stream.request_acks();
     let lagging = || {
         let mut replicas = engine.replication.replicas.all();
-        replicas.retain(|one| one.state() == ReplicaState::Online && one.has_acked() && one.acked_offset() < end);
+        replicas.retain(|replica| replica.lacks(end));
         replicas
     };
-    while !lagging().is_empty() && may_wait() {
+    while (!lagging().is_empty() || is_waiting_for_candidate(engine, started_ms)) && may_wait() {
+        engine.start_full_syncs_now();
         tokio::time::sleep(POLL).await;
     }
     shutdown.deadline_ms.store(0, Ordering::Relaxed);
     for replica in lagging() {
         let (host, port) = replica.address();
-        tracing::warn!("Lagging replica {host}:{port} lacks {} bytes.", end.saturating_sub(replica.acked_offset()));
+        match replica.has_acked() {
+            true => tracing::warn!(
+                "Lagging replica {host}:{port} lacks {} bytes.",
+                end.saturating_sub(replica.acked_offset())
+            ),
+            false => tracing::warn!("Lagging replica {host}:{port} has not completed its full sync."),
+        }
     }
     let replicas = &engine.replication.replicas;
     tracing::info!("{} of {} replicas are in sync.", replicas.count_with_offset(end), replicas.count());

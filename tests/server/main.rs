@@ -44,6 +44,7 @@ mod sets;
 mod sorted_sets;
 mod strings;
 mod support;
+mod takeovers;
 mod text;
 mod tool;
 mod transactions;

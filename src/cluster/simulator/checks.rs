@@ -2,8 +2,14 @@
 
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
-use crate::cluster::message::{Body, Message};
+use crate::cluster::message::{Body, Message, message_flag};
+use crate::cluster::position::ShardData;
 use crate::cluster::{ClusterState, NodeId};
+
+/// A failover before the node timeout may lose the writes of this time.
+const EARLY_LOSS_MS_MAX: u64 = 1500;
+/// Time in which all nodes hear from a process that they can reach again.
+const RECONNECT_MS: u64 = 2000;
 
 /// Returns every 64th slot. Reading all slots would take too long. Operators also move only these slots.
 pub fn sample_slots() -> impl Iterator<Item = SlotId> {
@@ -16,6 +22,7 @@ impl World {
         let (machine, now_ms) = (&self.machines[id], self.clock_ms(id));
         machine.state.as_ref().is_some_and(|state| {
             !machine.is_paused
+                && machine.stop.is_none()
                 && state.is_ok()
                 && state.has_slots_or_imports()
                 && now_ms >= machine.writes_paused_until_ms
@@ -94,7 +101,10 @@ impl World {
     }
 
     /// Panics if a node votes twice in one epoch.
-    pub fn check_vote(&mut self, message: &Message) {
+    pub fn check_vote(&mut self, id: MachineId, message: &Message) {
+        if message.body == Body::VoteRequest {
+            self.machines[id].is_in_handover = message.header.message_flags & message_flag::FORCE_VOTE != 0;
+        }
         if message.body == Body::Vote {
             let vote = (message.header.sender, message.header.current_epoch);
             assert!(self.votes.insert(vote), "the node {} has voted twice in epoch {}", vote.0, vote.1);
@@ -115,11 +125,36 @@ impl World {
         assert!(state.myself().slots.iter().all(|slot| stored.is_mine(slot)), "the disk of {id} lacks a slot");
     }
 
-    /// Panics if a replica becomes the primary without the data of its shard, and no operator has forced this.
+    /// Records if the other shards can reach this machine.
+    pub fn note_reachability(&mut self, id: MachineId) {
+        let separates =
+            |(one, other): (MachineId, MachineId)| one == id && self.machines[other].data.primary != Some(id);
+        let is_cut = self.network.cut.iter().any(|(from, to)| separates((*from, *to)) || separates((*to, *from)));
+        let machine = &mut self.machines[id];
+        if is_cut || machine.is_paused {
+            machine.unreachable_ms = self.now_ms;
+        } else if self.now_ms > machine.unreachable_ms + RECONNECT_MS {
+            machine.reachable_ms = self.now_ms;
+        }
+    }
+
+    /// Panics if a replica becomes the primary without the data that it must have, and no operator has forced this.
     pub fn check_new_primary(&mut self, id: MachineId) {
-        let may_lose_data = std::mem::take(&mut self.machines[id].may_lose_data);
-        let has_data = self.machines[id].data.has_shard_data() || self.machines[id].data.has_earlier_data;
-        assert!(has_data || may_lose_data, "{id} becomes a primary without data at {}", self.now_ms);
+        let is_forced = std::mem::take(&mut self.machines[id].may_lose_data);
+        let (machine, now_ms) = (&self.machines[id], self.now_ms);
+        let Some(old) = machine.data.primary.filter(|_| !is_forced).map(|old| &self.machines[old]) else { return };
+        assert!(machine.data.shard_data != ShardData::Missing, "{id} becomes a primary without data at {now_ms}");
+        let lost_ms = self.writes.missing(old.data.content, machine.data.content);
+        let Some((newest_ms, oldest_ms)) = lost_ms.first().zip(lost_ms.last()) else { return };
+        let is_lossless = machine.is_in_handover && !self.has_forced_failover;
+        assert!(!is_lossless, "the handover to {id} loses {} writes at {now_ms}", lost_ms.len());
+        let is_early = now_ms < old.reachable_ms + old.settings.node_timeout_ms * 9 / 10;
+        let is_current = newest_ms - oldest_ms <= EARLY_LOSS_MS_MAX;
+        assert!(
+            is_current || !is_early || !old.settings.has_log,
+            "{id} takes over before the node timeout and loses {} writes at {now_ms}",
+            lost_ms.len()
+        );
     }
 
     /// Returns the owners of all slots, if all processes agree on them and serve clients. Reads only [`sample_slots`].

@@ -1,108 +1,306 @@
-//! The data sets of the simulated machines, and replication between them. As in the server, a replica that gets a new
-//! primary has no data of its shard until a sync with this primary is complete. A partial sync is immediate. A full
-//! sync takes some seconds, and removes the old data when it begins.
+//! The data sets of the simulated machines, and replication between them. It follows the server:
+//! - A start keeps the writes if the machine has a log. It always loses the replication id and the offset.
+//! - The stream of a new process is off until its first full sync begins. Writes then do not change the offset.
+//! - A full sync begins after a delay, and takes some time. A partial sync is immediate.
+//! - A replica acknowledges its offset once a second, and if the stream asks for it.
+//! - A replica notices the end of a link only if the network between both machines works.
 
-use super::world::{MachineId, World};
+use std::collections::{BTreeMap, VecDeque};
 
-/// Limits for the duration of a full sync.
-const FULL_SYNC_MS: std::ops::Range<u64> = 2000..6000;
+use super::world::{Machine, MachineId, World};
+use super::writes::Content;
+use crate::cluster::NodeId;
+use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
+use crate::cluster::position::{ReplicationId, ShardData};
 
-#[derive(Clone, Debug, Default)]
+/// `repl-diskless-sync-delay`
+const FULL_SYNC_DELAY_MS: u64 = 5000;
+/// Default limits for the duration of a full sync.
+pub const FULL_SYNC_MS: std::ops::Range<u64> = 200..3000;
+/// Time between two attempts to connect, and between two acknowledgements.
+const PERIOD_MS: u64 = 1000;
+/// Length of REPLCONF GETACK in the stream.
+const ACK_REQUEST_BYTES: u64 = 37;
+
+/// State of the link of a replica to its primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Down { retry_ms: u64 },
+    WaitingForFullSync,
+    ReceivingFullSync,
+    Up { ack_ms: u64 },
+}
+
+/// A part of the stream, or the data set of a full sync. It has the state of the replica after its arrival.
+#[derive(Clone, Copy, Debug)]
+struct Chunk {
+    arrival_ms: u64,
+    content: Content,
+    offset: u64,
+    wants_ack: bool,
+}
+
+/// What a primary knows about a connected replica.
+#[derive(Clone, Debug)]
+pub struct Feed {
+    node_id: NodeId,
+    /// Start time of a full sync that has not begun.
+    full_sync_ms: Option<u64>,
+    chunks: VecDeque<Chunk>,
+    pub acked_offset: Option<u64>,
+}
+
+#[derive(Clone, Debug)]
 pub struct Data {
-    /// Replication id. Machines with the same id have the same data up to the lower offset. 0 if there is no data.
-    id: u64,
-    /// The replication id before the last promotion of this machine or its primary, and the offset at that promotion.
-    previous: (u64, u64),
+    pub content: Content,
+    /// `None` before the first start.
+    pub id: Option<ReplicationId>,
+    /// The replication id before the promotion of this machine, and the offset at the promotion.
+    previous: Option<(ReplicationId, u64)>,
     pub offset: u64,
+    /// The offset after the last write.
+    pub written_offset: u64,
+    is_stream_on: bool,
     /// `None` on a primary.
-    replicates: Option<MachineId>,
-    is_synced: bool,
-    /// True if the data comes from an earlier primary of the same shard.
-    pub has_earlier_data: bool,
-    /// End of the full sync that is running.
-    sync_end_ms: Option<u64>,
-    /// Time when the primary last sent something.
-    pub received_ms: u64,
+    pub primary: Option<MachineId>,
+    pub shard_data: ShardData,
+    pub link: Link,
+    /// Time when a primary last sent something to this process.
+    pub received_ms: Option<u64>,
+    pub feeds: BTreeMap<MachineId, Feed>,
+}
+
+impl Default for Data {
+    fn default() -> Data {
+        Data {
+            content: None,
+            id: None,
+            previous: None,
+            offset: 0,
+            written_offset: 0,
+            is_stream_on: false,
+            primary: None,
+            shard_data: ShardData::Missing,
+            link: Link::Down { retry_ms: 0 },
+            received_ms: None,
+            feeds: BTreeMap::new(),
+        }
+    }
 }
 
 impl Data {
-    /// Returns true on a primary, and on a replica that has completed a sync with its primary.
-    pub fn has_shard_data(&self) -> bool {
-        self.replicates.is_none() || self.is_synced
+    pub fn is_synced(&self) -> bool {
+        self.shard_data == ShardData::Synced
     }
 
     /// Returns true if a partial sync with `primary` is possible.
     fn can_continue(&self, primary: &Data) -> bool {
-        let is_known = self.id == primary.id && self.offset <= primary.offset
-            || self.id == primary.previous.0 && self.offset <= primary.previous.1;
-        self.id != 0 && is_known
+        let has_history = |(id, end): (ReplicationId, u64)| self.id == Some(id) && self.offset <= end;
+        primary.is_stream_on
+            && primary.id.map(|id| (id, primary.offset)).into_iter().chain(primary.previous).any(has_history)
     }
 }
 
 impl World {
-    /// Loads the data set after a start of the process. A new machine has an empty data set.
-    pub fn load_data(&mut self, id: MachineId, primary: Option<MachineId>) {
-        if self.machines[id].data.id == 0 && primary.is_none() {
-            self.machines[id].data.id = self.rng.next_u64();
-        }
-        self.replicate_from(id, primary);
+    fn new_replication_id(&mut self) -> Option<ReplicationId> {
+        ReplicationId::parse(NodeId::random(&mut self.rng).as_bytes())
     }
 
-    fn replicate_from(&mut self, id: MachineId, primary: Option<MachineId>) {
+    /// Loads the data set after a start of the process.
+    pub fn load_data(&mut self, id: MachineId, primary: Option<MachineId>) {
+        let replication_id = self.new_replication_id();
+        let machine = &mut self.machines[id];
+        let content = machine.data.content.filter(|_| machine.settings.has_log);
+        let shard_data = match primary {
+            None => ShardData::Synced,
+            Some(_) if content.is_some() && machine.data.shard_data != ShardData::Missing => ShardData::Earlier,
+            Some(_) => ShardData::Missing,
+        };
+        machine.data = Data { content, id: replication_id, primary, shard_data, ..Data::default() };
+    }
+
+    /// Closes the links of a machine to its primary and to its replicas.
+    pub fn close_replication_links(&mut self, id: MachineId) {
+        if let Some(primary) = self.machines[id].data.primary.filter(|primary| self.can_replicate(*primary, id)) {
+            self.machines[primary].data.feeds.remove(&id);
+        }
+        // The kernel still sends the data that the process has written to its sockets.
+        for replica in self.machines[id].data.feeds.keys().copied().collect::<Vec<_>>() {
+            if self.machines[replica].data.primary == Some(id) && self.can_replicate(id, replica) {
+                self.receive(replica, id);
+            }
+        }
         let data = &mut self.machines[id].data;
-        (data.replicates, data.is_synced, data.sync_end_ms, data.received_ms) = (primary, false, None, self.now_ms);
-        data.has_earlier_data = false;
+        data.feeds.clear();
+        data.link = Link::Down { retry_ms: 0 };
     }
 
     pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>, is_same_shard: bool) {
         let data = &self.machines[id].data;
-        if data.replicates != primary {
-            let has_earlier_data = is_same_shard && (data.is_synced || data.has_earlier_data);
-            self.replicate_from(id, primary);
-            self.machines[id].data.has_earlier_data = has_earlier_data;
+        if data.primary != primary {
+            let has_data = is_same_shard && data.primary.is_some() && data.shard_data != ShardData::Missing;
+            self.close_replication_links(id);
+            let data = &mut self.machines[id].data;
+            data.primary = primary;
+            data.shard_data = if has_data { ShardData::Earlier } else { ShardData::Missing };
         }
     }
 
     pub fn become_primary(&mut self, id: MachineId) {
-        let next_id = self.rng.next_u64();
+        self.close_replication_links(id);
+        let next_id = self.new_replication_id();
         let data = &mut self.machines[id].data;
-        (data.previous, data.id) = ((data.id, data.offset), next_id);
-        self.replicate_from(id, None);
+        data.previous = std::mem::replace(&mut data.id, next_id).map(|id| (id, data.offset));
+        (data.primary, data.shard_data) = (None, ShardData::Synced);
+        (data.is_stream_on, data.written_offset) = (true, data.offset);
     }
 
-    /// Writes some data on a primary, or copies it from the primary to a replica.
+    /// Does the work of one tick: a primary writes, and a replica receives the stream.
     pub fn replicate(&mut self, id: MachineId) {
-        let Some(primary) = self.machines[id].data.replicates else {
-            if self.accepts_writes(id) {
-                self.machines[id].data.offset += 1 + self.rng.below(100);
+        match self.machines[id].data.primary {
+            _ if self.machines[id].is_paused => {}
+            Some(primary) if self.can_replicate(primary, id) => self.run_link(id, primary),
+            Some(_) => {}
+            None => {
+                self.begin_due_full_syncs(id);
+                if self.accepts_writes(id) {
+                    self.write(id);
+                }
             }
-            return;
-        };
-        let source = &self.machines[primary];
-        // As in the server, a replica refuses a new node at the address of its primary.
-        let primary_id = self.machines[id].state.as_ref().and_then(|state| Some(state.node(state.my_primary()?).id));
-        let is_connected = source.state.as_ref().is_some_and(|state| Some(state.myself().id) == primary_id)
-            && source.data.has_shard_data()
-            && !source.is_paused
-            && !self.machines[id].is_paused
-            && !self.is_cut(primary, id);
-        let (source, sync_ms) =
-            (source.data.clone(), FULL_SYNC_MS.start + self.rng.below(FULL_SYNC_MS.end - FULL_SYNC_MS.start));
+        }
+    }
+
+    fn can_replicate(&self, primary: MachineId, replica: MachineId) -> bool {
+        !self.is_cut(primary, replica) && !self.machines[replica].drops_replication
+    }
+
+    // ---- the primary --------------------------------------------------------------------------------------------
+
+    fn write(&mut self, id: MachineId) {
+        let bytes = 1 + self.rng.below(100);
         let data = &mut self.machines[id].data;
-        if !is_connected {
-            data.sync_end_ms = None;
+        data.content = self.writes.add(data.content, self.now_ms);
+        if data.is_stream_on {
+            data.written_offset = data.offset + bytes;
+            self.append(id, bytes, false);
+        }
+    }
+
+    /// Returns the progress of the replicas, if this machine is a running primary.
+    pub fn acknowledgements(&self, id: MachineId) -> Option<Acknowledgements> {
+        let Machine { data, is_paused, .. } = &self.machines[id];
+        let link = |feed: &Feed| {
+            Some(AckedLink { node_id: Some(feed.node_id), address: (String::new(), 0), offset: feed.acked_offset? })
+        };
+        let links = data.feeds.values().filter_map(link).collect();
+        (data.primary.is_none() && !is_paused)
+            .then_some(Acknowledgements { written_offset: data.written_offset, links })
+    }
+
+    pub fn request_acks(&mut self, id: MachineId) {
+        if self.machines[id].data.is_stream_on {
+            self.append(id, ACK_REQUEST_BYTES, true);
+        }
+    }
+
+    fn append(&mut self, id: MachineId, bytes: u64, wants_ack: bool) {
+        let mut feeds = std::mem::take(&mut self.machines[id].data.feeds);
+        self.machines[id].data.offset += bytes;
+        let Data { content, offset, .. } = self.machines[id].data;
+        for (replica, feed) in feeds.iter_mut().filter(|(_, feed)| feed.full_sync_ms.is_none()) {
+            let arrival_ms = self.now_ms + self.machines[*replica].lag_ms;
+            feed.chunks.push_back(Chunk { arrival_ms, content, offset, wants_ack });
+        }
+        self.machines[id].data.feeds = feeds;
+    }
+
+    /// Ends the delay of all full syncs.
+    pub fn start_full_syncs(&mut self, id: MachineId) {
+        for start_ms in self.machines[id].data.feeds.values_mut().filter_map(|feed| feed.full_sync_ms.as_mut()) {
+            *start_ms = self.now_ms;
+        }
+    }
+
+    fn begin_due_full_syncs(&mut self, id: MachineId) {
+        let data = &mut self.machines[id].data;
+        for feed in data.feeds.values_mut() {
+            if feed.full_sync_ms.take_if(|start_ms| *start_ms <= self.now_ms).is_some() {
+                let limits = &self.full_sync_ms;
+                let arrival_ms = self.now_ms + limits.start + self.rng.below(limits.end - limits.start);
+                data.is_stream_on = true;
+                feed.chunks.push_back(Chunk {
+                    arrival_ms,
+                    content: data.content,
+                    offset: data.offset,
+                    wants_ack: true,
+                });
+            }
+        }
+    }
+
+    // ---- the replica --------------------------------------------------------------------------------------------
+
+    fn run_link(&mut self, id: MachineId, primary: MachineId) {
+        let is_open = self.machines[primary].data.feeds.contains_key(&id);
+        match self.machines[id].data.link {
+            Link::Down { retry_ms } if self.now_ms < retry_ms => {}
+            Link::Down { .. } => self.connect_to_primary(id, primary),
+            _ if !is_open => self.machines[id].data.link = Link::Down { retry_ms: 0 },
+            _ if self.machines[primary].is_paused => {}
+            _ => self.receive(id, primary),
+        }
+    }
+
+    fn connect_to_primary(&mut self, id: MachineId, primary: MachineId) {
+        let (source, node_id) = (&self.machines[primary], self.id_of(id));
+        // A replica refuses a new node at the address of its primary.
+        let primary_id = self.machines[id].state.as_ref().and_then(|state| Some(state.node(state.my_primary()?).id));
+        let is_expected = source.state.as_ref().is_some_and(|state| Some(state.myself().id) == primary_id);
+        if !is_expected || source.is_paused || source.data.primary.is_some() {
+            self.machines[id].data.link = Link::Down { retry_ms: self.now_ms + PERIOD_MS };
             return;
         }
-        match data.sync_end_ms {
-            Some(end_ms) if self.now_ms < end_ms => return,
-            None if !data.can_continue(&source) => {
-                (data.id, data.is_synced, data.sync_end_ms) = (0, false, Some(self.now_ms + sync_ms));
-                data.has_earlier_data = false;
-                return;
-            }
-            _ => {}
+        let mut feed = Feed { node_id, full_sync_ms: None, chunks: VecDeque::new(), acked_offset: None };
+        let Data { content, offset, id: replication_id, .. } = source.data;
+        let can_continue = self.machines[id].data.can_continue(&source.data);
+        let arrival_ms = self.now_ms + self.machines[id].lag_ms;
+        let data = &mut self.machines[id].data;
+        if can_continue {
+            feed.acked_offset = Some(data.offset);
+            feed.chunks.push_back(Chunk { arrival_ms, content, offset, wants_ack: true });
+            (data.id, data.shard_data) = (replication_id, ShardData::Synced);
+            (data.link, data.received_ms) = (Link::Up { ack_ms: 0 }, Some(self.now_ms));
+        } else {
+            feed.full_sync_ms = Some(self.now_ms + FULL_SYNC_DELAY_MS);
+            data.link = Link::WaitingForFullSync;
         }
-        (data.id, data.previous, data.offset) = (source.id, source.previous, source.offset);
-        (data.is_synced, data.sync_end_ms, data.received_ms) = (true, None, self.now_ms);
+        self.machines[primary].data.feeds.insert(id, feed);
+    }
+
+    /// Applies the chunks that have arrived, and acknowledges them if this is due.
+    fn receive(&mut self, id: MachineId, primary: MachineId) {
+        let now_ms = self.now_ms;
+        let Ok([replica, source]) = self.machines.get_disjoint_mut([id, primary]) else { return };
+        let (data, Some(feed)) = (&mut replica.data, source.data.feeds.get_mut(&id)) else { return };
+        if replica.is_paused || feed.full_sync_ms.is_some() || matches!(data.link, Link::Down { .. }) {
+            return;
+        }
+        if data.link == Link::WaitingForFullSync {
+            data.link = Link::ReceivingFullSync;
+        }
+        while let Some(chunk) = feed.chunks.pop_front_if(|chunk| chunk.arrival_ms <= now_ms) {
+            (data.content, data.id, data.offset) = (chunk.content, source.data.id, chunk.offset);
+            (data.shard_data, data.is_stream_on) = (ShardData::Synced, true);
+            if chunk.wants_ack {
+                data.link = Link::Up { ack_ms: now_ms };
+            }
+        }
+        if let Link::Up { ack_ms } = &mut data.link {
+            data.received_ms = Some(now_ms);
+            if *ack_ms <= now_ms {
+                *ack_ms = now_ms + PERIOD_MS;
+                feed.acked_offset = Some(data.offset);
+            }
+        }
     }
 }

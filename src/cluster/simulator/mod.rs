@@ -4,6 +4,7 @@
 //! - Two nodes never accept writes for one slot at the same time. The exceptions are a slot that has just moved, and
 //!   two cases with different epochs: a forced failover, and a majority that includes a replaced primary.
 //! - A replica without the data of its shard never becomes the primary, unless an operator forces this.
+//! - A handover loses no write. A failover before the node timeout loses only the last writes, if the primary has a log.
 //! - A node votes at most once in an epoch, also after a restart.
 //!
 //! Soon after the last failure, all nodes must agree on the owners of all slots, and the cluster must serve clients.
@@ -12,9 +13,11 @@
 //! |---|---|
 //! | `world` | machines, their processes, disks and clocks, and the order of events |
 //! | `network` | connections, delays and interruptions |
-//! | `data` | replication, with full and partial syncs |
+//! | `writes` | the acknowledged writes, each with an id |
+//! | `data` | restarts and replication, with lag, full syncs and partial syncs |
+//! | `stop` | SIGTERM |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `scenarios`, `slot_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `scenarios`, `takeovers`, `slot_moves`, `single_node`, `large_clusters` | the tests |
 
 mod checks;
 mod data;
@@ -25,4 +28,7 @@ mod random_failures;
 mod scenarios;
 mod single_node;
 mod slot_moves;
+mod stop;
+mod takeovers;
 mod world;
+mod writes;

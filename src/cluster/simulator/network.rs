@@ -8,7 +8,7 @@ use super::world::{Event, MachineId, World};
 use crate::cluster::message::{Body, Message};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::step::{Input, LinkId, PeerAddress};
-use crate::cluster::wire;
+use crate::cluster::{ClusterState, wire};
 
 /// An attempt to connect to a machine that does not answer fails after this time.
 const CONNECT_TIMEOUT_MS: u64 = 1000;
@@ -116,6 +116,19 @@ impl World {
         ends.into_iter().for_each(|end| self.close(end));
     }
 
+    /// Ends the connections that other machines still hold to an ended process, as a reset packet of its kernel does.
+    pub fn reset_connections_to(&mut self, ended: MachineId) {
+        let ip = self.machines[ended].ip.clone();
+        let ends_of = |(id, state): (MachineId, &ClusterState)| {
+            let node = state.nodes().map(|(_, node)| node).find(|node| node.address.ip == ip);
+            node.into_iter().flat_map(|node| [node.link, node.inbound_link]).flatten().map(|link| (id, link)).collect()
+        };
+        let ends: Vec<Vec<End>> = self.running().map(ends_of).collect();
+        for (id, link) in ends.concat() {
+            self.schedule(0, Event::Input(id, Input::Disconnected { link, refused: false }));
+        }
+    }
+
     /// Closes each connection with a probability of 1 / `share`. Both ends notice this.
     pub fn break_connections(&mut self, share: u64) {
         let ends: Vec<End> = self.network.peers.keys().copied().filter(|end| !end.1.is_inbound).collect();
@@ -159,6 +172,7 @@ impl World {
     /// Ends all interruptions. The messages that were stalled arrive now.
     pub fn repair_network(&mut self) {
         self.network.cut.clear();
+        self.machines.iter_mut().for_each(|machine| (machine.lag_ms, machine.drops_replication) = (0, false));
         for (from, messages) in std::mem::take(&mut self.network.stalled) {
             if let Some(to) = self.network.peers.get(&from).copied() {
                 messages.into_iter().for_each(|message| self.deliver(from, to, message));

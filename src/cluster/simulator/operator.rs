@@ -65,7 +65,7 @@ impl World {
         }
         self.run_until(60_000, |world| {
             let replica_count = |state: &ClusterState| state.nodes().filter(|(_, node)| node.is_replica()).count();
-            world.machines.iter().all(|machine| machine.data.has_shard_data())
+            world.machines.iter().all(|machine| machine.data.is_synced())
                 && world.running().all(|(_, state)| replica_count(state) == primaries * replicas)
                 && world.agreed_owners().is_ok()
         });
@@ -75,7 +75,7 @@ impl World {
         self.machines.iter().enumerate().filter_map(|(id, machine)| Some((id, machine.state.as_ref()?)))
     }
 
-    fn responds(&self, id: MachineId) -> bool {
+    pub fn responds(&self, id: MachineId) -> bool {
         self.machines[id].state.is_some() && !self.machines[id].is_paused
     }
 

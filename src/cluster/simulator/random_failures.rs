@@ -14,6 +14,12 @@ const REPAIR_MS: u64 = 5000;
 /// After this time, the operator replaces failed primaries by force.
 const FORCE_MS: u64 = 60_000;
 const LATENCY_MS_MAX: u64 = 400;
+const SOON_MS_MAX: u64 = 8000;
+const LAG_MS_MAX: u64 = 4000;
+/// About half of the restarts are too quick for a failover.
+const RESTART_MS_MAX: u64 = 600;
+/// Longer than the steps of a process that has got SIGTERM.
+const STOP_MS: u64 = 14_000;
 /// Number of nodes that can lose their disk. If more do, no majority may be left.
 const LOST_NODES_MAX: usize = 1;
 
@@ -22,7 +28,7 @@ fn random_fault(world: &mut World) -> String {
     let count = world.machines.len();
     let id = world.rng.below(count as u64) as MachineId;
     let is_running = world.machines[id].state.is_some();
-    match world.rng.below(14) {
+    match world.rng.below(18) {
         0 | 1 if is_running => world.kill(id),
         2 if is_running => world.cut_power(id),
         3 if is_running && world.lost_nodes.len() < LOST_NODES_MAX => {
@@ -54,6 +60,27 @@ fn random_fault(world: &mut World) -> String {
             let result = world.administer(id, |state| state.fail_over(FailoverMode::Default));
             return format!("manual failover of {id}: {result:?}");
         }
+        12 if is_running => {
+            world.terminate(id);
+            return format!("{id} gets SIGTERM");
+        }
+        13 | 14 if is_running => {
+            world.kill(id);
+            let down_ms = 1 + world.rng.below(RESTART_MS_MAX);
+            world.run(down_ms);
+            world.start(id);
+            log_fault(world, &format!("{id} was killed, and has started again after {down_ms} ms"));
+            return replace_soon(world, id);
+        }
+        15 => {
+            let (lag_ms, is_dropped) = (world.rng.below(LAG_MS_MAX), world.rng.below(2) == 0);
+            let is_slow = |other: MachineId| other % 2 == id % 2;
+            for (_, machine) in world.machines.iter_mut().enumerate().filter(|(other, _)| is_slow(*other)) {
+                (machine.lag_ms, machine.drops_replication) = (lag_ms, is_dropped);
+            }
+            log_fault(world, &format!("replicas lag by {lag_ms} ms, their packets are dropped: {is_dropped}"));
+            return replace_soon(world, id);
+        }
         _ => {
             for _ in 0..4 {
                 let slot = sample_slots().nth(world.rng.below(256) as usize).expect("a slot");
@@ -63,6 +90,29 @@ fn random_fault(world: &mut World) -> String {
         }
     }
     format!("{id} is changed")
+}
+
+/// Waits some seconds, and then stops, kills or replaces the primary of the shard of machine `id`.
+fn replace_soon(world: &mut World, id: MachineId) -> String {
+    let pause_ms = world.rng.below(SOON_MS_MAX);
+    world.run(pause_ms);
+    let primary = world.machines[id].data.primary.unwrap_or(id);
+    let is_replica = |id: &MachineId| world.responds(*id) && world.machines[*id].data.primary == Some(primary);
+    match ((0..world.machines.len()).find(is_replica), world.rng.below(3)) {
+        _ if world.machines[primary].state.is_none() => format!("{primary} is down"),
+        (Some(replica), 0) => {
+            let result = world.administer(replica, |state| state.fail_over(FailoverMode::Default));
+            format!("manual failover of {replica}: {result:?}")
+        }
+        (_, 1) => {
+            world.terminate(primary);
+            format!("{primary} gets SIGTERM")
+        }
+        _ => {
+            world.kill(primary);
+            format!("{primary} is killed")
+        }
+    }
 }
 
 /// Cuts off some machines, in one direction or in both.
@@ -113,11 +163,12 @@ pub fn break_and_heal(world: &mut World) {
     }
     world.repair_network();
     world.network.latencies_ms.clear();
+    (0..world.machines.len()).for_each(|id| world.resume(id));
+    world.run_until(STOP_MS, |world| world.machines.iter().all(|machine| machine.stop.is_none()));
     for id in 0..world.machines.len() {
         if world.machines[id].state.is_none() {
             world.start(id);
         }
-        world.resume(id);
     }
     log_fault(world, "all faults have ended");
     let healed_ms = world.now_ms;

@@ -62,7 +62,7 @@ fn a_manual_failover_takes_over_all_data() {
     world.run(3000);
     world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
     world.run_until(2000, |world| world.accepts_writes(3));
-    assert!(world.machines[3].data.offset >= world.machines[0].data.offset);
+    assert_eq!(world.writes.missing(world.machines[0].data.content, world.machines[3].data.content).len(), 0);
     world.run_until(5000, |world| world.agreed_owners().is_ok());
 }
 
@@ -184,10 +184,10 @@ fn a_primary_that_misses_the_end_of_a_manual_failover_accepts_no_writes() {
         world.run(1);
     }
     world.network.cut.extend((1..6).map(|other| (other, 0)));
-    let offset = world.machines[0].data.offset;
-    world.machines[3].data.offset = offset;
+    let (content, offset) = (world.machines[0].data.content, world.machines[0].data.offset);
+    (world.machines[3].data.content, world.machines[3].data.offset) = (content, offset);
     world.run(20_000);
-    assert!(world.accepts_writes(3) && world.machines[0].data.offset == offset);
+    assert!(world.accepts_writes(3) && world.machines[0].data.content == content);
 }
 
 #[test]

@@ -2,14 +2,17 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::Range;
 
-use super::data::Data;
+use super::data::{Data, FULL_SYNC_MS, Link};
 use super::network::{End, Network};
 use super::operator::SlotMove;
+use super::stop::Stop;
+use super::writes::Writes;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::cluster::node::NodeAddress;
-use crate::cluster::step::{Action, Environment, Input};
+use crate::cluster::step::{Action, Environment, Input, PrimaryLink};
 use crate::cluster::{ClusterState, NodeId, Settings, SlotSet};
 
 const TICK_MS: u64 = 100;
@@ -50,6 +53,18 @@ pub struct Machine {
     /// Clock drift in parts per million. Positive if the clock is too fast.
     pub clock_drift: i64,
     pub data: Data,
+    /// Time that the replication stream needs to reach this machine.
+    pub lag_ms: u64,
+    /// True if the network drops the packets of the replication link of this machine. The cluster bus still works.
+    pub drops_replication: bool,
+    /// Set after SIGTERM.
+    pub stop: Option<Stop>,
+    /// Last time at which the other shards could not reach this process.
+    pub unreachable_ms: u64,
+    /// Last time at which the other shards had been able to reach this process for a while.
+    pub reachable_ms: u64,
+    /// True if the last vote request of this machine belongs to a manual failover.
+    pub is_in_handover: bool,
     /// Slots of which all keys have moved to another node.
     pub moved_slots: BTreeSet<SlotId>,
     /// End of the write pause, on the clock of this machine.
@@ -63,6 +78,9 @@ pub struct World {
     pub rng: Rng,
     pub machines: Vec<Machine>,
     pub network: Network,
+    pub writes: Writes,
+    /// Limits for the duration of a full sync.
+    pub full_sync_ms: Range<u64>,
     events: BinaryHeap<Reverse<(u64, u64, usize)>>,
     pending: BTreeMap<usize, Event>,
     next_event: usize,
@@ -85,6 +103,8 @@ impl World {
             rng: Rng::from_seed(seed),
             machines: Vec::new(),
             network: Network::default(),
+            writes: Writes::default(),
+            full_sync_ms: FULL_SYNC_MS,
             events: BinaryHeap::new(),
             pending: BTreeMap::new(),
             next_event: 0,
@@ -108,6 +128,12 @@ impl World {
                 started_ms: 0,
                 clock_drift,
                 data: Data::default(),
+                lag_ms: 0,
+                drops_replication: false,
+                stop: None,
+                unreachable_ms: 0,
+                reachable_ms: 0,
+                is_in_handover: false,
                 moved_slots: BTreeSet::new(),
                 writes_paused_until_ms: 0,
                 may_lose_data: false,
@@ -129,7 +155,7 @@ impl World {
         };
         let primary = state.my_primary().map(|key| state.node(key).address.ip.clone());
         (machine.state, machine.started_ms, machine.is_paused) = (Some(state), self.now_ms, false);
-        machine.writes_paused_until_ms = 0;
+        (machine.writes_paused_until_ms, machine.unreachable_ms) = (0, self.now_ms);
         let primary = primary.and_then(|ip| self.machine_at(&ip));
         self.load_data(id, primary);
         self.find_rivals(id);
@@ -139,7 +165,8 @@ impl World {
 
     /// Ends the process at once. Its connections are closed.
     pub fn kill(&mut self, id: MachineId) {
-        self.machines[id].state = None;
+        self.close_replication_links(id);
+        (self.machines[id].state, self.machines[id].stop) = (None, None);
         self.machines[id].missed_inputs.clear();
         self.close_all(id);
     }
@@ -188,13 +215,17 @@ impl World {
 
     fn environment(&self, id: MachineId) -> Environment {
         let data = &self.machines[id].data;
-        let has_shard_data = data.has_shard_data();
         Environment {
             now_ms: self.clock_ms(id),
-            offset: if has_shard_data { data.offset } else { 0 },
-            replication_age_ms: self.now_ms - data.received_ms,
-            has_shard_data,
-            has_earlier_data: data.has_earlier_data,
+            replication_id: data.id,
+            offset: data.offset,
+            replication_age_ms: data.received_ms.map_or(u64::MAX, |received_ms| self.now_ms - received_ms),
+            data: data.shard_data,
+            primary_link: match data.link {
+                Link::Down { .. } | Link::WaitingForFullSync => PrimaryLink::Down,
+                Link::ReceivingFullSync => PrimaryLink::ReceivingFullSync,
+                Link::Up { .. } => PrimaryLink::Up,
+            },
         }
     }
 
@@ -239,7 +270,7 @@ impl World {
                 Action::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
                 Action::Disconnect(link) => self.close((id, link)),
                 Action::Send { links, message } => {
-                    self.check_vote(&message);
+                    self.check_vote(id, &message);
                     self.send(id, &links, &message);
                 }
                 Action::Follow { address, is_same_shard } => {
@@ -254,6 +285,8 @@ impl World {
                     self.machines[id].writes_paused_until_ms = until_ms;
                     self.schedule(1, Event::Input(id, Input::WritesPaused));
                 }
+                Action::RequestAcks => self.request_acks(id),
+                Action::StartFullSyncs => self.start_full_syncs(id),
                 Action::ResumeWrites => self.machines[id].writes_paused_until_ms = 0,
             }
         }
@@ -286,7 +319,12 @@ impl World {
                     // Ignore the ticks of an earlier process. A new process has its own ticks.
                     if created_ms >= self.machines[id].started_ms && self.machines[id].state.is_some() {
                         self.replicate(id);
+                        if let Some(acknowledgements) = self.acknowledgements(id) {
+                            self.input(id, Input::Acknowledgements(acknowledgements));
+                        }
                         self.input(id, Input::Tick);
+                        self.note_reachability(id);
+                        self.continue_stop(id);
                         self.schedule(TICK_MS, Event::Tick(id));
                     }
                 }

@@ -117,6 +117,7 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         field("cluster_size", &state.voter_count());
         field("cluster_current_epoch", &state.current_epoch());
         field("cluster_my_epoch", &state.my_epoch());
+        field("cluster_my_current_replicas", &state.myself().announcement.current_replicas.len());
         let counts = state.message_counts();
         for (direction, counts) in [("sent", &counts.sent), ("received", &counts.received)] {
             for (name, count) in TYPE_NAMES.iter().zip(counts).filter(|(_, count)| **count > 0) {

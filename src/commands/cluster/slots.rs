@@ -3,6 +3,7 @@
 use super::read;
 use crate::cluster::ClusterState;
 use crate::cluster::node::{Node, NodeKey};
+use crate::cluster::position::ShardData;
 use crate::config::Config;
 use crate::config::choices::EndpointType;
 use crate::execution::context::{CommandResult, Cx};
@@ -10,9 +11,13 @@ use crate::execution::redirect::endpoint;
 use crate::resp::ReplyWriter;
 
 /// Returns the replication offset of a node: from the replication stream for this node, and from the cluster state for
-/// other nodes.
+/// other nodes. The offset is 0 for a replica that has not synced with its primary.
 fn offset_of(cx: &Cx<'_>, state: &ClusterState, key: NodeKey) -> u64 {
-    if key == state.my_key() { cx.engine().feeds.replication_stream.end() } else { state.node(key).offset }
+    match key == state.my_key() {
+        true if cx.engine().shard_data(state) == ShardData::Synced => cx.engine().feeds.replication_stream.end(),
+        true => 0,
+        false => state.node(key).offset,
+    }
 }
 
 fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node) {

@@ -55,7 +55,7 @@ pub struct FullSync {
     /// The mark that ends the RDB file. If `None`, the length is sent first.
     pub eof_mark: Option<String>,
     /// Unix time in milliseconds at which the full sync begins.
-    pub start_ms: u64,
+    start_ms: AtomicU64,
     /// The full sync begins earlier if this many replicas have joined. 0 turns this off.
     pub start_at_clients: usize,
     sync_start: OnceLock<SyncStart>,
@@ -86,7 +86,7 @@ impl FullSync {
         FullSync {
             content,
             eof_mark: has_eof_mark.then(|| random::hex_id(20)),
-            start_ms,
+            start_ms: AtomicU64::new(start_ms),
             start_at_clients,
             sync_start: OnceLock::new(),
             written_bytes: AtomicU64::new(0),
@@ -99,7 +99,8 @@ impl FullSync {
 
     /// Returns true if the full sync must begin now.
     fn is_due(&self, now_ms: u64) -> bool {
-        now_ms >= self.start_ms || self.start_at_clients > 0 && self.clients.lock().len() >= self.start_at_clients
+        now_ms >= self.start_ms.load(Ordering::Relaxed)
+            || self.start_at_clients > 0 && self.clients.lock().len() >= self.start_at_clients
     }
 
     // ---- the writer's side --------------------------------------------------------------------------------------
@@ -220,6 +221,16 @@ impl FullSyncs {
 }
 
 impl Engine {
+    /// Ends the delay of the full syncs that have not begun, because a handover waits for them.
+    pub fn start_full_syncs_now(&self) {
+        let open = self.replication.replicas.full_syncs.0.lock();
+        let delayed_count = open.iter().filter(|copy| copy.start_ms.swap(0, Ordering::Relaxed) > 0).count();
+        drop(open);
+        if delayed_count > 0 {
+            self.persistence.request_full_sync();
+        }
+    }
+
     /// Adds a replica to a full sync that has not finished, or requests a new one.
     pub fn join_full_sync(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, now_ms: u64) -> Arc<FullSync> {
         let config = self.config.load();

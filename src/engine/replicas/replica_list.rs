@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::full_sync::{FullSyncs, SyncContent};
+use crate::cluster::NodeId;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
 
@@ -39,6 +40,8 @@ pub struct ReplicaOptions {
     pub listening_port: u16,
     /// The address that INFO and ROLE show, if it is not the address of the connection.
     pub address: Option<String>,
+    /// The id of the replica in its cluster.
+    pub node_id: Option<NodeId>,
     /// The replica accepts a data set of unknown size, which ends with a mark (`capa eof`).
     pub supports_eof: bool,
     /// The replica accepts a new replication id in the reply to a partial sync (`capa psync2`).
@@ -98,15 +101,21 @@ impl Replica {
 
     /// Stores an acknowledgement. Both offsets can only increase.
     pub fn update_ack(&self, offset: u64, durable: Option<u64>, now_ms: u64) {
-        self.has_acked.store(true, Ordering::Relaxed);
         self.acked_offset.fetch_max(offset, Ordering::Relaxed);
+        self.has_acked.store(true, Ordering::Release);
         self.acked_durable_offset.fetch_max(durable.unwrap_or(0), Ordering::Relaxed);
         self.last_ack_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Returns true if the replica has sent an acknowledgement.
     pub fn has_acked(&self) -> bool {
-        self.has_acked.load(Ordering::Relaxed)
+        self.has_acked.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the replica will acknowledge the stream up to `offset`, but has not done so yet. This includes a
+    /// replica that waits for its full sync.
+    pub fn lacks(&self, offset: u64) -> bool {
+        self.sends_acks() && !self.options.lock().rdb_only && !(self.has_acked() && self.acked_offset() >= offset)
     }
 
     pub fn acked_offset(&self) -> u64 {

@@ -17,6 +17,7 @@
 //! cursors. One mutex guards the stream. It is held only to copy a limited number of bytes.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -88,6 +89,8 @@ struct BacklogState {
     start: u64,
     end: u64,
     backlog_bytes: u64,
+    /// Offsets of the last commands in a row that change no data.
+    controls: Range<u64>,
     /// The database that the stream has selected. If `None`, the next command starts with SELECT.
     selected_db: Option<DbIndex>,
     cursors: Vec<CursorState>,
@@ -132,8 +135,12 @@ impl BacklogState {
     /// Drops all bytes and continues at an offset. Cursors with another offset become invalid.
     fn restart_at(&mut self, offset: u64) {
         self.blocks.clear();
-        (self.start, self.end) = (offset, offset);
+        (self.start, self.end, self.controls) = (offset, offset, offset..offset);
         self.cursors.retain(|place| place.offset == offset);
+    }
+
+    fn written_offset(&self) -> u64 {
+        if self.controls.end == self.end { self.controls.start } else { self.end }
     }
 
     fn backlog_start(&self) -> u64 {
@@ -193,6 +200,12 @@ impl ReplicationStream {
     /// Returns the offset after the last byte.
     pub fn end(&self) -> u64 {
         self.end.load(Ordering::Acquire)
+    }
+
+    /// Returns the offset after the last command that changes data. Only [`ReplicationStream::append_control`] appends
+    /// other commands.
+    pub fn written_offset(&self) -> u64 {
+        self.state.lock().written_offset()
     }
 
     /// Returns the range of offsets for a partial sync, or `None` if the stream is off.
@@ -340,14 +353,21 @@ impl ReplicationStream {
         self.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
     }
 
-    /// Appends a command that needs no database. Does nothing if the stream does not accept effects.
+    /// Appends a command that changes no data. Does nothing if the stream does not accept effects.
     pub fn append_control(&self, arguments: &[&[u8]]) {
         if !self.accepts_effects() {
             return;
         }
         let mut command = Vec::new();
         write_command(&mut command, arguments);
-        self.append_with(|state| state.write(&command));
+        self.append_with(|state| {
+            // The caller need not hold the global lock, so this server may just have become a replica.
+            if state.source == ReplicationSource::Effects {
+                let start = state.written_offset();
+                state.write(&command);
+                state.controls = start..state.end;
+            }
+        });
     }
 }
 
@@ -442,6 +462,7 @@ mod tests {
         assert_eq!(words(&bytes), "SELECT 0 SET a 1 DEL a SELECT 3 MULTI SET b 2 SELECT 0 SET c EXEC DEL c PING");
         assert!(bytes.starts_with(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"));
         assert_eq!((cursor.lag(), stream.end()), (0, bytes.len() as u64));
+        assert_eq!(stream.written_offset(), stream.end() - b"*1\r\n$4\r\nPING\r\n".len() as u64);
         drop(stream.start_with_cursor(1000));
         stream.append_command(0, &[b"DEL", b"d"]);
         assert_eq!(words(&read_all(&cursor)), "SELECT 0 DEL d", "a copy begins with no database selected");

@@ -107,6 +107,7 @@ impl Connection {
             }
         };
         engine.replication.replicas.add(sender.replica.clone(), now_ms);
+        engine.report_acknowledgements();
         self.replica_sender = Some(sender);
         cx.waker().wake_by_ref();
     }

@@ -21,6 +21,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
 use crate::base::{clock, supervisor};
+use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::config::choices::{AppendFsync, PropagationError};
 use crate::engine::Engine;
@@ -38,6 +39,9 @@ use crate::replication::sync_retry::{SyncFault, SyncPause};
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
+/// Time limit for the answer of the primary on the cluster bus.
+const IDENTIFY_TIME: Duration = Duration::from_secs(3);
+const IDENTIFY_POLL: Duration = Duration::from_millis(10);
 /// Time between two checks if a replica can take over, after the command FAILOVER.
 const FAILOVER_POLL: Duration = Duration::from_millis(10);
 /// Time between two checks if a replica that waits may connect again.
@@ -314,8 +318,26 @@ impl ConnectAttempt<'_> {
                 continue;
             }
             self.finish_failover(action.is_err())?;
+            if matches!(action, Ok(HandshakeAction::FullSync { .. })) && !handshake.is_primary_identified() {
+                self.identify_primary_on_bus().await?;
+            }
             return action;
         }
+    }
+
+    /// Waits until the primary of this node answers a ping on the cluster bus. This shows that it still has the address
+    /// to which this attempt has connected. A full sync from another server would erase the data set.
+    async fn identify_primary_on_bus(&self) -> Result<(), String> {
+        let (engine, PrimaryAddress { host, port }) = (&self.link.engine, &self.primary);
+        let Some(since_ms) = engine.administer_cluster(ClusterState::ping_primary) else { return Ok(()) };
+        let answered = async {
+            while engine.cluster.read(|state| state.has_primary_answered(since_ms, host, *port)) != Some(true) {
+                tokio::time::sleep(IDENTIFY_POLL).await;
+            }
+        };
+        timeout(IDENTIFY_TIME, answered).await.map_err(|_| {
+            "the primary does not answer on the cluster bus, so another server may have this address now".to_owned()
+        })
     }
 
     /// Ends a running FAILOVER after the handshake. If the target has refused, this server becomes the primary again.

@@ -76,6 +76,14 @@ impl ClusterDriver for BusDriver {
                     self.engine.replication.replicas.wake_waiting_clients();
                     continue;
                 }
+                Action::RequestAcks => {
+                    self.engine.feeds.replication_stream.request_acks();
+                    continue;
+                }
+                Action::StartFullSyncs => {
+                    self.engine.start_full_syncs_now();
+                    continue;
+                }
                 Action::Connect { link, address, hostname } => {
                     self.links.send(LinkTask::Connect { link, address, hostname }).map_err(drop)
                 }

@@ -1,7 +1,7 @@
 //! Hands a primary over to its best replica before the process ends, so that clients need not wait for an election.
 //!
-//! The replica gets the command CLUSTER FAILOVER, as from an operator. So this works with replicas of Redis and Valkey,
-//! too.
+//! A Cairn replica gets the request on the bus, so the replication user needs no further permission. Other replicas get
+//! the command CLUSTER FAILOVER, as from an operator.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::ClusterState;
+use crate::cluster::manual_failover::HandoverRequest;
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::resp::write_command;
@@ -20,19 +21,16 @@ const POLL: Duration = Duration::from_millis(10);
 /// Asks the best replica to take over. Returns when this node is a replica, or at the latest after `TIME_LIMIT`.
 /// Returns at once if there is no working replica.
 pub async fn hand_over(engine: &Engine) {
-    let replica = engine.cluster.read(|state| {
-        let replica = state.best_replica().filter(|_| state.has_slots_or_imports())?;
-        Some(state.node(replica).address.clone())
-    });
-    let Some(replica) = replica.flatten() else { return };
+    let Some(handover) = engine.administer_cluster(ClusterState::begin_handover).flatten() else { return };
+    let replica = &handover.address;
     tracing::info!("Handing over to the replica {}:{} before exiting.", replica.ip, replica.port);
     let handed_over = timeout(TIME_LIMIT, async {
-        request_failover(engine, &replica).await?;
-        // Stop waiting if the replica disconnects. It may be shutting down, too.
-        let must_wait = |state: &mut ClusterState| {
-            state.myself().is_primary() && state.nodes().any(|(_, node)| node.address == replica && node.is_connected)
-        };
-        while engine.cluster.read(must_wait) == Some(true) {
+        match handover.request {
+            HandoverRequest::Bus => {}
+            HandoverRequest::BusAndCommand => drop(request_failover(engine, replica).await),
+            HandoverRequest::Command => request_failover(engine, replica).await?,
+        }
+        while engine.cluster.read(|state| state.is_handing_over(&handover)) == Some(true) {
             sleep(POLL).await;
         }
         Ok::<(), String>(())

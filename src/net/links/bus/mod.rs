@@ -25,7 +25,7 @@ use self::actions::BusDriver;
 use self::connections::{LinkTask, Links};
 pub use self::hand_over::hand_over;
 use crate::base::{random, supervisor};
-use crate::cluster::{Action, ClusterState, Input};
+use crate::cluster::{ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings};
@@ -61,7 +61,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<mpsc::UnboundedR
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks)?));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
-        engine.run_cluster_actions(vec![Action::Follow { address, is_same_shard: false }]);
+        role::follow(engine, address, false);
     }
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
     Ok(received)
@@ -91,9 +91,19 @@ fn wait_for_takeover(state: &ClusterState, config: &Config) {
     }
 }
 
+/// Tells a replica if the keys that it has loaded belong to its shard. They do not if it has changed its shard and has
+/// stopped before its first sync.
+fn recognize_loaded_data(engine: &Engine) {
+    let slots = engine.cluster.read(|state| Some(state.node(state.my_primary()?).slots.clone())).flatten();
+    if slots.is_some_and(|slots| !engine.slots_with_keys(&slots).is_empty()) {
+        engine.replication.role.keep_loaded_data();
+    }
+}
+
 /// Starts the thread of the bus. The data set must be loaded.
 pub fn start(engine: &Arc<Engine>, tasks: mpsc::UnboundedReceiver<LinkTask>) -> Result<(), String> {
     let (engine, listeners) = (engine.clone(), listen(&engine.config.load())?);
+    recognize_loaded_data(&engine);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
     let runtime = runtime.map_err(|error| format!("Can't start the cluster bus: {error}"))?;
     let mut state = Some((listeners, tasks));
@@ -120,7 +130,7 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
     }
-    let has_replica = || engine.cluster.read(|state| state.best_replica()).flatten().is_some();
+    let has_replica = || engine.cluster.read(|state| state.has_candidate()) == Some(true);
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -130,6 +140,7 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
                 while engine.scripting.busy.is_busy() && has_replica() {
                     std::thread::sleep(TICK);
                 }
+                engine.report_acknowledgements();
                 engine.step_cluster(Input::Tick);
             }
             Some(task) = tasks.recv() => links.run(task),

@@ -53,7 +53,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
     }
 }
 
-fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool) {
+pub(super) fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool) {
     let primary = PrimaryAddress { host: address.ip, port: address.port };
     let _exclusive_guard = engine.global_lock.lock_exclusive();
     let before = engine.replication.role.status();

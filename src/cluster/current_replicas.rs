@@ -1,0 +1,199 @@
+//! Decides which replicas are current. Only a current replica may replace its primary before the node timeout.
+//!
+//! ```text
+//! primary                                     replica                  other nodes
+//! write, REPLCONF GETACK  ------------------>
+//!                         <------------------ REPLCONF ACK
+//! heartbeat: replication id, current replicas --> may ask for votes --> may vote
+//! ```
+//! Only the running primary can declare a replica current, so after a start none is. It needs the pongs of a majority
+//! before its first write, and its pings carry the list. So each majority of voters includes a node that has the list of
+//! this process. The primary announces each change at once.
+//!
+//! If the primary is cut off, its announcement does not arrive. Therefore it pings its current replicas several times a
+//! second. A replica without a recent ping does not consider itself current.
+//!
+//! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout.
+
+use std::collections::VecDeque;
+
+use super::message::{Announcement, HeartbeatKind};
+use super::node::{Node, NodeKey, flag};
+use super::node_id::NodeId;
+use super::position::ShardData;
+use super::state::ClusterState;
+use super::step::Action;
+
+/// A replica that leaves a write unacknowledged for this time is no longer current.
+const LAG_MS_MAX: u64 = 400;
+/// A replica becomes current again if its lag is below this time. The difference avoids a change at each tick.
+const RETURN_LAG_MS_MAX: u64 = 200;
+/// Time between two pings of a primary to a current replica.
+const PING_MS: u64 = 300;
+/// A replica considers itself current only if it has heard so within this time before the end of its primary.
+const DECLARATION_MS: u64 = 1000;
+
+/// The replication links of a primary at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Acknowledgements {
+    /// Offset of the replication stream after the last write.
+    pub written_offset: u64,
+    /// The links on which a replica has acknowledged an offset. Such a replica has completed its sync.
+    pub links: Vec<AckedLink>,
+}
+
+#[derive(Clone, Debug)]
+pub struct AckedLink {
+    /// Only Cairn and Valkey send their node id. The address identifies other replicas.
+    pub node_id: Option<NodeId>,
+    pub address: (String, u16),
+    pub offset: u64,
+}
+
+impl AckedLink {
+    fn belongs_to(&self, replica: &Node) -> bool {
+        match self.node_id {
+            Some(id) => id == replica.id,
+            None => (&self.address.0, self.address.1) == (&replica.address.ip, replica.address.port),
+        }
+    }
+}
+
+/// What a primary knows about the progress of its replicas.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReplicaProgress {
+    links: Vec<AckedLink>,
+    /// Recent values of `written_offset`, each with the time at which it was first seen. The oldest is first.
+    writes: VecDeque<(u64, u64)>,
+    /// The value of `written_offset` at the last request for acknowledgements.
+    requested_offset: u64,
+}
+
+impl ReplicaProgress {
+    fn add_write(&mut self, offset: u64, now_ms: u64) {
+        if self.writes.back().is_none_or(|(last, _)| *last != offset) {
+            self.writes.push_back((offset, now_ms));
+        }
+        while self.writes.get(1).is_some_and(|(_, time_ms)| time_ms + LAG_MS_MAX <= now_ms) {
+            self.writes.pop_front();
+        }
+    }
+
+    /// Returns the offset after the writes that were known at `time_ms`.
+    fn written_at(&self, time_ms: u64) -> u64 {
+        self.writes.iter().rfind(|(_, seen_ms)| *seen_ms <= time_ms).map_or(0, |(offset, _)| *offset)
+    }
+}
+
+impl ClusterState {
+    // ---- the primary --------------------------------------------------------------------------------------------
+
+    pub(super) fn on_acknowledgements(&mut self, Acknowledgements { written_offset, links }: Acknowledgements) {
+        if self.myself().is_replica() {
+            return;
+        }
+        let progress = &mut self.replica_progress;
+        progress.add_write(written_offset, self.environment.now_ms);
+        progress.links = links;
+        let is_needed = self.replicas_with_offsets().any(|(_, _, offset)| offset < written_offset);
+        // A request changes the offset, and a manual failover relies on a final offset.
+        if is_needed
+            && self.replica_progress.requested_offset != written_offset
+            && !self.manual_failover.pauses_writes()
+        {
+            self.replica_progress.requested_offset = written_offset;
+            self.actions.push(Action::RequestAcks);
+        }
+        self.update_announcement();
+    }
+
+    /// Returns the offset that a replica has acknowledged. Returns `None` unless the replica is linked to this process
+    /// and has completed its sync.
+    pub(super) fn acked_offset(&self, replica: &Node) -> Option<u64> {
+        // After a restart of the replica, its old link can still be open. The newest link is the last.
+        self.replica_progress.links.iter().rfind(|link| link.belongs_to(replica)).map(|link| link.offset)
+    }
+
+    /// Returns true if a link without a node id belongs to no known address of a replica.
+    pub(super) fn has_unknown_link(&self) -> bool {
+        let is_known = |link: &AckedLink| self.replicas_of(self.myself).any(|(_, replica)| link.belongs_to(replica));
+        self.replica_progress.links.iter().any(|link| link.node_id.is_none() && !is_known(link))
+    }
+
+    /// Returns the replicas of this node that have an acknowledged offset.
+    fn replicas_with_offsets(&self) -> impl Iterator<Item = (NodeKey, &Node, u64)> {
+        self.replicas_of(self.myself).filter_map(|(key, node)| Some((key, node, self.acked_offset(node)?)))
+    }
+
+    /// Tells all nodes if the current replicas of this node have changed, or the history of its data. Other nodes also
+    /// learn from this if a replica has data for readers.
+    pub(super) fn update_announcement(&mut self) {
+        let (now_ms, before) = (self.environment.now_ms, &self.myself().announcement);
+        let is_current = |(_, node, offset): &(NodeKey, &Node, u64)| {
+            let lag_ms = if before.current_replicas.contains(&node.id) { LAG_MS_MAX } else { RETURN_LAG_MS_MAX };
+            *offset >= self.replica_progress.written_at(now_ms.saturating_sub(lag_ms))
+        };
+        let announcement = Announcement {
+            replication_id: self.environment.replication_id.filter(|_| self.environment.data == ShardData::Synced),
+            current_replicas: self.replicas_with_offsets().filter(is_current).map(|(_, node, _)| node.id).collect(),
+        };
+        if announcement != *before {
+            self.node_mut(self.myself).announcement = announcement;
+            self.broadcast_pong(|_, _| true);
+        }
+    }
+
+    /// Forgets what was true only for the old role of this node.
+    pub(super) fn reset_announcement(&mut self) {
+        self.replica_progress = ReplicaProgress::default();
+        self.node_mut(self.myself).announcement = Announcement::default();
+    }
+
+    /// Returns true if `node` is a current replica of this node, and must hear this again.
+    pub(super) fn must_repeat_declaration(&self, node: &Node) -> bool {
+        self.environment.now_ms >= node.answered_ping_ms + PING_MS
+            && node.announcement.replication_id.is_some()
+            && self.myself().announcement.current_replicas.contains(&node.id)
+    }
+
+    // ---- the replicas and the voters ----------------------------------------------------------------------------
+
+    pub(super) fn read_announcement(&mut self, sender: NodeKey, announcement: &Announcement) {
+        let now_ms = self.environment.now_ms;
+        let node = self.node_mut(sender);
+        node.announcement.clone_from(announcement);
+        node.announced_ms = now_ms;
+    }
+
+    /// Pings the primary of this node. Returns the time for [`ClusterState::has_primary_answered`].
+    pub fn ping_primary(&mut self) -> u64 {
+        let primary = self.my_primary();
+        for link in self.connected_links(|key, _| Some(key) == primary) {
+            self.send_heartbeat(link, HeartbeatKind::Ping);
+        }
+        self.environment.now_ms
+    }
+
+    /// Returns true if the primary of this node has this address, and has answered a ping from `since_ms` or later.
+    pub fn has_primary_answered(&self, since_ms: u64, ip: &str, port: u16) -> bool {
+        self.my_primary().map(|key| self.node(key)).is_some_and(|primary| {
+            primary.answered_ping_ms >= since_ms && primary.address.ip == ip && primary.address.port == port
+        })
+    }
+
+    /// Returns true if `replica` may replace its primary before the node timeout. Other replicas wait, because a failover
+    /// would lose writes and a restart of the primary would not. A primary without a log has no writes to return with.
+    pub(super) fn may_take_over_early(&self, replica: &Node) -> bool {
+        let Some(primary) = replica.primary.map(|key| self.node(key)) else { return false };
+        let ended_ms = primary.refused_since_ms.unwrap_or(primary.failed_ms);
+        let is_recent = !replica.has(flag::MYSELF) || ended_ms <= primary.announced_ms + DECLARATION_MS;
+        primary.has_no_log || primary.announcement.current_replicas.contains(&replica.id) && is_recent
+    }
+
+    /// Returns true if the data of `replica` is known to be from before the last start of its primary. Its offset says
+    /// nothing about the writes since then.
+    pub(super) fn has_old_history(&self, replica: &Node) -> bool {
+        let latest = replica.primary.and_then(|key| self.node(key).announcement.replication_id);
+        replica.announcement.replication_id.zip(latest).is_some_and(|(own, latest)| own != latest)
+    }
+}

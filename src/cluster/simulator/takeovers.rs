@@ -1,0 +1,204 @@
+//! Tests that a replica takes over early, or in a handover, only if it has the writes of its primary. Machine 0 is the
+//! primary, and machine 3 its replica.
+
+use super::scenarios::{first_slot, is_replica, settings, small_cluster};
+use super::world::{MachineId, World};
+use super::writes::Content;
+use crate::cluster::Settings;
+use crate::cluster::admin::FailoverMode;
+
+const TIMEOUT_MS: u64 = 15_000;
+const SEEDS: std::ops::Range<u64> = 0..5;
+
+fn restart(world: &mut World, id: MachineId, down_ms: u64) {
+    world.kill(id);
+    world.run(down_ms);
+    world.start(id);
+}
+
+/// Returns a cluster in which the primary was killed, is back as the primary, and has written for two seconds. The
+/// full sync of its replica has not begun.
+fn after_restart_of_primary(seed: u64) -> World {
+    let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+    world.run(5000);
+    restart(&mut world, 0, 50);
+    world.run(4000);
+    assert!(world.accepts_writes(0) && !world.writes.missing(content(&world, 0), content(&world, 3)).is_empty());
+    world
+}
+
+fn content(world: &World, id: MachineId) -> Content {
+    world.machines[id].data.content
+}
+
+/// Waits until `writer` serves the first slot. Asserts that it has all writes of `acknowledged`.
+fn assert_served_by(world: &mut World, writer: MachineId, acknowledged: Content) {
+    world.run_until(2 * TIMEOUT_MS, |world| world.writer(first_slot()).is_some_and(|id| id == writer));
+    assert_eq!(world.writes.missing(acknowledged, content(world, writer)).len(), 0);
+}
+
+fn stop(world: &mut World, id: MachineId) {
+    world.terminate(id);
+    world.run_until(TIMEOUT_MS, |world| world.machines[id].state.is_none());
+}
+
+#[test]
+fn a_restarted_primary_hands_over_all_writes_when_it_is_stopped() {
+    for seed in SEEDS {
+        let mut world = after_restart_of_primary(seed);
+        stop(&mut world, 0);
+        assert!(!is_replica(&world, 3));
+        let acknowledged = content(&world, 0);
+        assert_served_by(&mut world, 3, acknowledged);
+    }
+}
+
+#[test]
+fn a_manual_failover_after_a_restart_waits_for_a_long_full_sync() {
+    for seed in SEEDS {
+        let mut world = after_restart_of_primary(seed);
+        world.full_sync_ms = 8000..9000;
+        world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        world.run(7000);
+        assert!(world.accepts_writes(0), "clients can write during the full sync");
+        world.run_until(4000, |world| is_replica(world, 0));
+        let acknowledged = content(&world, 0);
+        assert_served_by(&mut world, 3, acknowledged);
+    }
+}
+
+#[test]
+fn a_restarted_primary_keeps_its_writes_after_a_second_kill() {
+    for seed in SEEDS {
+        let mut world = after_restart_of_primary(seed);
+        let acknowledged = content(&world, 0);
+        restart(&mut world, 0, 5000);
+        assert_served_by(&mut world, 0, acknowledged);
+    }
+}
+
+#[test]
+fn the_failover_is_fast_again_after_the_full_sync() {
+    let mut world = after_restart_of_primary(1);
+    world.run(6000);
+    world.kill(0);
+    world.run_until(800, |world| world.accepts_writes(3));
+}
+
+#[test]
+fn a_replica_that_gets_no_stream_waits_for_the_restart_of_its_primary() {
+    for (seed, dropped_ms) in SEEDS.zip([800, 1200, 2000, 3000, 6000]) {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.machines[3].drops_replication = true;
+        world.run(dropped_ms);
+        let acknowledged = content(&world, 0);
+        restart(&mut world, 0, 1000);
+        assert_served_by(&mut world, 0, acknowledged);
+    }
+}
+
+#[test]
+fn a_slow_replica_waits_for_the_restart_of_its_primary_but_can_take_a_handover() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.machines[3].lag_ms = 1000;
+    world.run(5000);
+    let acknowledged = content(&world, 0);
+    restart(&mut world, 0, 3000);
+    assert_served_by(&mut world, 0, acknowledged);
+    world.run(10_000);
+    stop(&mut world, 0);
+    let acknowledged = content(&world, 0);
+    assert_served_by(&mut world, 3, acknowledged);
+}
+
+/// No other node learns from the primary that its replica lags.
+#[test]
+fn a_replica_waits_for_a_primary_that_was_cut_off_before_it_was_killed() {
+    for seed in SEEDS {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.network.cut.extend((1..6).flat_map(|other| [(0, other), (other, 0)]));
+        world.run(3000);
+        let acknowledged = content(&world, 0);
+        world.kill(0);
+        world.repair_network();
+        // The other nodes notice the end of their connections.
+        world.reset_connections_to(0);
+        world.run(2000);
+        world.start(0);
+        assert_served_by(&mut world, 0, acknowledged);
+    }
+}
+
+#[test]
+fn a_primary_without_a_log_syncs_its_restarted_replica_before_it_stops() {
+    // The replica has not connected yet, waits for its full sync, or receives it.
+    for (seed, delay_ms) in SEEDS.zip([20, 300, 1000, 4000, 5400]) {
+        let mut world = small_cluster(seed, &Settings { has_log: false, ..settings(TIMEOUT_MS) });
+        world.run(5000);
+        restart(&mut world, 3, 50);
+        world.run(delay_ms);
+        stop(&mut world, 0);
+        let acknowledged = content(&world, 0);
+        assert_served_by(&mut world, 3, acknowledged);
+    }
+}
+
+#[test]
+fn a_primary_stops_at_once_if_its_replica_has_ended() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.kill(3);
+    world.run(100);
+    world.terminate(0);
+    world.run_until(600, |world| world.machines[0].state.is_none());
+}
+
+/// The machines 3 and 6 are the replicas. Machine 6 has a high offset from the time before the restart.
+#[test]
+fn a_high_offset_of_an_old_history_does_not_win_the_election() {
+    for seed in SEEDS {
+        let mut world = World::new(seed, 9, &settings(TIMEOUT_MS));
+        world.create_cluster(3, 2);
+        world.run(30_000);
+        world.network.cut.extend([(0, 6), (6, 0)]);
+        restart(&mut world, 0, 50);
+        world.run(10_000);
+        world.machines[0].is_paused = true;
+        let replicated = content(&world, 3);
+        assert!(world.machines[6].data.offset > world.machines[3].data.offset);
+        assert_served_by(&mut world, 3, replicated);
+    }
+}
+
+#[test]
+fn a_restarted_replica_replaces_a_lost_primary_only_with_validity_factor_0() {
+    for (replica_validity_factor, has_log, takes_over) in [(0, true, true), (10, true, false), (0, false, false)] {
+        let mut world = small_cluster(1, &Settings { replica_validity_factor, has_log, ..settings(2000) });
+        world.run(3000);
+        world.kill(3);
+        world.kill(0);
+        world.start(3);
+        world.run(1800);
+        assert!(is_replica(&world, 3), "the primary has the node timeout to return");
+        world.run(10_000);
+        assert_eq!(world.accepts_writes(3), takes_over, "{replica_validity_factor} {has_log}");
+    }
+}
+
+#[test]
+fn all_nodes_learn_at_once_that_a_replica_lacks_the_data_of_its_new_shard() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.run(10_000);
+    let (replica, primary) = (world.id_of(3), world.id_of(1));
+    let offer_count = |world: &World| {
+        let others = world.running().filter(|(id, _)| *id != 3);
+        others.filter(|(_, state)| state.node(state.find(&replica).unwrap()).offset > 0).count()
+    };
+    assert_eq!(offer_count(&world), 5);
+    world.administer(3, |state| state.replicate(&primary, false)).unwrap();
+    world.run(20);
+    assert_eq!(offer_count(&world), 0);
+    world.run_until(10_000, |world| world.machines[3].data.is_synced());
+    world.run_until(200, |world| offer_count(world) == 5);
+}

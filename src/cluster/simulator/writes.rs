@@ -1,0 +1,40 @@
+//! The writes that the simulated primaries have acknowledged. Each write has an id and refers to the previous write in
+//! the same data set. So the id of its last write describes a whole data set.
+
+/// Later writes have higher ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriteId(usize);
+
+/// The last write of a data set. `None` if the data set is empty.
+pub type Content = Option<WriteId>;
+
+struct Write {
+    previous: Content,
+    time_ms: u64,
+}
+
+#[derive(Default)]
+pub struct Writes(Vec<Write>);
+
+impl Writes {
+    /// Returns `content` with one more write.
+    pub fn add(&mut self, content: Content, time_ms: u64) -> Content {
+        self.0.push(Write { previous: content, time_ms });
+        Some(WriteId(self.0.len() - 1))
+    }
+
+    /// Returns the times of the writes that `source` has and `copy` lacks, the newest first.
+    pub fn missing(&self, mut source: Content, mut copy: Content) -> Vec<u64> {
+        let mut times_ms = Vec::new();
+        while let Some(WriteId(newest)) = source.max(copy).filter(|_| source != copy) {
+            let write = &self.0[newest];
+            if source > copy {
+                times_ms.push(write.time_ms);
+                source = write.previous;
+            } else {
+                copy = write.previous;
+            }
+        }
+        times_ms
+    }
+}

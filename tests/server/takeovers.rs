@@ -1,0 +1,116 @@
+//! A replica takes over early, or in a handover, only if it has the writes of its primary.
+
+use crate::support::{
+    Node, Reply, SILENT_TIMEOUT, Server, check, start_cluster, start_cluster_with, wait_until, wait_within,
+};
+
+fn wait_for_current_replicas(primary: &Node, count: usize) {
+    let field = format!("cluster_my_current_replicas:{count}\r\n");
+    wait_until("the primary announces its current replicas", || primary.run("CLUSTER INFO").text().contains(&field));
+}
+
+/// Kills the only primary of a cluster, starts it again and writes `value`. The full sync of its replica is delayed.
+fn restart_and_write(primary: &mut Node, value: &str) {
+    primary.server.kill();
+    primary.restart();
+    primary.server.client().wait_for(&format!("SET key {value}"), &Reply::ok());
+}
+
+#[test]
+fn a_restarted_primary_hands_over_all_writes() {
+    let mut nodes = start_cluster("cc", 1);
+    check(&mut nodes[0].server.client(), "SET key 0\nWAIT 1 0 => :1");
+    restart_and_write(&mut nodes[0], "1");
+    wait_until("the replica accepts the command", || nodes[1].run("CLUSTER FAILOVER") == Reply::ok());
+    wait_until("the replica has taken over", || nodes[1].is_primary() && !nodes[0].is_primary());
+    nodes[1].server.client().wait_for("GET key", &Reply::bulk("1"));
+
+    restart_and_write(&mut nodes[1], "2");
+    nodes[1].server.signal("TERM");
+    assert_eq!(nodes[1].server.wait_exit(), Some(0));
+    nodes[0].server.client().wait_for("GET key", &Reply::bulk("2"));
+    assert!(nodes[0].is_primary());
+}
+
+#[test]
+fn a_replica_without_the_last_writes_leaves_the_shard_to_its_restarted_primary() {
+    let mut nodes = start_cluster("cccc", 3);
+    wait_for_current_replicas(&nodes[0], 1);
+    check(&mut nodes[3].server.client(), "CONFIG SET masterauth wrong\nCLIENT KILL TYPE master => :1");
+    assert_eq!(nodes[0].run("SET bar 1"), Reply::ok());
+    wait_for_current_replicas(&nodes[0], 0);
+    nodes[0].server.kill();
+    // A current replica would take over in this time.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    nodes[0].restart();
+    nodes[0].server.client().wait_for("GET bar", &Reply::bulk("1"));
+    assert!(!nodes[3].is_primary());
+}
+
+#[test]
+fn a_primary_that_stops_first_sends_a_delayed_full_sync() {
+    // Without the log, only the replica can keep the data. It would get its full sync only after an hour.
+    let mut primary = Server::start_with(&["--appendonly", "no", "--repl-diskless-sync-delay", "3600"]);
+    let (mut client, replica) =
+        (primary.client(), Server::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()]));
+    assert_eq!(client.run("SET key value"), Reply::ok());
+    wait_until("the replica waits for its full sync", || client.info("replication", "connected_slaves") == "1");
+    primary.signal("TERM");
+    assert_eq!(primary.wait_exit(), Some(0));
+    assert_eq!(replica.client().run("GET key"), Reply::bulk("value"));
+}
+
+#[test]
+fn a_replication_user_needs_only_the_rights_that_redis_asks_for() {
+    let user = ["--user", "replica", "on", ">secret", "+psync", "+replconf", "+ping"];
+    let arguments = [&user[..], &["--masteruser", "replica", "--masterauth", "secret"]].concat();
+    let mut nodes = start_cluster_with("cc", 1, &arguments);
+    assert_eq!(nodes[0].run("SET key value"), Reply::ok());
+    nodes[0].server.signal("TERM");
+    assert_eq!(nodes[0].server.wait_exit(), Some(0));
+    nodes[1].server.client().wait_for("GET key", &Reply::bulk("value"));
+
+    // The old primary returns as a replica. Then another server takes the address of its primary.
+    nodes[0].restart();
+    wait_for_current_replicas(&nodes[1], 1);
+    nodes[1].server.kill();
+    let stranger = Server::start_with(&[&user[..], &["--repl-diskless-sync-delay", "0"]].concat());
+    assert_eq!(stranger.client().run(&format!("CONFIG SET port {}", nodes[1].server.port())), Reply::ok());
+    wait_until("the replica refuses", || nodes[0].server.log().contains("another server may have this address now"));
+    assert_eq!(nodes[0].run("DBSIZE"), Reply::Integer(1));
+}
+
+#[test]
+fn a_restarted_replica_replaces_a_lost_primary_if_the_validity_factor_is_0() {
+    let arguments = ["--cluster-replica-validity-factor", "0", "--cluster-node-timeout", "2000"];
+    let mut nodes = start_cluster_with("cccc", 3, &arguments);
+    check(&mut nodes[0].server.client(), "SET bar 1\nWAIT 1 0 => :1");
+    nodes[3].server.kill();
+    nodes[0].server.kill();
+    nodes[3].restart();
+    wait_within(SILENT_TIMEOUT, "the replica serves the key", || nodes[3].run("GET bar") == Reply::bulk("1"));
+}
+
+#[test]
+fn a_replica_without_the_data_of_its_shard_is_not_offered_to_readers() {
+    let nodes = start_cluster("ccc", 2);
+    check(&mut nodes[0].server.client(), "SET bar 1\nWAIT 1 0 => :1");
+    assert_eq!(nodes[1].run("SET foo 1"), Reply::ok());
+    let id = Reply::bulk(&nodes[2].id());
+    let offer_count = || {
+        let offers = |node: &&Node| {
+            let slots = node.run("CLUSTER SLOTS");
+            slots.items().iter().flat_map(|range| &range.items()[3..]).any(|replica| replica.items()[2] == id)
+        };
+        nodes.iter().filter(offers).count()
+    };
+    wait_until("all nodes offer the replica", || offer_count() == 3);
+    let mut reader = nodes[2].server.client();
+    check(&mut reader, &format!("CONFIG SET masterauth wrong\nREADONLY\nCLUSTER REPLICATE {}", nodes[1].id()));
+    wait_until("no node offers the replica", || offer_count() == 0);
+    let port = nodes[1].server.port().to_string();
+    wait_until("the replica follows its new primary", || reader.info("replication", "master_port") == port);
+    assert_eq!(reader.run("GET foo").error(), format!("MOVED 12182 {}", nodes[1].address()));
+    assert_eq!(reader.command(&["CONFIG", "SET", "masterauth", ""]), Reply::ok());
+    reader.wait_for("GET foo", &Reply::bulk("1"));
+}
