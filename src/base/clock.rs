@@ -1,7 +1,11 @@
 //! The only module that reads the time.
 //!
-//! It has two clocks: Unix time in milliseconds or microseconds, and a monotonic tick counter for durations. The tick
-//! counter is fast enough to be read for every command.
+//! | clock | use |
+//! |---|---|
+//! | [`unix_ms`], [`unix_us`] | times that users see or that are stored: expiry, records, LASTSAVE. It can jump |
+//! | [`steady_ms`] | deadlines, timeouts and leases. It never jumps back, and counts the time in suspend |
+//! | [`ticks`] | short durations and periods. It never jumps |
+//! | [`raw_ticks`] | statistics of each command. It is the fastest, but can jump, for example if a virtual machine moves |
 
 #![allow(unsafe_code)]
 
@@ -10,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 static TICKER: LazyLock<quanta::Clock> = LazyLock::new(quanta::Clock::new);
 
-/// A value of the monotonic tick counter. Only differences are meaningful.
+/// A value of the kernel's monotonic clock. Only differences are meaningful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticks(u64);
 
@@ -18,13 +22,30 @@ impl Ticks {
     /// Returns the nanoseconds from `earlier` to `self`, or zero if `earlier` is later.
     #[inline]
     pub fn nanos_since(self, earlier: Ticks) -> u64 {
-        TICKER.delta_as_nanos(earlier.0, self.0)
+        self.0.saturating_sub(earlier.0)
     }
 }
 
 #[inline]
 pub fn ticks() -> Ticks {
-    Ticks(TICKER.raw())
+    Ticks(kernel_ns(libc::CLOCK_MONOTONIC))
+}
+
+/// A value of the processor's counter. Nothing may wait for this counter.
+#[derive(Clone, Copy, Debug)]
+pub struct RawTicks(u64);
+
+impl RawTicks {
+    /// Returns the nanoseconds from `earlier` to `self`, or zero if the counter has jumped back.
+    #[inline]
+    pub fn nanos_since(self, earlier: RawTicks) -> u64 {
+        TICKER.delta_as_nanos(earlier.0, self.0)
+    }
+}
+
+#[inline]
+pub fn raw_ticks() -> RawTicks {
+    RawTicks(TICKER.raw())
 }
 
 /// Returns Unix time in microseconds.

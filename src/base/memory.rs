@@ -22,14 +22,15 @@ use tikv_jemalloc_ctl::{Access, AsName, arenas, epoch, stats, stats_print, versi
 
 use super::time_slice;
 
-/// Largest allocation that is rounded up to a size class. Larger allocations are rounded up to whole pages.
+/// Largest allocation that is rounded up to a size class.
 const SIZE_CLASS_MAX: usize = 16 << 10;
-const PAGE_BYTES: usize = 4096;
+/// Larger allocations are rounded up to a multiple of this size. It does not depend on the size of a memory page.
+const LARGE_STEP_BYTES: usize = 4096;
 
 /// Returns the bytes that the allocator uses for an allocation of `size` bytes.
 #[inline]
 pub fn size_class(size: usize) -> usize {
-    if size <= SIZE_CLASS_MAX { round_up_size(size) } else { size.next_multiple_of(PAGE_BYTES) }
+    if size <= SIZE_CLASS_MAX { round_up_size(size) } else { size.next_multiple_of(LARGE_STEP_BYTES) }
 }
 
 /// Rounds `size` up to the next size class. Classes of at most 128 bytes are multiples of 16. Above that, there are

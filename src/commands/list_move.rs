@@ -5,6 +5,7 @@
 
 use super::arguments::ArgumentReader;
 use super::list::{pop_event, push_event};
+use crate::base::clock;
 use crate::base::number::DecimalText;
 use crate::engine::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_seconds};
@@ -120,7 +121,7 @@ impl<'a> ListMove<'a> {
     }
 
     fn run_or_block(&self, cx: &mut Cx<'_>, args: &[&[u8]], timeout: &[u8]) -> CommandResult {
-        let deadline_ms = deadline_from_seconds(cx.keyspace.now_ms, timeout)?;
+        let deadline_ms = deadline_from_seconds(clock::steady_ms(), timeout)?;
         match self.source_element(cx)? {
             Some(element) => self.run(cx, args, &element),
             None if cx.denies_blocking() => {
@@ -213,7 +214,7 @@ pub fn brpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn pop_or_block(cx: &mut Cx<'_>, args: &[&[u8]], side: Side) -> CommandResult {
     let (keys, timeout) = (&args[1..args.len() - 1], args[args.len() - 1]);
-    let deadline_ms = deadline_from_seconds(cx.keyspace.now_ms, timeout)?;
+    let deadline_ms = deadline_from_seconds(clock::steady_ms(), timeout)?;
     match first_existing_list(cx, keys)? {
         Some(key) => pop_and_reply(cx, key, side, None),
         None => block_on_lists(cx, args, keys, deadline_ms),
@@ -276,7 +277,7 @@ pub fn lmpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]
 pub fn blmpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let pop = MultiPop::parse(args, 2)?;
-    let deadline_ms = deadline_from_seconds(cx.keyspace.now_ms, args[1])?;
+    let deadline_ms = deadline_from_seconds(clock::steady_ms(), args[1])?;
     match first_existing_list(cx, pop.keys)? {
         Some(key) => pop_and_reply(cx, key, pop.side, Some(pop.count)),
         None => block_on_lists(cx, args, pop.keys, deadline_ms),

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use super::arguments::ArgumentReader;
+use crate::base::clock;
 use crate::engine::persistence_state::{AlreadyRunning, JobKind};
 use crate::engine::session::BlockedOn;
 use crate::execution::blocking::deadline_from_ms;
@@ -67,7 +68,7 @@ pub fn waitaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let timeout = reader.next_bytes();
     reader.finish()?;
-    let deadline_ms = deadline_from_ms(cx.worker.now_ms, timeout)?;
+    let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
     if cx.engine().is_replica() {
         return Err(ReplyError::new(
             "ERR WAITAOF cannot be used with replica instances. Please also note that writes to replicas are just local \
@@ -90,7 +91,7 @@ pub fn wait_for_replicas(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let replicas = reader.next_i64();
     let timeout = reader.next_bytes();
     reader.finish()?;
-    let deadline_ms = deadline_from_ms(cx.worker.now_ms, timeout)?;
+    let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
     if cx.engine().is_replica() {
         return Err(ReplyError::new(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is \

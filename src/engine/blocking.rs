@@ -60,7 +60,7 @@ pub struct BlockedCall {
     pub value_type: ValueType,
     /// The command also runs again if one of its keys is deleted or gets another type.
     pub unblock_on_nokey: bool,
-    /// Unix time in milliseconds. `None` means no deadline.
+    /// A value of `clock::steady_ms`. `None` means no deadline.
     pub deadline_ms: Option<u64>,
     pub db: DbIndex,
     pub protocol: Protocol,

@@ -45,7 +45,7 @@ use crate::store::blocked_clients::ReadyKey;
 const TIMEOUT_OUT_OF_RANGE: ReplyError = ReplyError::new("ERR timeout is out of range");
 const NEGATIVE_TIMEOUT: ReplyError = ReplyError::new("ERR timeout is negative");
 
-/// Parses a timeout in seconds, which may have a fraction. Returns the deadline as Unix time in milliseconds. Returns
+/// Parses a timeout in seconds, which may have a fraction. Returns the deadline on the clock of `now_ms`. Returns
 /// `None` for a timeout of 0, which means no deadline.
 pub fn deadline_from_seconds(now_ms: u64, text: &[u8]) -> Result<Option<u64>, ReplyError> {
     let number = LongDouble::parse(text).ok_or(ReplyError::new("ERR timeout is not a float or out of range"))?;
@@ -80,7 +80,7 @@ pub struct BlockRequest<'a> {
     pub value_type: ValueType,
     /// The command also runs again if a key is deleted or its type changes.
     pub unblock_on_nokey: bool,
-    /// Unix time in milliseconds. `None` means no deadline.
+    /// A value of `clock::steady_ms`. `None` means no deadline.
     pub deadline_ms: Option<u64>,
 }
 
@@ -307,7 +307,7 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
     // The client may have closed its connection, and its worker may not know it yet. Such a client must not take any
     // data. The file descriptor stays open, because `on_disconnect` waits while the client is being served.
     if process::is_closed_by_peer(blocked.call.client.file_descriptor) {
-        return blocked.resume_waiting(cx.keyspace.now_ms);
+        return blocked.resume_waiting(clock::steady_ms());
     }
     let call = &blocked.call;
     let mut session = Session::trusted(call.client.clone());
@@ -342,7 +342,7 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
     };
     let reply = cx.reply.split_off(start);
     if cx.block_mode == BlockMode::RetryFailed {
-        blocked.resume_waiting(cx.keyspace.now_ms);
+        blocked.resume_waiting(clock::steady_ms());
     } else {
         if failed {
             cx.worker.stats.commands[cx.command.id.index()].failed_calls.add(1);

@@ -26,7 +26,7 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
 use super::statistics;
-use crate::base::clock::{self, Ticks};
+use crate::base::clock::{self, RawTicks};
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
@@ -189,7 +189,7 @@ impl<'e> BatchRunner<'e> {
             session.refresh_user(&self.engine.users);
         }
         self.engine.check_write_permission();
-        let (mut started, mut slice_ns) = (clock::ticks(), 0);
+        let (mut started, mut slice_ns) = (clock::raw_ticks(), 0);
         for (index, resolved) in resolved.iter().enumerate() {
             let args = batch.args(index);
             if args.is_empty() {
@@ -302,8 +302,8 @@ impl<'e> BatchRunner<'e> {
         args: &[&[u8]],
         out: &mut Vec<u8>,
         shared_guard: &mut Option<SharedGuard<'e>>,
-        started: Ticks,
-    ) -> Result<Ticks, DelayReason> {
+        started: RawTicks,
+    ) -> Result<RawTicks, DelayReason> {
         let mut before = out.len();
         let result = match resolved.with_args(args) {
             Err(unknown) => Err(NotRun::Rejected(unknown.error(args))),
@@ -326,7 +326,7 @@ impl<'e> BatchRunner<'e> {
             Err(NotRun::Delayed(reason)) => return Err(reason),
             Err(NotRun::Rejected(error)) => {
                 self.reject_request(session, &resolved.command, args, &error, out);
-                clock::ticks()
+                clock::raw_ticks()
             }
         };
         if session.is_asking
@@ -374,11 +374,11 @@ impl<'e> BatchRunner<'e> {
     }
 
     /// Queues a request for EXEC. Returns the current time.
-    fn enqueue(self, session: &mut Session, request: Request<'_>, out: &mut Vec<u8>) -> Result<Ticks, NotRun> {
+    fn enqueue(self, session: &mut Session, request: Request<'_>, out: &mut Vec<u8>) -> Result<RawTicks, NotRun> {
         self.check_redirect_unlocked(session, request).map_err(|error| self.delay_or_reject(session, error))?;
         session.enqueue(request.command.id.0, request.args);
         ReplyWriter::new(out, session.protocol).raw(b"+QUEUED\r\n");
-        Ok(clock::ticks())
+        Ok(clock::raw_ticks())
     }
 
     fn check_redirect_unlocked(self, session: &Session, request: Request<'_>) -> Result<(), ReplyError> {
@@ -443,8 +443,8 @@ impl<'e> BatchRunner<'e> {
         request: Request<'_>,
         out: &mut Vec<u8>,
         shared_guard: &mut Option<SharedGuard<'e>>,
-        started: Ticks,
-    ) -> Result<Ticks, NotRun> {
+        started: RawTicks,
+    ) -> Result<RawTicks, NotRun> {
         let Request { command, args, key_location } = request;
         let (mut exclusive_guard, mut unserved_keys) = (None, Vec::new());
         let busy = self.engine.scripting.busy.busy_flag();
@@ -535,7 +535,7 @@ impl<'e> BatchRunner<'e> {
             session.reserve_slots(&self.worker.engine).reserve_all_slots();
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }
-        let ended = clock::ticks();
+        let ended = clock::raw_ticks();
         statistics::record_call(self.worker, session, command, args, ended.nanos_since(started), failed);
         Ok(ended)
     }

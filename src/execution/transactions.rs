@@ -61,9 +61,9 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
             copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);
             continue;
         }
-        let started = clock::ticks();
+        let started = clock::raw_ticks();
         let failed = run_handler(cx, &args);
-        let took_ns = clock::ticks().nanos_since(started);
+        let took_ns = clock::raw_ticks().nanos_since(started);
         statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
     }
     cx.in_exec = false;

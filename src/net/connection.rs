@@ -144,7 +144,7 @@ impl Connection {
             self.handle.set_waker(cx.waker().clone());
             self.is_waker_set = true;
         }
-        let began = clock::ticks();
+        let began = clock::raw_ticks();
         for round in 1.. {
             if self.receive_messages(cx, shared) {
                 return Poll::Ready(ConnectionEnd::Closed);
@@ -189,7 +189,7 @@ impl Connection {
             let must_go_on = self.can_run_input() && shared.executor.worker.is_single();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
-                || clock::ticks().nanos_since(began) > CLIENT_TIME_SLICE_NS;
+                || clock::raw_ticks().nanos_since(began) > CLIENT_TIME_SLICE_NS;
             if is_over && !must_go_on {
                 break;
             }

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Reply, Server, wait_until};
+use crate::support::{Client, Reply, Server, Stopwatch, wait_until};
 
 /// Number of clients, enough for every worker to have some.
 const CLIENTS: usize = 6;
@@ -112,12 +112,12 @@ fn commands_that_need_many_slots_run_beside_long_commands() {
             ("EVAL \"return #redis.call('sort', KEYS[1], 'by', 'weight:*', 'limit', 0, 3)\" 1 list:2", 3),
             ("DEL key", 1),
         ] {
-            let began = Instant::now();
+            let mut began = Stopwatch::start(&server);
             assert_eq!(client.run(line), Reply::Integer(expected), "{line}");
             slowest = slowest.max((began.elapsed(), line));
         }
         for line in ["SWAPDB 0 1", "SWAPDB 0 1"] {
-            let began = Instant::now();
+            let mut began = Stopwatch::start(&server);
             assert_eq!(client.run(line), Reply::ok());
             slowest = slowest.max((began.elapsed(), line));
         }

@@ -3,9 +3,9 @@
 //! slots.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Reply, Server, encode_command};
+use crate::support::{Reply, Server, Stopwatch, encode_command};
 
 const KEYS: usize = 300_000;
 const BATCH: usize = 100;
@@ -32,7 +32,7 @@ fn longest_wait(command: &(dyn Fn(usize) -> Vec<String> + Sync), server: &Server
         let mut probe = server.client();
         let mut longest = Duration::ZERO;
         while !done.load(Ordering::Relaxed) {
-            let sent = Instant::now();
+            let mut sent = Stopwatch::start(server);
             // One key is in another slot, the other one in the changing slot.
             assert_eq!(probe.run("GET elsewhere"), Reply::bulk("v"));
             assert_eq!(probe.run("GET {huge}:probe"), Reply::bulk("v"));
@@ -105,7 +105,7 @@ fn flushing_many_keys_is_quick() {
     let mut client = server.client();
     client.run("DEBUG POPULATE 200000");
     assert_eq!(client.run("DBSIZE"), Reply::Integer(200_000));
-    let started = Instant::now();
+    let mut started = Stopwatch::start(&server);
     assert_eq!(client.run("FLUSHALL ASYNC"), Reply::ok());
     assert_eq!(client.run("DBSIZE"), Reply::Integer(0));
     assert!(started.elapsed() < Duration::from_secs(1), "FLUSHALL ASYNC took {:?}", started.elapsed());

@@ -3,6 +3,7 @@
 use super::effects::{ConsumerRef, GroupPosition, TimesChange};
 use super::parse;
 use super::write::{write_entries, write_entry, write_id};
+use crate::base::clock;
 use crate::engine::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_ms};
 use crate::execution::context::BlockMode;
@@ -69,7 +70,7 @@ impl<'a> XreadRequest<'a> {
                         let after = " command is not allowed with BLOCK option from scripts";
                         return Err(ReplyError::with_quoted_bytes("ERR ", args[0], after));
                     }
-                    let deadline_ms = deadline_from_ms(cx.keyspace.now_ms, timeout)?;
+                    let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
                     request.block_timeout = deadline_ms.map_or(BlockTimeout::Forever, BlockTimeout::Until);
                     rest
                 }

@@ -5,6 +5,7 @@
 //! members, because the members of a sorted set have a fixed order.
 
 use super::replies::limits;
+use crate::base::clock;
 use crate::base::number::DecimalText;
 use crate::commands::arguments::{ArgumentReader, parse_count};
 use crate::engine::notify;
@@ -209,7 +210,7 @@ fn pop_or_block(
     timeout: &[u8],
     shape: ReplyShape,
 ) -> CommandResult {
-    let deadline_ms = deadline_from_seconds(cx.keyspace.now_ms, timeout)?;
+    let deadline_ms = deadline_from_seconds(clock::steady_ms(), timeout)?;
     if let Some(key) = first_existing_zset(cx, request.keys)? {
         return pop_and_reply(cx, key, request.end, request.count, shape);
     }

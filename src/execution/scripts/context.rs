@@ -287,9 +287,9 @@ impl ScriptHost for ScriptContext<'_, '_> {
         cx.command = command;
         cx.keyspace.effect = Effect::default();
         cx.reply.protocol = self.protocol;
-        let started = clock::ticks();
+        let started = clock::raw_ticks();
         let failed = run_handler(cx, args);
-        let took_ns = clock::ticks().nanos_since(started);
+        let took_ns = clock::raw_ticks().nanos_since(started);
         statistics::record_call(cx.worker, cx.session, command, args, took_ns, failed);
         cx.reply.protocol = self.client_protocol;
         on_reply(cx.reply.bytes_after(start));

@@ -10,6 +10,7 @@ use tokio::time::Sleep;
 
 use super::delay::RequestDelay;
 use super::{Connection, ConnectionEnd};
+use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::engine::Worker;
 use crate::engine::blocking::UnblockReason;
@@ -39,7 +40,7 @@ impl Connection {
         }
         let Some(waiting) = &mut self.session.blocked_on else { return false };
         shared.executor.worker.refresh();
-        let worker = &shared.executor.worker;
+        let (worker, now_ms) = (&shared.executor.worker, clock::steady_ms());
         let mut text = Vec::new();
         let mut reply = ReplyWriter::new(&mut text, self.session.protocol);
         let unblock_reason = self.handle.wait_state.unblock_reason();
@@ -61,8 +62,8 @@ impl Connection {
                 replicas.wake_on_next_ack(&self.handle);
                 let found = replicas.count_with_offset(offset);
                 let over = unblock_reason.is_some() || found >= replica_count;
-                if !over && deadline_ms.is_none_or(|deadline_ms| worker.now_ms < deadline_ms) {
-                    wake_at(&mut self.wait_timer, cx, deadline_ms, worker.now_ms);
+                if !over && deadline_ms.is_none_or(|deadline_ms| now_ms < deadline_ms) {
+                    wake_at(&mut self.wait_timer, cx, deadline_ms, now_ms);
                     return true;
                 }
                 reply.integer(found as i64);
@@ -71,7 +72,7 @@ impl Connection {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 match wait.poll(&worker.engine) {
                     Poll::Pending => {
-                        wake_at(&mut self.wait_timer, cx, Some(worker.now_ms + SlotChangeWait::POLL_MS), worker.now_ms);
+                        wake_at(&mut self.wait_timer, cx, Some(now_ms + SlotChangeWait::POLL_MS), now_ms);
                         return true;
                     }
                     Poll::Ready(Ok(())) => reply.ok(),
@@ -93,13 +94,12 @@ impl Connection {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 let found = worker.engine.replication.replicas.count_with_durable_offset(offset);
                 let durable = worker.effect_sink().is_some_and(|sink| sink.is_durable(ticket));
-                let over =
-                    unblock_reason.is_some() || deadline_ms.is_some_and(|deadline_ms| deadline_ms <= worker.now_ms);
+                let over = unblock_reason.is_some() || deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms);
                 if !over && (is_local && !durable || found < replica_count) {
                     if let Some(sink) = worker.effect_sink().filter(|_| is_local && !durable) {
                         sink.wake_when_durable(ticket, cx.waker());
                     }
-                    wake_at(&mut self.wait_timer, cx, deadline_ms, worker.now_ms);
+                    wake_at(&mut self.wait_timer, cx, deadline_ms, now_ms);
                     return true;
                 }
                 reply.array(2);
@@ -107,8 +107,8 @@ impl Connection {
                 reply.integer(found as i64);
             }
             BlockedOn::Keys(ref blocked_client) => {
-                let Some(reason) = blocked_client.poll(worker.now_ms, &worker.engine) else {
-                    wake_at(&mut self.wait_timer, cx, blocked_client.call.deadline_ms, worker.now_ms);
+                let Some(reason) = blocked_client.poll(now_ms, &worker.engine) else {
+                    wake_at(&mut self.wait_timer, cx, blocked_client.call.deadline_ms, now_ms);
                     return true;
                 };
                 is_role_changed |= reason == UnblockReason::RoleChanged;
@@ -207,7 +207,7 @@ fn reply_unblock_error(worker: &Worker, command: u16, text: &'static str, reply:
     reply.error(&error);
 }
 
-/// Wakes the task at `deadline_ms`, a Unix time in milliseconds. `None` means no deadline.
+/// Wakes the task at `deadline_ms`, a value of the same clock as `now_ms`. `None` means no deadline.
 pub(super) fn wake_at(
     timer: &mut Option<Pin<Box<Sleep>>>,
     cx: &mut Context<'_>,
@@ -218,7 +218,7 @@ pub(super) fn wake_at(
     let remaining = Duration::from_millis(deadline_ms.saturating_sub(now_ms));
     let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(remaining)));
     if timer.as_mut().poll(cx).is_ready() {
-        // The clock of the timer can be slightly ahead of the system clock.
+        // The clock of the timer can be slightly ahead of that clock.
         timer.as_mut().reset(tokio::time::Instant::now() + remaining.max(TIMER_STEP));
         cx.waker().wake_by_ref();
     }
