@@ -136,7 +136,7 @@ pub struct CheckpointOutcome {
     /// Problems that affect only one slot. Normally, the new records of that slot stay in the journal. If only
     /// compaction failed, they were appended to the slot log without compaction.
     pub problems: Vec<SlotProblem>,
-    /// Time of the oldest base that waits. A checkpoint with a later `keep_from_ms` can compact its slot.
+    /// Time of the oldest base that waits. The next checkpoint with a later `keep_from_ms` compacts its slot.
     pub waiting_base_ms: Option<u64>,
 }
 
@@ -294,7 +294,7 @@ impl Checkpointer {
             let checkpointed = batch.base_version().slot_log(slot).last_sequence;
             let moved = PendingRecords::find(&index, slot, checkpointed).map_err(Into::into).and_then(|pending| {
                 let (pending, batch, outcome, pacer) = (&pending, &mut batch, &mut outcome, &mut *pacer);
-                self.checkpoint_slot(&mut SlotJob { slot, pending, options, source, batch, outcome, pacer })
+                self.checkpoint_slot(&mut SlotJob { slot, pending, options, batch, outcome, pacer })
             });
             match moved {
                 Ok(()) => {}

@@ -94,7 +94,7 @@ struct ServiceState {
     /// End and duration of the last checkpoint that compacted all slot logs.
     compacted_ms: u64,
     compaction_took_ms: u64,
-    /// Time of the oldest base of a large slot that waits until its history may be dropped.
+    /// Time of the oldest base of a large slot that waits for another checkpoint.
     waiting_base_ms: Option<u64>,
     /// True if a save waits for the running checkpoint.
     is_save_waiting: bool,

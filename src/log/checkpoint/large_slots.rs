@@ -4,16 +4,17 @@
 //! from the live data set: its keys as they are at one sequence number. The new log is this base, followed by the
 //! records with higher numbers.
 //!
-//! - The base can contain changes that are newer than the sealed segments. Then the journal is synced first, so that
-//!   the other records of their transactions are durable, too.
-//! - The base replaces all history up to now. If history must be kept, the base waits in extents that no manifest
-//!   names. A later checkpoint uses it, when this history is old enough. A restart discards it.
+//! A base may have to wait, in extents that no manifest names. A later checkpoint then uses it, and a restart discards
+//! it. There are two reasons:
+//! - The base has changes that are newer than the sealed segments. The logs of other slots lack the other parts of
+//!   their transactions, and a snapshot from these logs would show that.
+//! - The base replaces all history up to its time, and some of this history must be kept.
 
 use std::io;
 
 use super::{
-    CheckpointOptions, CheckpointOutcome, CheckpointSlotError, Checkpointer, JournalSource, PUBLISH_BYTES_MIN, Pacer,
-    PendingRecords, SlotProblem,
+    CheckpointOptions, CheckpointOutcome, CheckpointSlotError, Checkpointer, PUBLISH_BYTES_MIN, Pacer, PendingRecords,
+    SlotProblem,
 };
 use crate::base::key_slot::SlotId;
 use crate::log::journal_health::is_disk_full;
@@ -56,7 +57,6 @@ pub(super) struct SlotJob<'j, 't> {
     pub slot: SlotId,
     pub pending: &'j PendingRecords<'j>,
     pub options: &'j CheckpointOptions<'j>,
-    pub source: &'j dyn JournalSource,
     pub batch: &'j mut SlotLogBatch<'t>,
     pub outcome: &'j mut CheckpointOutcome,
     pub pacer: &'j mut dyn Pacer,
@@ -91,7 +91,13 @@ impl Checkpointer {
             }
             None => self.write_base(job)?,
         };
-        if base.moment.time_ms >= job.options.keep_from_ms {
+        let is_ahead = base.moment.sequence > job.pending.last_sequence;
+        if is_ahead && job.options.segments.is_empty() {
+            // The disk is too full for a rotation, so the base must not keep its space.
+            job.batch.abandon(base.log);
+            return Ok(false);
+        }
+        if is_ahead || base.moment.time_ms >= job.options.keep_from_ms {
             job.batch.suspend(&base.log);
             self.waiting_bases.insert(job.slot, base);
             return Ok(false);
@@ -102,8 +108,7 @@ impl Checkpointer {
             Err(error) => return Err(job.fail(log, error)),
         };
         let (bytes, records) = (log.bytes(), log.records());
-        let last_sequence = moment.sequence.max(job.pending.last_sequence);
-        let committed = job.batch.commit(log, last_sequence, moment.time_ms.max(dropped_until_ms));
+        let committed = job.batch.commit(log, job.pending.last_sequence, moment.time_ms.max(dropped_until_ms));
         committed.map_err(|error| job.write_error(error, bytes))?;
         let (old, pending_records) = (job.batch.base_version().slot_log(job.slot), job.pending.positions.len() as u64);
         job.outcome.records += pending_records;
@@ -136,9 +141,6 @@ impl Checkpointer {
         log: &mut GrowingLog,
         sequence: u64,
     ) -> Result<u64, CheckpointSlotError> {
-        if sequence > job.pending.last_sequence {
-            job.source.sync().map_err(CheckpointSlotError::Io)?;
-        }
         let version = job.batch.base_version().clone();
         if version.slot_log(job.slot).last_sequence > sequence {
             version.visit_log(job.slot, &mut self.read_buffer, |stored| {
