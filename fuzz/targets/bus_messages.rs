@@ -2,11 +2,13 @@
 //!
 //! For every message:
 //! - Nothing panics.
+//! - A published message with the light header is written with the length that it was read with.
 //! - A sender that is not part of the cluster changes nothing in nodes.conf.
 //! - nodes.conf can be read again, and then has the same nodes. So no name or address can add a line to it.
 #![no_main]
 
 use cairn::cluster::node::flag;
+use cairn::cluster::published::Published;
 use cairn::cluster::short_heartbeat::ShortHeartbeats;
 use cairn::cluster::step::PeerAddress;
 use cairn::cluster::wire::{HEADER_BYTES, PREFIX_BYTES, SHORT_SIGNATURE};
@@ -36,6 +38,11 @@ fn complete_message(input: &[u8], sender: &[u8]) -> Vec<u8> {
 }
 
 fuzz_target!(|data: &[u8]| {
+    for published in Published::read_all_light(&[b"RCmb", data].concat()) {
+        let mut bytes = Vec::new();
+        published.write_light(&mut bytes);
+        assert_eq!((Published::read_light(&bytes), bytes.len()), (Some(published), published.light_len()));
+    }
     let mut state = ClusterState::from_config_text(NODES, Settings::default(), 1).expect("a valid file");
     let mut heartbeats = ShortHeartbeats::default();
     let link = LinkId { number: 1, is_inbound: true };

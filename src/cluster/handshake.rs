@@ -7,10 +7,14 @@
 //!                                     <---- PING -----  connects in the other direction
 //!                                     ----- PONG ---->  gets its real id
 //! ```
+//! Either handshake can fail alone. So each side repeats the MEET until the other side has sent a second message on its
+//! own connection, which no node does during a handshake. Afterwards, a node that was reset is never added again.
+//!
 //! Nodes tell each other about further nodes by gossip, so one MEET is enough for a new node.
 
+use super::heartbeat::HANDSHAKE_MS_MIN;
 use super::message::{Extensions, Header, HeartbeatKind};
-use super::node::{Node, NodeAddress, NodeKey, flag};
+use super::node::{Introduction, Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
@@ -25,8 +29,11 @@ impl ClusterState {
     pub(super) fn find_sender(&mut self, link: LinkId, id: &NodeId) -> Option<NodeKey> {
         // The id is different if another node now has the address.
         let is_sender = |key: &&NodeKey| !self.node(**key).has(flag::HANDSHAKE) && self.node(**key).id == *id;
-        if let Some(key) = self.links.get(&link).filter(is_sender) {
-            return Some(*key);
+        if let Some(key) = self.links.get(&link).filter(is_sender).copied() {
+            if link.is_inbound && self.node(key).introduction != Introduction::Complete {
+                self.complete_introduction(key);
+            }
+            return Some(key);
         }
         let key = self.find(id).filter(|key| *key != self.myself)?;
         if link.is_inbound {
@@ -40,6 +47,39 @@ impl ClusterState {
             self.links.insert(link, key);
         }
         Some(key)
+    }
+
+    /// Returns the time limit of a handshake.
+    pub(super) fn handshake_ms(&self) -> u64 {
+        self.settings.node_timeout_ms.max(HANDSHAKE_MS_MIN)
+    }
+
+    /// Meets the nodes again whose own handshake has failed. Redis and Valkey expect a MEET on a new connection.
+    pub(super) fn repeat_meets(&mut self) {
+        let now_ms = self.environment.now_ms;
+        let is_due = |node: &Node| {
+            matches!(node.introduction, Introduction::Unconfirmed { deadline_ms } if deadline_ms <= now_ms)
+                && node.inbound_link.is_none()
+        };
+        for key in self.keys_of(is_due) {
+            self.node_mut(key).introduction = Introduction::Repeating;
+            self.close_link(key);
+        }
+    }
+
+    /// Records that a node has answered a handshake or a repeated MEET.
+    fn await_introduction(&mut self, key: NodeKey) {
+        let deadline_ms = self.environment.now_ms + self.handshake_ms();
+        self.node_mut(key).introduction = Introduction::Unconfirmed { deadline_ms };
+    }
+
+    /// Records that a node knows this node, and gives it the same proof: two messages on the connection of this node.
+    fn complete_introduction(&mut self, key: NodeKey) {
+        let node = self.node_mut(key);
+        node.introduction = Introduction::Complete;
+        if let Some(link) = node.link.filter(|_| node.is_connected) {
+            (0..2).for_each(|_| self.send_heartbeat(link, HeartbeatKind::Ping));
+        }
     }
 
     /// Starts a handshake with the node at this address, if there is none yet.
@@ -100,9 +140,11 @@ impl ClusterState {
             }
             self.rename_node(key, header.sender);
             let node = self.node_mut(key);
-            node.set(flag::HANDSHAKE, false);
+            node.set(flag::HANDSHAKE | flag::MEET, false);
             node.set(header.node_flags & (flag::PRIMARY | flag::REPLICA), true);
             tracing::info!("The node {} has joined.", header.sender);
+            self.await_introduction(key);
+            self.send_heartbeat(link, HeartbeatKind::Ping);
         } else if node.id != header.sender {
             // Another node now has this address. Example: the process has started again with an empty directory.
             let now_ms = self.environment.now_ms;
@@ -121,6 +163,9 @@ impl ClusterState {
         } else if node.has(flag::NO_ADDRESS) || node.address.ip.is_empty() {
             // The node was found by its hostname.
             self.set_address(key, announced_address(header, peer));
+        }
+        if self.node(key).introduction == Introduction::Repeating {
+            self.await_introduction(key);
         }
         Some(key)
     }

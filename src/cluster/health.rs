@@ -12,6 +12,7 @@
 //! This needs all nodes to count the same primaries. A node that has missed a failover still counts the old primary.
 
 use super::failure::{VOTE_MS, has_ended};
+use super::heartbeat::TICK_MS;
 use super::message::HeartbeatKind;
 use super::node::{Node, NodeKey, flag};
 use super::state::{Changes, ClusterState};
@@ -23,7 +24,7 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 /// If a primary reaches the majority again, it waits for this time before it accepts writes. The time is the node
 /// timeout, limited to this range.
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
-/// After this node announces its slots, requests wait at most this long for the answers of a majority.
+/// Requests wait at most this long for the answers of a majority that permit writes.
 const CONFIRMATION_MS: u64 = 1000;
 /// Safety margin for clock drift: the permission to write is shorter than the node timeout by 1/40. This is enough if
 /// the local clock is 1 % too slow and the other clocks are 1 % too fast.
@@ -88,8 +89,15 @@ impl ClusterState {
     }
 
     /// Returns true if this node has just announced its slots. It will probably get the permission to write very soon.
-    pub fn is_confirming_ownership(&self) -> bool {
+    pub(super) fn is_confirming_ownership(&self) -> bool {
         self.is_ok && self.environment.now_ms < self.claimed_ms + CONFIRMATION_MS
+    }
+
+    /// Returns true if this node refuses no request because the cluster is down. Requests may have to wait a moment for
+    /// the permission to write. This is `cluster_state` in CLUSTER INFO.
+    pub fn serves_clients(&self, now_ms: u64) -> bool {
+        let expects_permission = now_ms < self.claimed_ms.max(self.unrivaled_until_ms) + CONFIRMATION_MS;
+        self.is_ok && (expects_permission || now_ms < self.write_permission_until_ms())
     }
 
     /// Returns true if `primary` may still have a permission to write, based on a pong from this node. Pongs from
@@ -152,23 +160,30 @@ impl ClusterState {
         *oldest_needed_ms + timeout_ms - timeout_ms / CLOCK_DRIFT_PART
     }
 
+    /// Returns true if new answers of a majority are no longer enough to continue with writes. They are enough for a
+    /// moment if only the voters have changed, or if this node has no replica.
+    fn has_waited_for_permission(&self) -> bool {
+        let extra_ms = if self.is_alone_in_shard() { CONFIRMATION_MS } else { 0 };
+        self.environment.now_ms >= self.unrivaled_until_ms + extra_ms
+    }
+
     /// Pings some primaries before the permission to write ends. The normal pings are not enough: they skip nodes that
     /// are alive according to gossip.
     pub(super) fn renew_write_permission(&mut self) {
-        // A primary without slots needs the answers as soon as it gets its first slot.
-        if self.myself().is_replica() {
-            return;
-        }
-        let (now_ms, until_ms) = (self.environment.now_ms, self.confirmed_until_ms());
-        if until_ms > now_ms + self.settings.node_timeout_ms / 2 {
-            return;
-        }
-        if until_ms > 0 && until_ms <= now_ms && self.is_ok && self.has_slots_or_imports() {
+        let (now_ms, timeout_ms) = (self.environment.now_ms, self.settings.node_timeout_ms);
+        let permitted_until_ms = self.write_permission_until_ms();
+        if permitted_until_ms > now_ms {
+            self.unrivaled_until_ms = permitted_until_ms.min(now_ms + timeout_ms.min(CONFIRMATION_MS));
+        } else if permitted_until_ms > 0 && self.is_ok && self.has_waited_for_permission() {
             // Another node may have taken over the slots. `minority_ms` starts a delay in which this node can learn of
             // that.
             self.minority_ms = now_ms;
             self.is_ok = false;
             self.changes.add(Changes::visible());
+        }
+        // A primary without slots needs the answers as soon as it gets its first slot.
+        if self.myself().is_replica() || self.confirmed_until_ms() > now_ms + timeout_ms / 2 + TICK_MS {
+            return;
         }
         // Skip voters with a recent answer. Otherwise a node without a majority would ping them at each tick.
         let recent_ms = self.claimed_ms.max(now_ms.saturating_sub(self.settings.node_timeout_ms / 4));

@@ -8,7 +8,7 @@
 //! ```
 
 use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind};
-use super::node::{Node, NodeKey, flag};
+use super::node::{Introduction, Node, NodeKey, flag};
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PeerAddress};
 use crate::base::key_slot::SlotId;
@@ -18,6 +18,7 @@ pub(super) const HANDSHAKE_MS_MIN: u64 = 1000;
 /// Number of random nodes that are drawn each second. The node that was silent for longest gets a ping.
 const PING_CANDIDATES: usize = 5;
 const TICKS_PER_SECOND: u64 = 10;
+pub(super) const TICK_MS: u64 = 1000 / TICKS_PER_SECOND;
 
 impl ClusterState {
     pub(super) fn tick(&mut self) {
@@ -27,6 +28,7 @@ impl ClusterState {
         }
         self.forget_expired();
         self.update_announcement();
+        self.repeat_meets();
         self.connect_nodes();
         if self.tick_count.is_multiple_of(TICKS_PER_SECOND) {
             self.ping_silent_node();
@@ -43,7 +45,7 @@ impl ClusterState {
     /// Connects to all nodes that have no connection. Removes nodes whose handshake takes too long.
     fn connect_nodes(&mut self) {
         let now_ms = self.environment.now_ms;
-        let handshake_ms = self.settings.node_timeout_ms.max(HANDSHAKE_MS_MIN);
+        let handshake_ms = self.handshake_ms();
         for key in self.keys_of(|node| node.link.is_none() || node.has(flag::HANDSHAKE)) {
             let node = self.node(key);
             if node.has(flag::HANDSHAKE) && now_ms.saturating_sub(node.created_ms) > handshake_ms {
@@ -81,8 +83,8 @@ impl ClusterState {
             node.refused_since_ms = None;
         }
         node.unanswered_pings.clear();
-        let kind = if node.has(flag::MEET) { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
-        node.set(flag::MEET, false);
+        let is_meet = node.has(flag::MEET) || node.introduction == Introduction::Repeating;
+        let kind = if is_meet { HeartbeatKind::Meet } else { HeartbeatKind::Ping };
         self.send_heartbeat(link, kind);
     }
 
@@ -322,6 +324,10 @@ impl ClusterState {
         let is_known = self.node(sender).is_replica() && (primary.is_none() || self.node(sender).primary == primary);
         if !is_known {
             self.set_replica(sender, primary);
+            // A new replica must learn of a move at once, or it would report the moved keys as missing.
+            if primary == Some(self.myself) && !self.migrating_to.is_empty() {
+                self.ping_replicas();
+            }
         }
     }
 

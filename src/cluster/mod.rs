@@ -28,6 +28,7 @@ pub mod node_id;
 pub mod nodes_file;
 mod open_slots;
 pub mod position;
+pub mod published;
 mod replica_migration;
 pub mod settings;
 mod shards;

@@ -22,7 +22,7 @@ pub mod flag {
     pub const HANDSHAKE: u16 = 32;
     /// The address of the node is not known.
     pub const NO_ADDRESS: u16 = 64;
-    /// The first message to the node must be a MEET.
+    /// Each connection to the node must begin with a MEET, until the node answers.
     pub const MEET: u16 = 128;
     /// If this primary loses its last replica, a replica of another primary may move to it.
     pub const MIGRATE_TO: u16 = 256;
@@ -30,8 +30,8 @@ pub mod flag {
     pub const NO_FAILOVER: u16 = 512;
     /// The node understands extensions.
     pub const EXTENSIONS: u16 = 1024;
-    /// The node accepts a short header for published messages. Only Valkey sets this flag. Cairn never does, so it
-    /// always gets the full header.
+    /// The node accepts a short header for published messages. Cairn sets this flag only in messages to Valkey, so a
+    /// node with this flag is Valkey.
     pub const SHORT_HEADER: u16 = 2048;
 }
 
@@ -47,6 +47,18 @@ pub struct NodeAddress {
     /// Second port for clients, or 0. Cairn announces `cluster-announce-tls-port` here.
     pub other_port: u16,
     pub bus_port: u16,
+}
+
+/// Says if a node that has answered a handshake also knows this node. Its own handshake can fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Introduction {
+    Complete,
+    /// If the node has no connection to this node at this time, it gets another MEET.
+    Unconfirmed {
+        deadline_ms: u64,
+    },
+    /// The next connection begins with a MEET.
+    Repeating,
 }
 
 /// Report of a primary that it cannot reach a node.
@@ -76,6 +88,7 @@ pub struct Node {
     pub slots: Arc<SlotSet>,
     pub slot_count: usize,
     pub created_ms: u64,
+    pub introduction: Introduction,
     /// Time of the ping that was not answered yet, or 0.
     pub ping_sent_ms: u64,
     pub pong_received_ms: u64,
@@ -132,6 +145,7 @@ impl Node {
             slots: Arc::default(),
             slot_count: 0,
             created_ms: now_ms,
+            introduction: Introduction::Complete,
             ping_sent_ms: 0,
             pong_received_ms: 0,
             data_received_ms: 0,

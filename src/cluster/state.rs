@@ -110,6 +110,9 @@ pub struct ClusterState {
     pub(super) started_ms: u64,
     /// Time when this node last announced its slots to all nodes. Answers to earlier pings do not permit writes.
     pub(super) claimed_ms: u64,
+    /// Time before which no replica can replace this node, according to the last permission to write. It stays valid
+    /// when new voters, which have not answered yet, end that permission.
+    pub(super) unrivaled_until_ms: u64,
     /// Time when this node last could not reach a majority.
     pub(super) minority_ms: u64,
     /// Time when a replica of this node last replaced it, or 0.
@@ -171,6 +174,7 @@ impl ClusterState {
             gossip_cursor: NodeKey(0),
             started_ms: 0,
             claimed_ms: 0,
+            unrivaled_until_ms: 0,
             minority_ms: 0,
             replaced_ms: 0,
             promoted_sibling: None,

@@ -204,18 +204,6 @@ impl ClusterState {
         }
     }
 
-    /// Returns true if a known node of the cluster is at the other end of a connection.
-    pub fn knows_link(&self, link: LinkId) -> bool {
-        self.links.get(&link).is_some_and(|key| !self.node(*key).has(flag::HANDSHAKE))
-    }
-
-    /// Sends a published message to all nodes, or to the nodes of this shard.
-    pub fn publish(&mut self, channel: &[u8], message: &[u8], is_sharded: bool) {
-        let body = Body::Publish { channel: channel.to_vec(), message: message.to_vec(), is_sharded };
-        let my_shard = self.my_primary().unwrap_or(self.myself);
-        self.broadcast(body, |key, node| !is_sharded || key == my_shard || node.primary == Some(my_shard));
-    }
-
     /// Queues a message for one connection.
     pub(super) fn send(&mut self, link: LinkId, body: Body) {
         self.send_to_links(vec![link], body);

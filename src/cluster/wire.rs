@@ -16,7 +16,7 @@
 //! 2128  id[40] of its primary, or zeros                     48  ip[46]
 //! 2168  ip[46], zeros if it is not announced                94  u16  client port
 //! 2214  u16  number of extensions                           96  u16  bus port
-//! 2216  "cairn" if the sender is Cairn, or zeros
+//! 2216  "cairnL" if the sender is Cairn ("cairn" without light headers), or zeros
 //! 2246  u16  other client port                              98  u16  flags
 //! 2248  u16  bus port                                      100  u16  other client port
 //! 2250  u16  flags of the sender
@@ -32,6 +32,7 @@ use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Messa
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
+use super::published::LIGHT_BYTES_MIN;
 use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
@@ -42,13 +43,16 @@ pub const PREFIX_BYTES: usize = 8;
 /// Longer messages are refused. Published messages are limited by the size of a request.
 pub const MESSAGE_BYTES_MAX: usize = 1 << 30;
 
-const SIGNATURE: &[u8; 4] = b"RCmb";
+pub(super) const SIGNATURE: &[u8; 4] = b"RCmb";
 /// Begins a message of the module `short_heartbeat`.
 pub const SHORT_SIGNATURE: &[u8; 4] = b"RCsh";
-const VERSION: u16 = 1;
+pub(super) const VERSION: u16 = 1;
 /// Redis and Valkey ignore these bytes of the header.
 const UNUSED_BYTES: usize = 30;
 const CAIRN_MARK: &[u8; 5] = b"cairn";
+/// The mark of a Cairn node that accepts the light header of the module `published`.
+const CAIRN_LIGHT_MARK: &[u8; 6] = b"cairnL";
+const MARK_OFFSET: usize = 2216;
 const GOSSIP_BYTES: usize = 104;
 const IP_BYTES: usize = 46;
 const UPDATE_BYTES: usize = 8 + NodeId::BYTES + SlotSet::BYTES;
@@ -88,7 +92,7 @@ pub enum InvalidMessage {
 /// Returns the length of the message that begins with these bytes.
 pub fn message_len(prefix: &[u8; PREFIX_BYTES]) -> Result<usize, InvalidMessage> {
     let length = u32::from_be_bytes([prefix[4], prefix[5], prefix[6], prefix[7]]) as usize;
-    let minimum = if prefix.starts_with(SHORT_SIGNATURE) { PREFIX_BYTES } else { HEADER_BYTES };
+    let minimum = if prefix.starts_with(SHORT_SIGNATURE) { PREFIX_BYTES } else { LIGHT_BYTES_MIN };
     let is_valid = (prefix.starts_with(SIGNATURE) || prefix.starts_with(SHORT_SIGNATURE))
         && (minimum..=MESSAGE_BYTES_MAX).contains(&length);
     is_valid.then_some(length).ok_or(InvalidMessage::CloseLink)
@@ -97,6 +101,11 @@ pub fn message_len(prefix: &[u8; PREFIX_BYTES]) -> Result<usize, InvalidMessage>
 /// Returns the type of a message, which may be invalid.
 pub fn type_number(bytes: &[u8]) -> u16 {
     bytes.get(12..14).map_or(u16::MAX, |number| u16::from_be_bytes([number[0], number[1]]))
+}
+
+/// Returns true if a message with a full header comes from a Cairn node that accepts light headers.
+pub fn cairn_takes_light_header(bytes: &[u8]) -> bool {
+    bytes.get(MARK_OFFSET..).is_some_and(|rest| rest.starts_with(CAIRN_LIGHT_MARK))
 }
 
 /// Returns true for a ping, pong or meet.
@@ -127,7 +136,7 @@ pub fn encode(message: &Message) -> Vec<u8> {
     out.extend_from_slice(header.primary.as_ref().map_or(&[0; NodeId::BYTES][..], |id| id.as_bytes()));
     put_padded(&mut out, header.address.ip.as_bytes(), IP_BYTES);
     put_u16(&mut out, extension_count as u16);
-    put_padded(&mut out, if header.is_cairn { CAIRN_MARK } else { b"" }, UNUSED_BYTES);
+    put_padded(&mut out, if header.is_cairn { CAIRN_LIGHT_MARK } else { b"" }, UNUSED_BYTES);
     put_u16(&mut out, header.address.other_port);
     put_u16(&mut out, header.address.bus_port);
     put_u16(&mut out, header.node_flags);
@@ -297,8 +306,11 @@ fn text_until_zero(bytes: &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-/// Decodes a message. `bytes` must have the length that [`message_len`] returned.
+/// Decodes a message with a full header. `bytes` must have the length that [`message_len`] returned.
 pub fn decode(bytes: &[u8]) -> Result<Message, InvalidMessage> {
+    if bytes.len() < HEADER_BYTES {
+        return Err(InvalidMessage::CloseLink);
+    }
     decode_fields(bytes).ok_or(InvalidMessage::Ignore)
 }
 
@@ -497,6 +509,7 @@ mod tests {
         assert_eq!((bytes[23], bytes[31], bytes[34], bytes[80], bytes[2127]), (7, 5, 1, 2, 0x80));
         assert_eq!((&bytes[2168..2177], u16_at(2246), u16_at(2248)), (&b"10.0.0.1\0"[..], 7001, 17_000));
         assert_eq!((u16_at(2250), bytes[2252], bytes[2253]), (0x102, 1, 4));
+        assert!(cairn_takes_light_header(&bytes));
     }
 
     #[test]

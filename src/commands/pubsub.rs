@@ -1,6 +1,7 @@
 //! Handlers of the publish and subscribe commands.
 
 use super::command::write_help;
+use crate::cluster::published::Published;
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::session::ReplyMode;
 use crate::execution::context::{CommandResult, Cx};
@@ -106,7 +107,10 @@ pub fn sunsubscribe(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// Sends a published message to other servers: to the nodes of the cluster, or to the replicas.
 fn propagate_message(cx: &mut Cx<'_>, args: &[&[u8]], is_sharded: bool) {
     if cx.engine().cluster.is_enabled() {
-        cx.engine().publish_to_cluster(args[1], args[2], is_sharded);
+        cx.session.has_published = true;
+        if !cx.denies_blocking() || cx.engine().wait_for_bus(cx.config()) {
+            cx.engine().publish_to_cluster(cx.config(), &Published { channel: args[1], message: args[2], is_sharded });
+        }
     } else {
         cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
     }

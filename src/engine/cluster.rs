@@ -23,6 +23,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 
 use super::background_events::BackgroundEvents;
+use super::bus_outbox::{BusOutbox, Wake};
 use super::feeds::Propagator;
 use super::notify;
 use super::persistence_state::restriction;
@@ -51,6 +52,9 @@ const NODE_TIMEOUT_MS_MIN: u64 = 200;
 /// Carries out the actions of the cluster state.
 pub trait ClusterDriver: Send + Sync {
     fn run(&self, actions: Vec<Action>);
+
+    /// Tells the bus that the outbox has published messages.
+    fn wake(&self, wake: Wake);
 }
 
 #[derive(Default)]
@@ -75,6 +79,7 @@ pub struct Cluster {
     pub unsent_bytes: Mutex<BTreeMap<LinkId, usize>>,
     /// Number of connections that were closed because of `cluster-link-sendbuf-limit`.
     pub links_over_limit: SharedCounter,
+    pub outbox: BusOutbox,
 }
 
 impl Cluster {
@@ -109,6 +114,12 @@ impl Cluster {
             let _guard = self.driver_lock.lock();
             let actions = std::mem::take(&mut *self.actions.lock());
             driver.run(actions);
+        }
+    }
+
+    pub(super) fn wake_bus(&self, wake: Wake) {
+        if let Some(driver) = self.driver.get() {
+            driver.wake(wake);
         }
     }
 
@@ -240,9 +251,10 @@ impl Engine {
         Some(result)
     }
 
-    /// Sends a published message to all other nodes. If `is_sharded` is true, sends it only to the nodes of this shard.
-    pub fn publish_to_cluster(&self, channel: &[u8], message: &[u8], is_sharded: bool) {
-        self.administer_cluster(|state| state.publish(channel, message, is_sharded));
+    /// Returns true if a script is busy and a replica can take over. This node serves no clients then, so the bus must
+    /// be silent.
+    pub fn must_silence_bus(&self) -> bool {
+        self.scripting.busy.is_busy() && self.cluster.read(|state| state.has_candidate()) == Some(true)
     }
 
     /// Stops writes if this node's time-limited permission to write has expired, for example while the process was

@@ -3,6 +3,7 @@
 
 pub mod background_events;
 pub mod blocking;
+pub mod bus_outbox;
 pub mod client_memory;
 pub mod clients;
 pub mod cluster;

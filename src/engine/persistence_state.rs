@@ -32,8 +32,10 @@ pub mod restriction {
     pub const SLOTS_RESERVED: u32 = 1 << 8;
     /// This node may not serve keys, because too few nodes of the cluster work.
     pub const CLUSTER_DOWN: u32 = 1 << 9;
+    /// The cluster bus is behind with published messages, so publishers are delayed.
+    pub const BUS_FULL: u32 = 1 << 5;
     /// The restrictions that delay a request. All other restrictions reject the request.
-    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED;
+    pub const DELAYS_REQUESTS: u32 = THROTTLE_WRITES | SLOTS_RESERVED | BUS_FULL;
 }
 
 /// Minimum number of bytes that a checkpoint must free on a full disk. If a checkpoint would free less, it is not

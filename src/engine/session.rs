@@ -160,6 +160,8 @@ pub struct Session {
     pub slot_reservation: Option<Box<SlotReservation>>,
     /// True if commands wait for locks without a time limit. Used for commands that cannot be retried later.
     pub waits_for_locks: bool,
+    /// True if the client has ever published a message in a cluster.
+    pub has_published: bool,
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
 }
@@ -206,6 +208,7 @@ impl Session {
             throttled: false,
             slot_reservation: None,
             waits_for_locks: false,
+            has_published: false,
             redacted: Vec::new(),
         }
     }

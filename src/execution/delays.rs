@@ -4,11 +4,13 @@
 use std::sync::atomic::Ordering;
 
 use super::dispatch::{BatchRunner, NotRun};
+use super::redirect;
 use super::registry::{self, Command, CommandId};
 use super::request::Request;
 use super::required_slots::RequiredSlots;
 use super::scripts;
 use super::spec::{MAY_REPLICATE, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use crate::base::clock;
 use crate::engine::pause::PauseKind;
 use crate::engine::persistence_state::restriction;
 use crate::engine::{Session, Worker, lock_timeout};
@@ -19,7 +21,7 @@ use crate::resp::ReplyError;
 pub enum DelayReason {
     /// CLIENT PAUSE, until this Unix time in milliseconds or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
-    /// Checkpoints are behind, and the request writes.
+    /// Checkpoints are behind and the request writes, or the cluster bus is behind and the request publishes.
     Throttle { delay_ms: u64 },
     /// The request needs a key that is migrating to another server. It waits until the migration with this generation
     /// ends.
@@ -35,6 +37,8 @@ pub enum DelayReason {
 
 /// A long command holds a needed slot. The client tries again a little later.
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
+/// Time after which a publisher checks again if the cluster bus has room.
+const BUS_RETRY_MS: u64 = 2;
 
 impl BatchRunner<'_> {
     /// Returns why the request must wait, or `None` if it can proceed. Called before the admission checks.
@@ -67,7 +71,7 @@ impl BatchRunner<'_> {
         }
     }
 
-    /// Returns a delay if checkpoints are behind, or if the slots are reserved for other clients.
+    /// Returns a delay if checkpoints or the cluster bus are behind, or if the slots are reserved for other clients.
     #[cold]
     fn delay_by_restriction(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
         if !request.has_valid_arity() || request.is_for_queue(session) {
@@ -81,6 +85,9 @@ impl BatchRunner<'_> {
             && let Some(delay_ms) = self.throttle_delay_ms(session, request)
         {
             return Some(DelayReason::Throttle { delay_ms });
+        }
+        if restrictions & restriction::BUS_FULL != 0 && may_publish(session, request.command) {
+            return Some(DelayReason::Throttle { delay_ms: BUS_RETRY_MS });
         }
         // While a script is busy, clients do not queue for slots, because they get a BUSY error.
         if restrictions & restriction::SLOTS_RESERVED == 0
@@ -127,8 +134,8 @@ impl BatchRunner<'_> {
             "BUSY" => session.relay_buffer.is_some(),
             "LOADING" => self.may_wait_for_load(session),
             "READONLY" => self.engine.is_becoming_primary(),
-            "CLUSTERDOWN" if !session.waits_for_locks => {
-                self.engine.cluster.read(|state| state.is_confirming_ownership()) == Some(true)
+            "CLUSTERDOWN" if !session.waits_for_locks && redirect::is_down(error) => {
+                self.engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(true)
             }
             _ => false,
         }
@@ -156,4 +163,10 @@ fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
         return scripts::may_write(worker, command, args);
     }
     command.has(WRITE | MAY_REPLICATE)
+}
+
+/// Returns true if a call probably publishes a message. For scripts and transactions, only the past of the client tells.
+fn may_publish(session: &Session, command: &Command) -> bool {
+    let is_publish = matches!(command.full_name.as_str(), "publish" | "spublish");
+    !session.must_obey() && (is_publish || session.has_published && command.has(RUNS_QUEUE | RUNS_SCRIPT))
 }

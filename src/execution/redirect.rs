@@ -35,6 +35,11 @@ pub fn is_redirect(error: &ReplyError) -> bool {
     matches!(error.code(), "MOVED" | "ASK" | "CROSSSLOT" | "TRYAGAIN" | "CLUSTERDOWN")
 }
 
+/// Returns true if the error says that the whole cluster is down, not only a slot.
+pub fn is_down(error: &ReplyError) -> bool {
+    [DOWN, DOWN_FOR_WRITES].contains(error)
+}
+
 /// Returns the address under which clients find a node.
 pub fn endpoint<'n>(config: &Config, ip: &'n str, hostname: &'n str) -> &'n str {
     match config.cluster_preferred_endpoint_type {

@@ -47,7 +47,7 @@ fn keys_of_all_databases_move() {
 }
 
 #[test]
-fn a_replica_redirects_readers_of_moved_keys() {
+fn a_replica_of_cairn_or_valkey_redirects_readers_of_moved_keys() {
     for kinds in ["ccc", "vcc"] {
         let nodes = start_cluster_with(kinds, 2, &["--repl-diskless-sync-delay", "0"]);
         let (source, target, mut reader) = (&nodes[0], &nodes[1], nodes[2].server.client());

@@ -3,6 +3,7 @@
 
 mod bitmaps;
 mod cluster;
+mod cluster_bus;
 mod cluster_commands;
 mod cluster_directives;
 mod cluster_redis_cli;

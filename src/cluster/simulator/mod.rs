@@ -17,10 +17,11 @@
 //! | `data` | restarts and replication, with lag, full syncs and partial syncs |
 //! | `stop` | SIGTERM |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `scenarios`, `takeovers`, `slot_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `slot_moves`, `single_node`, `large_clusters` | the tests |
 
 mod checks;
 mod data;
+mod joining;
 mod large_clusters;
 mod network;
 mod operator;

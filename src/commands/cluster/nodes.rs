@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::{error, parse_id, read, require_cluster};
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::message::TYPE_NAMES;
 use crate::cluster::node::Node;
@@ -108,7 +109,7 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         let mut field = |name: &str, value: &dyn std::fmt::Display| {
             let _ = write!(text, "{name}:{value}\r\n");
         };
-        field("cluster_state", &if state.is_ok() { "ok" } else { "fail" });
+        field("cluster_state", &if state.serves_clients(clock::steady_ms()) { "ok" } else { "fail" });
         field("cluster_slots_assigned", &assigned);
         field("cluster_slots_ok", &(assigned - failed - suspected));
         field("cluster_slots_pfail", &suspected);
@@ -126,6 +127,7 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             field(&format!("cluster_stats_messages_{direction}"), &counts.iter().sum::<u64>());
         }
         field("total_cluster_links_buffer_limit_exceeded", &links_over_limit);
+        field("total_cluster_published_messages_dropped", &cx.engine().cluster.outbox.dropped.get());
         text
     })?;
     cx.reply.verbatim("txt", text);

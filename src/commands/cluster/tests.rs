@@ -1,6 +1,7 @@
 //! Tests of the CLUSTER commands, and of the commands that select databases, on a node that owns all slots.
 
 use crate::cluster::{Action, ClusterState, Environment, Input, Settings};
+use crate::engine::bus_outbox::Wake;
 use crate::engine::cluster::ClusterDriver;
 use crate::execution::testing::TestServer;
 
@@ -13,6 +14,8 @@ const NODES: &str = "\
 struct NoConnections;
 
 impl ClusterDriver for NoConnections {
+    fn wake(&self, _: Wake) {}
+
     fn run(&self, _: Vec<Action>) {}
 }
 

@@ -4,13 +4,17 @@ use std::io;
 use std::sync::{Arc, mpsc as blocking};
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::connections::LinkTask;
+use super::reader::deliver_to_clients;
 use super::role::{self, RoleTask};
 use crate::cluster::message::Body;
+use crate::cluster::published::Published;
 use crate::cluster::{Action, ClusterState};
 use crate::engine::Engine;
+use crate::engine::bus_outbox::Wake;
 use crate::engine::cluster::ClusterDriver;
 use crate::engine::mailbox::PendingWakes;
 use crate::persistence::cluster_config::ClusterConfigFile;
@@ -46,6 +50,16 @@ impl BusDriver {
 }
 
 impl ClusterDriver for BusDriver {
+    fn wake(&self, wake: Wake) {
+        let links = self.links.clone();
+        let send = move || drop(links.send(LinkTask::SendPublished));
+        match (wake, Handle::try_current()) {
+            // The worker runs this task after its connections that are ready. So they share one system call.
+            (Wake::AfterRequests, Ok(worker)) => drop(worker.spawn(async move { send() })),
+            (Wake::AfterRequests, Err(_)) | (Wake::Now, _) => send(),
+        }
+    }
+
     fn run(&self, actions: Vec<Action>) {
         let mut is_saved = true;
         for action in actions {
@@ -65,11 +79,8 @@ impl ClusterDriver for BusDriver {
                     continue;
                 }
                 Action::Deliver { channel, message, is_sharded } => {
-                    let mut wakes = PendingWakes::default();
-                    match is_sharded {
-                        true => self.engine.pubsub.publish_to_shard(&channel, &message, &mut wakes),
-                        false => self.engine.pubsub.publish(&channel, &message, &mut wakes),
-                    };
+                    let published = Published { channel: &channel, message: &message, is_sharded };
+                    deliver_to_clients(&self.engine, &published, &mut PendingWakes::default());
                     continue;
                 }
                 Action::ReplicaAnswered => {

@@ -1,8 +1,12 @@
 //! The connections of the cluster bus. All of them run on the thread "cluster-bus". Each connection has a task that
 //! reads and a task that writes.
+//!
+//! All queues are bounded. If a working node is slow, publishers wait. If a node is stalled or suspected, the published
+//! messages that do not fit into its queue are dropped. This is logged and counted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
@@ -10,41 +14,52 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use socket2::SockRef;
+use tokio::io::AsyncWriteExt;
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::timeout;
 
+use super::link_state::LinkState;
+use super::reader::Reader;
+use super::send_queue::WRITE_BYTES;
 use crate::base::open_files;
 use crate::cluster::message::Message;
 use crate::cluster::node::NodeAddress;
-use crate::cluster::short_heartbeat::ShortHeartbeats;
+use crate::cluster::published::Receiver;
 use crate::cluster::step::PeerAddress;
-use crate::cluster::wire::{self, HEADER_BYTES, InvalidMessage, PREFIX_BYTES};
-use crate::cluster::{Input, LinkId};
+use crate::cluster::{Input, LinkId, wire};
 use crate::engine::Engine;
+use crate::engine::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
 use crate::net::socket::connect_from;
 
 /// Timeout of a connection attempt: half of the node timeout, limited to this range.
 const CONNECT_MS: std::ops::RangeInclusive<u64> = 250..=5000;
-/// Longest message from a node that is not part of the cluster.
-const STRANGER_BYTES_MAX: usize = 1 << 20;
+/// A connection is closed if more heartbeats and other control messages wait for it.
+const CONTROL_BYTES_MAX: usize = 4 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Requests of other threads to the thread "cluster-bus".
 #[derive(Debug)]
 pub enum LinkTask {
-    Connect { link: LinkId, address: NodeAddress, hostname: String },
+    Connect {
+        link: LinkId,
+        address: NodeAddress,
+        hostname: String,
+    },
     Disconnect(LinkId),
-    Send { links: Vec<LinkId>, message: Arc<Message> },
+    Send {
+        links: Vec<LinkId>,
+        message: Arc<Message>,
+    },
+    /// The outbox has published messages.
+    SendPublished,
 }
 
 struct Link {
-    output: mpsc::UnboundedSender<Arc<Vec<u8>>>,
+    state: Rc<RefCell<LinkState>>,
     tasks: [AbortHandle; 2],
-    heartbeats: ShortHeartbeats,
 }
 
 impl Drop for Link {
@@ -61,11 +76,19 @@ pub struct Links {
     /// The tasks that are opening connections.
     connecting: Rc<RefCell<HashMap<LinkId, AbortHandle>>>,
     accepted_count: Rc<Cell<u64>>,
+    /// The last message of the cluster state. Published messages with a full header repeat its header.
+    latest: Rc<RefCell<Option<Arc<Message>>>>,
 }
 
 impl Links {
     pub fn new(engine: Arc<Engine>) -> Links {
-        Links { engine, open: Rc::default(), connecting: Rc::default(), accepted_count: Rc::default() }
+        Links {
+            engine,
+            open: Rc::default(),
+            connecting: Rc::default(),
+            accepted_count: Rc::default(),
+            latest: Rc::default(),
+        }
     }
 
     pub fn run(&self, task: LinkTask) {
@@ -81,33 +104,96 @@ impl Links {
                 }
             }
             LinkTask::Send { links, message } => {
-                let message = Arc::new(wire::encode(&message));
-                links.into_iter().for_each(|link| self.send(link, &message));
+                let bytes = Arc::new(wire::encode(&message));
+                links.into_iter().for_each(|link| self.queue(link, |state| state.push_control(&message, &bytes)));
+                self.latest.replace(Some(message));
             }
+            LinkTask::SendPublished => self.send_published(),
         }
     }
 
-    fn send(&self, id: LinkId, message: &Arc<Vec<u8>>) {
-        let limit = self.engine.config.load().cluster_link_sendbuf_limit as usize;
-        let is_full = {
-            let (mut open, mut unsent_bytes) = (self.open.borrow_mut(), self.engine.cluster.unsent_bytes.lock());
-            let Some((link, unsent)) = open.get_mut(&id).zip(unsent_bytes.get_mut(&id)) else { return };
-            let bytes = link.heartbeats.shorten(message);
-            *unsent += bytes.len();
-            // Ignore errors: if the connection is closed, the task that reads reports this.
-            let _ = link.output.send(bytes);
-            limit > 0 && *unsent > limit
-        };
-        if is_full {
-            tracing::warn!("A connection of the cluster bus is closed, because cluster-link-sendbuf-limit is reached.");
-            self.engine.cluster.links_over_limit.add(1);
-            self.close(id, false);
+    /// Finds stalled connections, and sends the messages of a worker that is too busy to wake this thread.
+    pub fn tick(&self) {
+        self.open.borrow().values().for_each(|link| link.state.borrow_mut().queue.tick());
+        self.send_published();
+    }
+
+    /// Moves the batches of the outbox into the queues of their receivers.
+    fn send_published(&self) {
+        let batches: Vec<Rc<Batch>> = self.engine.take_published().into_iter().map(Rc::new).collect();
+        // While publishers wait, the receivers must stay up to date, because one of them may become suspected.
+        if !batches.is_empty() || self.engine.is_bus_full() {
+            let mut sent = [0, 0];
+            for receiver in self.engine.cluster.read(|state| state.receivers()).unwrap_or_default() {
+                self.send_batches(receiver, &batches, &mut sent);
+            }
+            self.engine.cluster.read(|state| {
+                state.count_published(false, sent[0]);
+                state.count_published(true, sent[1]);
+            });
         }
+        self.report_backlog();
+    }
+
+    /// Queues the batches that are for one node. Adds their messages to `sent`, whose index is `is_sharded`.
+    fn send_batches(&self, receiver: Receiver, batches: &[Rc<Batch>], sent: &mut [u64; 2]) {
+        let batches = batches.iter().filter(|batch| receiver.is_in_my_shard || !batch.is_sharded);
+        let mut dropped: u64 = batches.clone().map(|batch| batch.count).sum();
+        // With this directive, a long queue closes its connection instead.
+        let may_drop = self.engine.config.load().cluster_link_sendbuf_limit == 0;
+        let push = |state: &mut LinkState| {
+            state.set_receiver(receiver);
+            for batch in batches {
+                if !may_drop || state.is_working() || state.queue.bytes() <= BACKLOG_BYTES_MAX {
+                    sent[usize::from(batch.is_sharded)] += batch.count;
+                    dropped -= batch.count;
+                    state.push_batch(batch.clone());
+                } else if !std::mem::replace(&mut state.is_dropping, true) {
+                    tracing::warn!(
+                        "The node {} does not read the cluster bus. It misses published messages.",
+                        receiver.id
+                    );
+                }
+            }
+        };
+        if let Some(link) = receiver.link {
+            self.queue(link, push);
+        }
+        self.engine.cluster.outbox.dropped.add(dropped);
+    }
+
+    /// Tells the publishers how long the longest queue of a working node is.
+    fn report_backlog(&self) {
+        let open = self.open.borrow();
+        let working = open.values().map(|link| link.state.borrow()).filter(|state| state.is_working());
+        self.engine.set_bus_backlog(working.map(|state| state.queue.bytes()).max().unwrap_or(0));
+    }
+
+    /// Lets `push` add messages to the queue of an open connection. Closes the connection if the queue is too long.
+    fn queue(&self, id: LinkId, push: impl FnOnce(&mut LinkState)) {
+        let Some(state) = self.open.borrow().get(&id).map(|link| link.state.clone()) else { return };
+        push(&mut state.borrow_mut());
+        let (bytes, control_bytes) = (state.borrow().queue.bytes(), state.borrow().queue.control_bytes());
+        self.engine.cluster.unsent_bytes.lock().insert(id, bytes);
+        let limit = self.engine.config.load().cluster_link_sendbuf_limit as usize;
+        let reason = match limit {
+            1.. if bytes > limit => "cluster-link-sendbuf-limit is reached",
+            _ if control_bytes > CONTROL_BYTES_MAX => "its peer does not read the heartbeats",
+            _ => return,
+        };
+        tracing::warn!("A connection of the cluster bus is closed, because {reason}.");
+        self.engine.cluster.links_over_limit.add(1);
+        self.close(id, false);
     }
 
     fn remove(&self, id: LinkId) {
-        self.open.borrow_mut().remove(&id);
+        let link = self.open.borrow_mut().remove(&id);
         self.engine.cluster.unsent_bytes.lock().remove(&id);
+        let dropped = link.map_or(0, |link| link.state.borrow().queue.published_count());
+        if dropped > 0 {
+            tracing::warn!("A connection of the cluster bus has ended with {dropped} unsent published messages.");
+            self.engine.cluster.outbox.dropped.add(dropped);
+        }
     }
 
     /// Closes a connection and reports this to the cluster state.
@@ -171,70 +257,44 @@ impl Links {
             address.map_or(String::new(), |address| address.ip().to_canonical().to_string())
         };
         let peer = PeerAddress { remote_ip: text(stream.peer_addr()), local_ip: text(stream.local_addr()) };
-        // Ignore errors: the connection also works without this option.
+        // Ignore errors: the connection also works without these options. With the second one, the kernel queues only a
+        // few unsent bytes, so heartbeats can pass a backlog of published messages.
         let _ = stream.set_nodelay(true);
-        let (reader, writer) = stream.into_split();
-        let (output, queue) = mpsc::unbounded_channel();
-        let reading = spawn_local(self.clone().read(id, reader, peer)).abort_handle();
-        let writing = spawn_local(self.clone().write(id, writer, queue)).abort_handle();
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(2 * WRITE_BYTES as u32);
+        let (input, output) = stream.into_split();
+        let state = Rc::<RefCell<LinkState>>::default();
+        let reader = Reader { engine: self.engine.clone(), id, state: state.clone(), peer, sender: None };
+        let links = self.clone();
+        let reading = spawn_local(async move {
+            // An error ends the connection in the same way as its peer does.
+            let _ = reader.run(input).await;
+            links.close(id, false);
+        });
+        let writing = spawn_local(self.clone().write(id, output, state.clone()));
         self.engine.cluster.unsent_bytes.lock().insert(id, 0);
-        self.open.borrow_mut().insert(id, Link { output, tasks: [reading, writing], heartbeats: Default::default() });
-    }
-
-    async fn read(self, id: LinkId, reader: OwnedReadHalf, peer: PeerAddress) {
-        let mut reader = tokio::io::BufReader::with_capacity(2 * HEADER_BYTES, reader);
-        let mut buffer = Vec::new();
-        while let Ok(message) = self.read_message(id, &mut reader, &mut buffer).await {
-            if let Some(message) = message {
-                self.engine.step_cluster(Input::Received { link: id, message: Box::new(message), peer: peer.clone() });
-            }
-        }
-        self.close(id, false);
-    }
-
-    /// Reads the next message. Returns `None` for a message that must be ignored.
-    async fn read_message(
-        &self,
-        id: LinkId,
-        reader: &mut tokio::io::BufReader<OwnedReadHalf>,
-        buffer: &mut Vec<u8>,
-    ) -> io::Result<Option<Message>> {
-        let mut prefix = [0; PREFIX_BYTES];
-        reader.read_exact(&mut prefix).await?;
-        let invalid = |_: InvalidMessage| io::Error::from(io::ErrorKind::InvalidData);
-        let length = wire::message_len(&prefix).map_err(invalid)?;
-        if length > STRANGER_BYTES_MAX && self.engine.cluster.read(|state| state.knows_link(id)) != Some(true) {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        buffer.clear();
-        buffer.shrink_to(STRANGER_BYTES_MAX);
-        buffer.extend_from_slice(&prefix);
-        // The buffer grows only with the bytes that arrive. So a message with a wrong length does not waste memory.
-        let rest = (length - PREFIX_BYTES) as u64;
-        if reader.take(rest).read_to_end(buffer).await? as u64 != rest {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-        let mut open = self.open.borrow_mut();
-        let heartbeats = &mut open.get_mut(&id).ok_or(io::ErrorKind::NotConnected)?.heartbeats;
-        match heartbeats.decode(buffer) {
-            Ok(message) => Ok(Some(message)),
-            Err(InvalidMessage::CloseLink) => Err(io::ErrorKind::InvalidData.into()),
-            Err(InvalidMessage::Ignore) => {
-                self.engine.cluster.read(|state| state.count_received(wire::type_number(buffer)));
-                Ok(None)
-            }
-        }
+        self.open.borrow_mut().insert(id, Link { state, tasks: [reading.abort_handle(), writing.abort_handle()] });
     }
 
     /// Writes the messages of one connection. After an error, the task that reads notices that the connection is
     /// closed.
-    async fn write(self, id: LinkId, mut writer: OwnedWriteHalf, mut queue: mpsc::UnboundedReceiver<Arc<Vec<u8>>>) {
-        while let Some(bytes) = queue.recv().await {
-            if writer.write_all(&bytes).await.is_err() {
-                break;
+    async fn write(self, id: LinkId, mut socket: OwnedWriteHalf, state: Rc<RefCell<LinkState>>) -> io::Result<()> {
+        loop {
+            let output = poll_fn(|cx| {
+                state.borrow_mut().poll_output(cx, self.latest.borrow().as_ref().map(|latest| &latest.header))
+            });
+            let output = output.await;
+            for mut rest in output.parts() {
+                while !rest.is_empty() {
+                    let count = socket.write(rest).await?;
+                    rest = &rest[count..];
+                    state.borrow_mut().queue.on_written(count);
+                }
             }
             if let Some(unsent) = self.engine.cluster.unsent_bytes.lock().get_mut(&id) {
-                *unsent -= bytes.len();
+                *unsent = state.borrow().queue.bytes();
+            }
+            if self.engine.is_bus_full() {
+                self.report_backlog();
             }
         }
     }

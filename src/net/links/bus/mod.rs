@@ -7,12 +7,17 @@
 //! actions:  nodes.conf            written at once, before the messages that follow
 //!           messages              sent by the thread "cluster-bus"
 //!           new role, new owners  applied by the thread "cluster-role", because this waits for running commands
+//!
+//! PUBLISH --> `engine/bus_outbox.rs` --> `send_queue` --> another node: `reader` --> its subscribers
 //! ```
 
 mod actions;
 mod connections;
 mod hand_over;
+mod link_state;
+mod reader;
 mod role;
+mod send_queue;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -130,20 +135,23 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
     }
-    let has_replica = || engine.cluster.read(|state| state.has_candidate()) == Some(true);
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                // A node with a busy script serves no clients. It must be silent, so that a replica can replace it.
-                while engine.scripting.busy.is_busy() && has_replica() {
+                while engine.must_silence_bus() {
                     std::thread::sleep(TICK);
                 }
                 engine.report_acknowledgements();
                 engine.step_cluster(Input::Tick);
+                links.tick();
             }
-            Some(task) = tasks.recv() => links.run(task),
+            Some(task) = tasks.recv() => {
+                links.run(task);
+                // Take all waiting tasks. Otherwise the readers could add tasks faster than this loop takes them.
+                (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
+            }
         }
     }
 }
