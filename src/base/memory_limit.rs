@@ -21,9 +21,8 @@ pub fn memory_limit_bytes() -> u64 {
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
 }
 
-/// Returns a limit of mapped memory, minus the mappings that hold no data of the heap, such as stacks, files, and
-/// the ranges that the allocator keeps for one thread after their data was freed. The line `field` of `status` has the size
-/// of all mappings that count for the limit.
+/// Returns the size that the heap can reach under a limit of mapped memory. Stacks, files and the ranges that the
+/// allocator keeps after their data was freed count for this limit, too. The line `field` of `status` has their total.
 fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a live, writable rlimit.
@@ -32,7 +31,8 @@ fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64
     }
     let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse().ok());
     let mapped_bytes = kilobytes.unwrap_or(0_u64) << 10;
-    Some(limit.rlim_cur.saturating_sub(mapped_bytes.saturating_sub(memory::used_bytes())))
+    // The allocator maps up to twice as much as it hands out, because it rounds sizes up and grows in large steps.
+    Some(memory::used_bytes() + limit.rlim_cur.saturating_sub(mapped_bytes) / 2)
 }
 
 /// Returns the smallest memory limit of the control groups in `cgroups` and their parents. `cgroups` and `mounts` have
