@@ -1,0 +1,157 @@
+//! Scripts and functions on several workers. They must behave as on a server with one thread.
+
+use std::collections::HashSet;
+
+use crate::support::{Client, Reply, Server, wait_until};
+
+const WORKERS: usize = 4;
+
+/// Starts a server, and returns it with enough clients for every worker to have some.
+fn start() -> (Server, Vec<Client>) {
+    let server = Server::start_with(&["--io-threads", &WORKERS.to_string()]);
+    let clients = (0..2 * WORKERS).map(|_| server.client()).collect();
+    (server, clients)
+}
+
+fn eval(client: &mut Client, script: &str) -> Reply {
+    client.command(&["EVAL", script, "0"])
+}
+
+/// Each call writes its declared key, and then the key of another client. So the calls need each other's slots.
+#[test]
+fn scripts_that_need_each_others_keys_run_completely() {
+    const ROUNDS: i64 = 30;
+    const BODY: &str = "redis.call('decr', keys[1]) for _ = 1, 20000 do end return redis.call('incr', args[1])";
+    let script = format!("local keys, args = KEYS, ARGV {BODY}");
+    let library = format!("#!lua name=jobs\nredis.register_function('move', function(keys, args) {BODY} end)");
+    let (_server, mut clients) = start();
+    for _ in 0..ROUNDS {
+        // The first call of the new code uses only its declared key.
+        clients[0].run("SCRIPT FLUSH");
+        assert_eq!(clients[0].command(&["FUNCTION", "LOAD", "REPLACE", &library]).text(), "jobs");
+        clients[0].command(&["EVAL", &script, "1", "own", "own"]).integer();
+        clients[0].run("FCALL move 1 own own").integer();
+        std::thread::scope(|scope| {
+            for (number, client) in clients.iter_mut().enumerate() {
+                let (from, to, script) = (format!("key:{}", number % 2), format!("key:{}", 1 - number % 2), &script);
+                scope.spawn(move || {
+                    let (is_function, in_transaction) = (number & 2 != 0, number & 4 != 0);
+                    let call = if is_function { ["FCALL", "move"] } else { ["EVAL", script] };
+                    let call = [call[0], call[1], "1", &from, &to];
+                    if in_transaction {
+                        client.run("MULTI");
+                        client.command(&call);
+                        client.run("EXEC").items()[0].integer();
+                    } else {
+                        client.command(&call).integer();
+                    }
+                });
+            }
+        });
+        assert_eq!(clients[0].run("MGET key:0 key:1").items(), [Reply::bulk("0"), Reply::bulk("0")]);
+    }
+}
+
+/// The transaction replaces a parallel function, and loads a script, before it calls them.
+#[test]
+fn a_transaction_can_call_code_that_it_has_loaded() {
+    let (_server, mut clients) = start();
+    let client = &mut clients[0];
+    let library = |key| {
+        format!("#!lua name=l\nredis.register_function('f', function(keys) return redis.call('incr', {key}) end)")
+    };
+    let script = "return redis.call('incr', 'other')";
+    let sha = client.command(&["SCRIPT", "LOAD", script]);
+    client.run("SCRIPT FLUSH");
+    client.command(&["FUNCTION", "LOAD", &library("keys[1]")]);
+    let replaced = library("'other'");
+    for (load, call, expected) in [
+        (&["FUNCTION", "LOAD", "REPLACE", &replaced][..], ["FCALL", "f", "1", "key"], 1),
+        (&["SCRIPT", "LOAD", script], ["EVALSHA", sha.text(), "1", "key"], 2),
+    ] {
+        client.run("MULTI");
+        client.command(load);
+        client.command(&call);
+        assert_eq!(client.run("EXEC").items()[1], Reply::Integer(expected));
+    }
+}
+
+/// The first script runs until a client has finished two other scripts and has subscribed.
+#[test]
+fn scripts_with_declared_keys_run_beside_a_script_with_other_keys() {
+    let server = Server::start_with(&["--io-threads", "2", "--busy-reply-threshold", "0"]);
+    let mut clients: Vec<Client> = (0..5).map(|_| server.client()).collect();
+    let (waiting, others) = clients.split_first_mut().unwrap();
+    let library = "#!lua name=l\nredis.register_function('add', function(keys) return redis.call('incr', keys[1]) end)";
+    waiting.command(&["FUNCTION", "LOAD", library]);
+    let script = "redis.call('set', 'undeclared', 1) redis.log(redis.LOG_WARNING, 'has ' .. 'written') \
+                  while redis.call('pubsub', 'numsub', 'done')[2] == 0 do end return 1";
+    waiting.send_line(&format!("EVAL \"{script}\" 0"));
+    wait_until("the script has written", || server.log().contains("has written"));
+    // Some of these clients belong to the other worker.
+    for client in others.iter_mut() {
+        client.send(
+            b"EVAL \"local key = KEYS[1] return redis.call('incr', key)\" 1 a\r\nFCALL add 1 b\r\nSUBSCRIBE done\r\n",
+        );
+    }
+    assert_eq!(waiting.reply(), Reply::Integer(1));
+}
+
+#[test]
+fn the_variables_of_a_library_exist_once() {
+    const CALLS: i64 = 50;
+    let (server, mut clients) = start();
+    let library = "#!lua name=ids\nlocal n, seen = 0, {} redis.log(redis.LOG_WARNING, 'library is loaded')
+        redis.register_function('next_id', function() n = n + 1 redis.call('get', 'id:' .. n) seen[n] = 1 return #seen end)";
+    for _ in 0..2 {
+        clients[0].command(&["FUNCTION", "LOAD", "REPLACE", library]);
+        let ids: HashSet<i64> = std::thread::scope(|scope| {
+            let call =
+                |client: &mut Client| Vec::from_iter((0..CALLS).map(|_| client.run("FCALL next_id 0").integer()));
+            let threads: Vec<_> = clients.iter_mut().map(|client| scope.spawn(move || call(client))).collect();
+            threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+        });
+        assert_eq!(ids, (1..=CALLS * clients.len() as i64).collect());
+    }
+    assert_eq!(server.log().matches("library is loaded").count(), 2);
+}
+
+#[test]
+fn all_workers_continue_one_sequence_of_random_numbers() {
+    let (_server, mut clients) = start();
+    let redis = Server::start_redis(&[]);
+    let mut oracle = redis.client();
+    for step in 0..40 {
+        let script = format!("if {step} == 20 then math.randomseed(7) end return math.random(1000000000)");
+        assert_eq!(eval(&mut clients[step % WORKERS], &script), eval(&mut oracle, &script), "{script}");
+    }
+}
+
+#[test]
+fn options_of_cjson_apply_on_all_workers_until_script_flush() {
+    let (_server, mut clients) = start();
+    let library = "#!lua name=l\nredis.register_function('f', function() return cjson.encode(1.2345) end)";
+    clients[0].command(&["FUNCTION", "LOAD", library]);
+    eval(&mut clients[0], "cjson.encode_number_precision(2)");
+    for client in &mut clients {
+        assert_eq!(eval(client, "return cjson.encode(1.2345)").text(), "1.2");
+        assert_eq!(client.run("FCALL f 0").text(), "1.2345");
+    }
+    clients[0].run("SCRIPT FLUSH");
+    clients.iter_mut().for_each(|client| assert_eq!(eval(client, "return cjson.encode(1.2345)").text(), "1.2345"));
+}
+
+#[test]
+fn scripts_with_their_arguments_in_the_text_use_bounded_memory() {
+    let (_server, mut clients) = start();
+    let used = |client: &mut Client| client.info("memory", "used_memory_vm_total").parse::<u64>().unwrap();
+    let text = "x".repeat(20_000);
+    for number in 0..1200 {
+        let reply = eval(&mut clients[number % WORKERS], &format!("return #'{text}{number:04}'"));
+        assert_eq!(reply, Reply::Integer(20_004));
+    }
+    assert!(used(&mut clients[0]) < 8 << 20);
+    let cached: u64 = clients[0].info("memory", "number_of_cached_scripts").parse().unwrap();
+    assert!((100..=500).contains(&cached), "{cached}");
+    assert_eq!(clients[0].info("stats", "evicted_scripts"), (1200 - cached).to_string());
+}
