@@ -144,6 +144,10 @@ impl World {
         let (machine, now_ms) = (&self.machines[id], self.now_ms);
         let Some(old) = machine.data.primary.filter(|_| !is_forced).map(|old| &self.machines[old]) else { return };
         assert!(machine.data.shard_data != ShardData::Missing, "{id} becomes a primary without data at {now_ms}");
+        if old.lost_disk_ms.is_some() && old.lost_disk_ms >= machine.data.received_ms {
+            // The machine has the data of a new node. The writes of the old primary are gone with its disk.
+            return;
+        }
         let lost_ms = self.writes.missing(old.data.content, machine.data.content);
         let Some((newest_ms, oldest_ms)) = lost_ms.first().zip(lost_ms.last()) else { return };
         let is_lossless = machine.is_in_handover && !self.has_forced_failover;

@@ -57,6 +57,8 @@ pub struct Machine {
     pub lag_ms: u64,
     /// True if the network drops the packets of the replication link of this machine. The cluster bus still works.
     pub drops_replication: bool,
+    /// Time at which the machine last lost its disk, and became another node.
+    pub lost_disk_ms: Option<u64>,
     /// Set after SIGTERM.
     pub stop: Option<Stop>,
     /// Last time at which the other shards could not reach this process.
@@ -130,6 +132,7 @@ impl World {
                 data: Data::default(),
                 lag_ms: 0,
                 drops_replication: false,
+                lost_disk_ms: None,
                 stop: None,
                 unreachable_ms: 0,
                 reachable_ms: 0,
@@ -193,6 +196,7 @@ impl World {
         let machine = &mut self.machines[id];
         (machine.config, machine.synced_config) = (String::new(), String::new());
         (machine.data, machine.moved_slots) = (Data::default(), BTreeSet::new());
+        machine.lost_disk_ms = Some(self.now_ms);
     }
 
     pub fn resume(&mut self, id: MachineId) {
