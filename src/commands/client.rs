@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::command::write_help;
 use crate::acl::Users;
+use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::{ClientHandle, flag};
@@ -105,7 +106,7 @@ impl ClientType {
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut text = String::new();
     let caller = &cx.session.handle;
-    write_client_info(caller, args, cx.keyspace.now_ms, caller, &mut text);
+    write_client_info(caller, args, caller, &mut text);
     cx.reply.verbatim("txt", &text);
     Ok(())
 }
@@ -131,7 +132,7 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // Skips connections that were killed but are not closed yet.
     let listed = listed.iter().filter(|client| !client.has_flag(flag::CLOSE_ASAP));
     let caller = &cx.session.handle;
-    listed.for_each(|client| write_client_info(caller, args, cx.keyspace.now_ms, client, &mut text));
+    listed.for_each(|client| write_client_info(caller, args, client, &mut text));
     cx.reply.verbatim("txt", &text);
     Ok(())
 }
@@ -228,7 +229,7 @@ pub fn pause(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if timeout_ms < 0 {
         return Err(ReplyError::new("ERR timeout is negative"));
     }
-    let deadline_ms = timeout_ms as u64 + cx.keyspace.now_ms;
+    let deadline_ms = timeout_ms as u64 + clock::steady_ms();
     if deadline_ms > i64::MAX as u64 {
         return Err(ReplyError::new("ERR timeout is out of range"));
     }

@@ -486,7 +486,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
 
 fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
     let config = cx.config();
-    let (engine, now_ms) = (cx.engine(), cx.keyspace.now_ms);
+    let (engine, now_ms) = (cx.engine(), clock::steady_ms());
     text.heading("Replication");
     match engine.replication.role.status() {
         Some(status) => write_primary(cx, &status, text),
@@ -520,7 +520,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
 
 /// Writes the fields with which a replica describes its primary.
 fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
-    let (config, now_ms, offset) = (cx.config(), cx.keyspace.now_ms, cx.engine().feeds.replication_stream.end());
+    let (config, now_ms, offset) = (cx.config(), clock::steady_ms(), cx.engine().feeds.replication_stream.end());
     let since_s = |then_ms: u64| now_ms.saturating_sub(then_ms) / 1000;
     let is_linked = status.link_state == LinkState::Connected;
     text.field("role", "slave");

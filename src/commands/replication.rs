@@ -166,7 +166,7 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
     };
     if let Ok(offset) = parse_u64(words[1]) {
         let is_first = !replica.has_acked();
-        replica.update_ack(offset, durable, cx.worker.now_ms);
+        replica.update_ack(offset, durable, clock::steady_ms());
         if is_first {
             cx.engine().report_acknowledgements();
         }

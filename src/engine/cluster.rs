@@ -167,7 +167,7 @@ impl Engine {
         let status = self.replication.role.status();
         let replication_age_ms = match status.as_ref().map(|status| status.last_received_ms) {
             None | Some(0) => u64::MAX,
-            Some(last_ms) => clock::unix_ms().saturating_sub(last_ms),
+            Some(last_ms) => clock::steady_ms().saturating_sub(last_ms),
         };
         // Another thread applies a new role. Until then, `status` describes the old role.
         let primary = state.my_primary().map(|key| &state.node(key).address);

@@ -193,8 +193,7 @@ impl Evictor {
         now_ms: u64,
     ) -> EvictionResult {
         // During a pause, the data set must not change, so that a replica can catch up.
-        let ignores_limit =
-            config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current(now_ms).is_some();
+        let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current().is_some();
         let excess = if ignores_limit { 0 } else { counted_bytes(engine).saturating_sub(config.maxmemory) };
         if excess == 0 {
             engine.memory.over_limit_timer.stop(engine);

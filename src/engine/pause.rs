@@ -43,7 +43,7 @@ impl PauseState {
 }
 
 impl Pause {
-    /// Pauses until `deadline_ms`. Never shortens or weakens a pause that is in force.
+    /// Pauses until `deadline_ms`, a value of [`clock::steady_ms`]. Never shortens or weakens a current pause.
     pub fn set(&self, kind: PauseKind, deadline_ms: u64) {
         let state = &mut self.state.lock().by_client;
         *state = Some(match *state {
@@ -91,20 +91,20 @@ impl Pause {
 
     /// Returns which commands are delayed now, and the deadline of the delay.
     #[inline]
-    pub fn current(&self, now_ms: u64) -> Option<(PauseKind, u64)> {
-        if self.active.load(Ordering::SeqCst) { self.update_and_read(now_ms) } else { None }
+    pub fn current(&self) -> Option<(PauseKind, u64)> {
+        if self.active.load(Ordering::SeqCst) { self.update_and_read() } else { None }
     }
 
     /// Ends the pauses whose deadline has passed, and returns the others as [`Pause::current`] does.
     #[cold]
-    fn update_and_read(&self, now_ms: u64) -> Option<(PauseKind, u64)> {
-        let mut state = self.state.lock();
+    fn update_and_read(&self) -> Option<(PauseKind, u64)> {
+        let (mut state, now_ms) = (self.state.lock(), clock::steady_ms());
         let is_over = |deadline_ms: u64| deadline_ms <= now_ms;
         if state.by_client.is_some_and(|(_, deadline_ms)| is_over(deadline_ms))
-            || state.by_failover_until_ms.is_some_and(|until_ms| until_ms <= clock::steady_ms())
+            || state.by_failover_until_ms.is_some_and(is_over)
         {
             state.by_client = state.by_client.filter(|(_, deadline_ms)| !is_over(*deadline_ms));
-            state.by_failover_until_ms = state.by_failover_until_ms.filter(|until_ms| *until_ms > clock::steady_ms());
+            state.by_failover_until_ms = state.by_failover_until_ms.filter(|until_ms| !is_over(*until_ms));
             self.active.store(state.is_active(), Ordering::Release);
         }
         // The server can end the delay for a shutdown or a failover early. So delayed clients check again after a short

@@ -118,12 +118,12 @@ pub struct LogStatus {
     pub live_bytes: u64,
     pub disk_bytes: u64,
     pub free_bytes: u64,
-    /// When the disk became full, as Unix time in milliseconds.
+    /// When the disk became full, as a value of [`clock::steady_ms`].
     pub full_since_ms: Option<u64>,
     /// True if compacting all slot logs would free space.
     pub can_free_space: bool,
     pub checkpoint_count: u64,
-    /// End of the last checkpoint, as Unix time in milliseconds.
+    /// End of the last checkpoint, as a value of [`clock::steady_ms`].
     pub last_checkpoint_ms: u64,
     pub syncs: u64,
     pub delayed_syncs: u64,
@@ -217,8 +217,8 @@ impl PersistenceState {
     }
 
     /// Returns true if a checkpoint will soon free space on a full disk. Then writes can wait for this space.
-    pub fn frees_space(&self, now_ms: u64) -> bool {
-        let status = self.log_status.lock();
+    pub fn frees_space(&self) -> bool {
+        let (status, now_ms) = (self.log_status.lock(), clock::steady_ms());
         status.checkpoint_error.is_none()
             && status.full_since_ms.is_none_or(|since_ms| now_ms < since_ms + SPACE_WAIT_MS_MAX)
             && (status.can_free_space || now_ms < status.last_checkpoint_ms + SPACE_NOTICED_MS)

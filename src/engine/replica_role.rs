@@ -90,9 +90,9 @@ pub struct LinkTarget {
 pub struct ReplicaStatus {
     pub primary: PrimaryAddress,
     pub link_state: LinkState,
-    /// Unix time in milliseconds at which the link was lost or the primary was set. Only valid while there is no link.
+    /// Value of `clock::steady_ms` at which the link was lost or the primary was set. Only valid while there is no link.
     pub down_since_ms: u64,
-    /// Unix time in milliseconds when data last arrived from the primary. 0 before the first link.
+    /// Value of `clock::steady_ms` when data last arrived from the primary. 0 before the first link.
     pub last_received_ms: u64,
     /// Bytes of the replication stream that have arrived, but whose commands have not run yet.
     pub unapplied_bytes: u64,
@@ -199,7 +199,7 @@ impl ReplicaRole {
         if state.generation == generation {
             state.link_state = link_state;
             state.sync_progress =
-                IncomingSyncProgress { last_read_ms: clock::unix_ms(), ..IncomingSyncProgress::default() };
+                IncomingSyncProgress { last_read_ms: clock::steady_ms(), ..IncomingSyncProgress::default() };
         }
     }
 
@@ -269,7 +269,7 @@ impl Engine {
         self.set_link_target(None);
         self.set_replicaof(None);
         self.replication.ids.lock().replace_id(ReplicationIds::default().current, self.feeds.replication_stream.end());
-        self.replication.replicas.on_promotion(clock::unix_ms());
+        self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
         // The replicas reconnect and get the new id.
         self.disconnect_replicas();
@@ -292,7 +292,7 @@ impl Engine {
         }
         let is_replica = primary.is_some();
         let generation = state.generation + 1;
-        *state = RoleState { primary, generation, down_since_ms: clock::unix_ms(), ..RoleState::default() };
+        *state = RoleState { primary, generation, down_since_ms: clock::steady_ms(), ..RoleState::default() };
         drop(state);
         self.replication.role.local_expiries.take_all();
         self.persistence.set_restriction(restriction::IS_REPLICA | restriction::PRIMARY_DOWN, is_replica);
@@ -372,7 +372,7 @@ impl Engine {
     pub fn detach_link(&self, link: &ClientHandle) {
         let mut state = self.replication.role.state.lock();
         if state.link.as_ref().is_some_and(|held| held.id == link.id) {
-            (state.link_state, state.link, state.down_since_ms) = (LinkState::Connect, None, clock::unix_ms());
+            (state.link_state, state.link, state.down_since_ms) = (LinkState::Connect, None, clock::steady_ms());
             state.last_received_ms = link.last_active_ms.load(Ordering::Relaxed);
             self.persistence.set_restriction(restriction::PRIMARY_DOWN, true);
             drop(state);

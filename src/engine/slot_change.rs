@@ -37,7 +37,7 @@ impl SlotChangeWait {
         let lagging = engine.replication.replicas.count_online(|replica| {
             replica.sends_acks()
                 && replica.acked_offset() < self.offset
-                && replica.idle_ms(clock::unix_ms()) < ACK_TIMEOUT_MS
+                && replica.idle_ms(clock::steady_ms()) < ACK_TIMEOUT_MS
         });
         if lagging > 0 && clock::steady_ms() < self.ack_deadline_ms {
             return Poll::Pending;

@@ -192,7 +192,7 @@ pub fn record_denial(engine: &Engine, session: &Session, denied: DeniedCall<'_>,
     };
     counter.add(1);
     let mut client = String::new();
-    write_client_info(&session.handle, denied.args, now_ms, &session.handle, &mut client);
+    write_client_info(&session.handle, denied.args, &session.handle, &mut client);
     let record = AclDenial {
         reason: denied.reason,
         context,

@@ -12,6 +12,7 @@ use super::spec::{
     RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
+use crate::base::clock;
 use crate::config::is_read_only_while_loading;
 use crate::engine::blocking::BlockedCall;
 use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
@@ -348,7 +349,7 @@ pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
     let (replicas_min, lag_max_s) = (config.min_replicas_to_write as usize, u64::from(config.min_replicas_max_lag));
     if replicas_min > 0
         && lag_max_s > 0
-        && worker.engine.replication.replicas.count_good(worker.now_ms, lag_max_s) < replicas_min
+        && worker.engine.replication.replicas.count_good(clock::steady_ms(), lag_max_s) < replicas_min
     {
         return Err(ReplyError::new("NOREPLICAS Not enough good replicas to write."));
     }

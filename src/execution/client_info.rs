@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use super::registry::{self, CommandId};
+use crate::base::clock;
 use crate::base::number::DecimalText;
 use crate::base::quoting::escape;
 use crate::engine::clients::{ClientHandle, NO_COMMAND, flag};
@@ -22,10 +23,10 @@ pub fn field_value(text: &[u8]) -> Cow<'_, str> {
 
 /// Appends the line that describes `client`. `args` are the arguments of the command that `caller` is running. Their
 /// size only counts if `client` is `caller`.
-pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], now_ms: u64, client: &ClientHandle, line: &mut String) {
+pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], client: &ClientHandle, line: &mut String) {
     let names = client.names.lock().clone();
     let is_self = client.id == caller.id;
-    let seconds_since = |ms: u64| now_ms.saturating_sub(ms) / 1000;
+    let seconds_since = |ms: u64| clock::steady_ms().saturating_sub(ms) / 1000;
     let idle_seconds = if is_self { 0 } else { seconds_since(client.last_active_ms.load(Ordering::Relaxed)) };
     let argument_bytes: usize = if is_self { args.iter().map(|argument| argument.len()).sum() } else { 0 };
     let request_bytes = if is_self { request_bytes(args) } else { 0 };

@@ -19,7 +19,7 @@ use crate::resp::ReplyError;
 /// Why the next request of a client must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DelayReason {
-    /// CLIENT PAUSE, until this Unix time in milliseconds or until CLIENT UNPAUSE.
+    /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
     /// Checkpoints are behind and the request writes, or the cluster bus is behind and the request publishes.
     Throttle { delay_ms: u64 },
@@ -44,7 +44,7 @@ impl BatchRunner<'_> {
     /// Returns why the request must wait, or `None` if it can proceed. Called before the admission checks.
     #[inline]
     pub fn delay_reason(self, session: &mut Session, request: Request<'_>) -> Option<DelayReason> {
-        if let Some((kind, deadline_ms)) = self.engine.pause.current(self.worker.now_ms)
+        if let Some((kind, deadline_ms)) = self.engine.pause.current()
             && self.is_paused(kind, session, request)
         {
             return Some(DelayReason::Pause { deadline_ms });
@@ -144,7 +144,7 @@ impl BatchRunner<'_> {
     /// Returns true if the disk is full and a checkpoint is about to free space.
     fn may_wait_for_space(self, session: &Session) -> bool {
         let is_full = self.worker.effect_sink().is_some_and(|sink| !sink.is_running() && !sink.has_failed());
-        is_full && !session.waits_for_locks && self.engine.persistence.frees_space(self.worker.now_ms)
+        is_full && !session.waits_for_locks && self.engine.persistence.frees_space()
     }
 
     /// Returns true if the server has just begun to load a data set. Then the request waits, so that clients do not
@@ -153,7 +153,8 @@ impl BatchRunner<'_> {
         /// Longest time that a request waits.
         const LOAD_WAIT_MS: u64 = 1000;
         let started_ms = self.engine.persistence.load_progress.started_ms.load(Ordering::Relaxed);
-        !session.waits_for_locks && self.worker.now_ms < started_ms + LOAD_WAIT_MS
+        // If the system clock jumps in either direction, the wait ends.
+        !session.waits_for_locks && self.worker.now_ms.abs_diff(started_ms) < LOAD_WAIT_MS
     }
 }
 

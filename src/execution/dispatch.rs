@@ -477,7 +477,7 @@ impl<'e> BatchRunner<'e> {
             };
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
-            cx.keyspace.keeps_expired = self.engine.pause.current(self.worker.now_ms).is_some();
+            cx.keyspace.keeps_expired = self.engine.pause.current().is_some();
             if self.engine.is_replica() || cx.session.is_loading_file {
                 set_replica_expiry(&mut cx);
             }

@@ -420,7 +420,7 @@ impl Journal {
         self.core.health.state()
     }
 
-    /// Returns when the disk became full, as Unix time in milliseconds. Returns `None` if the disk is not full.
+    /// Returns when the disk became full, as a value of `steady_ms`. Returns `None` if the disk is not full.
     pub fn full_since_ms(&self) -> Option<u64> {
         self.core.health.full_since_ms()
     }

@@ -83,7 +83,7 @@ pub fn is_disk_full(error: &io::Error) -> bool {
 #[derive(Default)]
 pub struct JournalHealth {
     state: AtomicU8,
-    /// Unix time in milliseconds when the state `Running` last ended.
+    /// Value of [`clock::steady_ms`] when the state `Running` last ended.
     full_since_ms: AtomicU64,
     reason: Mutex<String>,
     store_faults: StoreFaultDetector,
@@ -125,7 +125,7 @@ impl JournalHealth {
         }
     }
 
-    /// Returns when the journal became full, as Unix time in milliseconds. A lack of open files counts as full. Returns
+    /// Returns when the journal became full, as a value of `steady_ms`. A lack of open files counts as full. Returns
     /// `None` in the states `Running` and `Failed`.
     pub fn full_since_ms(&self) -> Option<u64> {
         let is_full = matches!(self.state.load(Ordering::Relaxed), FULL | OUT_OF_FILES);
@@ -143,7 +143,7 @@ impl JournalHealth {
             return self.fail(&format!("{doing}: {error}"));
         };
         if self.is_running() {
-            self.full_since_ms.store(clock::unix_ms(), Ordering::Relaxed);
+            self.full_since_ms.store(clock::steady_ms(), Ordering::Relaxed);
         }
         match self.change_unless_failed(state) {
             None => return JournalError::Failed,

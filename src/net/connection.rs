@@ -250,7 +250,7 @@ impl Connection {
     /// Updates the values that CLIENT LIST shows.
     fn update_client_info(&self, shared: &WorkerShared) {
         let handle = &self.handle;
-        handle.last_active_ms.store(shared.executor.worker.now_ms, Ordering::Relaxed);
+        handle.last_active_ms.store(clock::steady_ms(), Ordering::Relaxed);
         let is_large = self.needed.saturating_sub(self.argument_at) >= LARGE_ARGUMENT_BYTES;
         let waiting = self.input.len().saturating_sub(if is_large { self.argument_at } else { 0 });
         handle.query_buffer_bytes.store(waiting, Ordering::Relaxed);

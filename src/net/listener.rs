@@ -279,7 +279,7 @@ impl Acceptor {
         let fewest = self.workers.iter().enumerate().min_by_key(|(_, worker)| worker.connections());
         let index = fewest.map_or(0, |(index, _)| index);
         let id = self.engine.clients.next_id();
-        Arc::new(ClientHandle::new(id, peer, socket.file_descriptor(), index, clock::unix_ms()))
+        Arc::new(ClientHandle::new(id, peer, socket.file_descriptor(), index, clock::steady_ms()))
     }
 
     fn assign_worker(&self, connection: NewConnection) {

@@ -20,10 +20,10 @@ impl LoadProgressLogger {
         let is_done = Arc::new(AtomicBool::new(false));
         let (engine, stop) = (engine.clone(), is_done.clone());
         let log_progress = move || {
-            let mut logged_ms = clock::unix_ms();
+            let mut logged_ms = clock::steady_ms();
             while !stop.load(Ordering::Relaxed) {
                 std::thread::sleep(CHECK_PERIOD);
-                let now_ms = clock::unix_ms();
+                let now_ms = clock::steady_ms();
                 if now_ms >= logged_ms + LOG_PERIOD_MS {
                     logged_ms = now_ms;
                     let loading = &engine.persistence.load_progress;

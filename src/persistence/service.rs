@@ -78,15 +78,17 @@ pub struct PersistenceService {
     state: OrderedMutex<ServiceState>,
 }
 
-/// State that the service keeps between two ticks.
+/// State that the service keeps between two ticks. Its times are values of [`clock::steady_ms`].
 #[derive(Default)]
 struct ServiceState {
-    /// If the log could not be turned on: the time of the next attempt, in Unix milliseconds.
+    /// If the log could not be turned on: the time of the next attempt.
     log_retry_at_ms: Option<u64>,
     /// Time between the last two attempts to turn the log on.
     log_retry_ms: u64,
     log_status: LogStatus,
     usage_updated_ms: u64,
+    /// End of the last successful save, or the start of the server.
+    saved_ms: u64,
     save_failed_ms: u64,
     checkpoint_failed_ms: u64,
     /// True if the last checkpoint left all slot logs compacted, including the changes that it took from the journal.
@@ -98,7 +100,7 @@ struct ServiceState {
     waiting_base_ms: Option<u64>,
     /// True if a save waits for the running checkpoint.
     is_save_waiting: bool,
-    /// Total of appended bytes, and Unix time in milliseconds, when the log was last busy. See `is_idle`.
+    /// Total of appended bytes, and the time, when the log was last busy. See `is_idle`.
     last_active_bytes: u64,
     last_active_ms: u64,
 }
@@ -133,7 +135,7 @@ impl PersistenceService {
     /// from now on. The caller must have called `begin_loading`.
     pub fn load(engine: &Arc<Engine>, directory: &Path) -> Result<Arc<PersistenceService>, String> {
         let config = engine.config.load();
-        let started_ms = clock::unix_ms();
+        let started_ms = clock::steady_ms();
         let service = PersistenceService {
             engine: engine.clone(),
             directory: directory.to_path_buf(),
@@ -142,7 +144,10 @@ impl PersistenceService {
             checkpoint_cpu_share: CpuShare::new(SNAPSHOT_PERCENT),
             data_set_lock: OrderedRwLock::new(LockRank::DataSet),
             is_shutting_down: AtomicBool::new(false),
-            state: OrderedMutex::new(LockRank::ServiceState, ServiceState::default()),
+            state: OrderedMutex::new(
+                LockRank::ServiceState,
+                ServiceState { saved_ms: started_ms, ..ServiceState::default() },
+            ),
         };
         let progress_logger = LoadProgressLogger::start(engine);
         let log_path = directory.join(LOG_DIRECTORY);
@@ -157,7 +162,7 @@ impl PersistenceService {
             let imported = import::read_data_set(source, engine)?;
             tracing::info!(
                 "DB loaded from {name}: {imported}, {:.3} seconds",
-                clock::unix_ms().saturating_sub(started_ms) as f64 / 1000.0
+                clock::steady_ms().saturating_sub(started_ms) as f64 / 1000.0
             );
         } else {
             tracing::info!("There is no data set yet.");
@@ -181,7 +186,7 @@ impl PersistenceService {
     }
 
     fn open_log(&self, config: &Config) -> Result<(), String> {
-        let started_ms = clock::unix_ms();
+        let started_ms = clock::steady_ms();
         let directory = LogDirectory::in_data_directory(&self.directory);
         let mut locked = directory.lock_or_create()?;
         let is_fresh =
@@ -210,7 +215,7 @@ impl PersistenceService {
             tracing::info!(
                 "DB loaded from the log: {} keys, {:.3} seconds",
                 import::key_count(&self.engine),
-                clock::unix_ms().saturating_sub(started_ms) as f64 / 1000.0
+                clock::steady_ms().saturating_sub(started_ms) as f64 / 1000.0
             );
             import::check_old_aof_files(&self.directory, config)?;
             self.engine.replication.stream_positions.load(&*locked.storage, clock::unix_ms());
@@ -351,7 +356,7 @@ impl PersistenceService {
 
     /// Turns the log on if an earlier attempt has failed, for example because the disk was full.
     fn retry_log(&self) {
-        let is_due = self.state.lock().log_retry_at_ms.is_some_and(|at_ms| clock::unix_ms() >= at_ms);
+        let is_due = self.state.lock().log_retry_at_ms.is_some_and(|at_ms| clock::steady_ms() >= at_ms);
         if is_due && self.engine.config.load().appendonly && !self.is_shutting_down() {
             self.engine.persistence.request_log_switch(true);
         }
@@ -364,7 +369,7 @@ impl PersistenceService {
             Ok(()) => (state.log_retry_at_ms, state.log_retry_ms) = (None, 0),
             Err(error) => {
                 let retry_ms = (2 * state.log_retry_ms).clamp(*LOG_RETRY_MS.start(), *LOG_RETRY_MS.end());
-                (state.log_retry_at_ms, state.log_retry_ms) = (Some(clock::unix_ms() + retry_ms), retry_ms);
+                (state.log_retry_at_ms, state.log_retry_ms) = (Some(clock::steady_ms() + retry_ms), retry_ms);
                 let seconds = retry_ms / 1000;
                 tracing::error!("The log cannot be turned on. The next attempt is in {seconds} seconds: {error}");
             }
@@ -386,7 +391,7 @@ impl PersistenceService {
     ///   stays as it is, and the others are compacted.
     fn due_checkpoint(&self, log: &LogStore, start_bytes: u64) -> Option<bool> {
         let (has_new_changes, keep_from_ms) = (log.journal.has_new_changes(), self.keep_from_ms(log));
-        let (state, now_ms) = (self.state.lock(), clock::unix_ms());
+        let (state, now_ms) = (self.state.lock(), clock::steady_ms());
         if now_ms < state.checkpoint_failed_ms + CHECKPOINT_RETRY_MS || self.is_shutting_down() {
             return None;
         }
@@ -403,7 +408,7 @@ impl PersistenceService {
 
     /// Returns true if there were few writes in the last seconds.
     fn is_idle(&self, log: &LogStore) -> bool {
-        let (now_ms, appended_bytes) = (clock::unix_ms(), log.journal.appended_bytes());
+        let (now_ms, appended_bytes) = (clock::steady_ms(), log.journal.appended_bytes());
         let mut state = self.state.lock();
         if appended_bytes > state.last_active_bytes + IDLE_BYTES {
             (state.last_active_bytes, state.last_active_ms) = (appended_bytes, now_ms);
@@ -423,9 +428,8 @@ impl PersistenceService {
         let engine = &self.engine;
         let changes = engine.statistics.worker_total(|stats| stats.dirty.get());
         let changes = changes.saturating_sub(engine.persistence.changes_at_last_save.load(Ordering::Relaxed));
-        let now_ms = clock::unix_ms();
-        let since_s =
-            (now_ms / 1000).saturating_sub(engine.persistence.last_save_seconds.load(Ordering::Relaxed) as u64);
+        let now_ms = clock::steady_ms();
+        let since_s = (now_ms / 1000).saturating_sub(self.state.lock().saved_ms / 1000);
         let failed_ms = self.state.lock().save_failed_ms;
         let is_due = !self.has_refused_slots()
             && !self.is_shutting_down()
@@ -441,7 +445,7 @@ impl PersistenceService {
             self.engine.persistence.set_log_status(LogStatus::default());
             return;
         };
-        let now_ms = clock::unix_ms();
+        let now_ms = clock::steady_ms();
         // The disk usage is not updated in every tick, because this counts the keys and locks all slots.
         let is_due = now_ms >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
         let space = is_due.then(|| log.usage());
@@ -457,7 +461,7 @@ impl PersistenceService {
         (report.syncs, report.delayed_syncs) = (syncs.rounds, syncs.delayed_rounds);
         report.free_bytes = log.journal.free_bytes();
         report.full_since_ms = log.journal.full_since_ms();
-        report.can_free_space = can_free_space;
+        report.can_free_space = can_free_space && log.journal.state() != JournalState::OutOfFiles;
         report.write_delay_ms = self.engine.persistence.write_delay_ms();
         if let Some(space) = space {
             (report.slot_log_bytes, report.live_bytes) = (space.log_bytes, space.live_bytes);
@@ -509,7 +513,7 @@ impl PersistenceService {
             pacer: CpuSharePacer::new(self.checkpoint_cpu_share.clone()),
             updated_ms: 0,
         };
-        let started_ms = clock::unix_ms();
+        let started_ms = clock::steady_ms();
         let has_new_changes = log.journal.has_new_changes();
         self.state.lock().is_compacted &= !has_new_changes;
         let outcome = log.checkpoint(compact_all, keep_from_ms, &mut pacer);
@@ -519,7 +523,7 @@ impl PersistenceService {
         }
         let mut state = self.state.lock();
         if compact_all {
-            state.compacted_ms = clock::unix_ms();
+            state.compacted_ms = clock::steady_ms();
             state.compaction_took_ms = state.compacted_ms.saturating_sub(started_ms);
         }
         state.waiting_base_ms = outcome.as_ref().ok().and_then(|outcome| outcome.waiting_base_ms);
@@ -533,12 +537,12 @@ impl PersistenceService {
                     state.is_compacted && outcome.records == 0
                 };
                 state.log_status.checkpoint_count += 1;
-                state.log_status.last_checkpoint_ms = clock::unix_ms();
+                state.log_status.last_checkpoint_ms = clock::steady_ms();
                 state.usage_updated_ms = 0;
                 outcome.problems.first().map(|problem| problem.to_string())
             }
             Err(error) => {
-                state.checkpoint_failed_ms = clock::unix_ms();
+                state.checkpoint_failed_ms = clock::steady_ms();
                 Some(error)
             }
         };
@@ -553,8 +557,8 @@ impl PersistenceService {
 
     fn rewrite(&self) {
         // Tests set `rdb-key-save-delay` to make a rewrite take longer. It is applied once, not for each key.
-        let (began_ms, delay_us) = (clock::unix_ms(), || self.engine.config.load().rdb_key_save_delay.max(0) as u64);
-        while clock::unix_ms().saturating_sub(began_ms) * 1000 < delay_us() && !self.is_shutting_down() {
+        let (began_ms, delay_us) = (clock::steady_ms(), || self.engine.config.load().rdb_key_save_delay.max(0) as u64);
+        while clock::steady_ms().saturating_sub(began_ms) * 1000 < delay_us() && !self.is_shutting_down() {
             std::thread::sleep(SAVE_POLL_PERIOD);
         }
         let log = self.log.lock().clone();
@@ -633,7 +637,7 @@ impl PersistenceService {
 
     /// Starts the full syncs that are due, each on a new thread.
     fn start_full_syncs(self: &Arc<PersistenceService>) {
-        while let Some(full_sync) = self.engine.replication.replicas.full_syncs.take_due(clock::unix_ms()) {
+        while let Some(full_sync) = self.engine.replication.replicas.full_syncs.take_due(clock::steady_ms()) {
             let (service, to_make) = (self.clone(), full_sync.clone());
             let spawned = self.spawn("full-sync", move || {
                 let _data_set = service.data_set_lock.lock_shared();
@@ -706,13 +710,14 @@ impl PersistenceService {
         match outcome {
             Ok(stats) => {
                 engine.persistence.last_save_seconds.store((clock::unix_ms() / 1000) as i64, Ordering::Relaxed);
+                self.state.lock().saved_ms = clock::steady_ms();
                 engine.persistence.changes_at_last_save.store(changes, Ordering::Relaxed);
                 engine.persistence.set_restriction(restriction::SAVE_FAILED, false);
                 tracing::info!("DB saved on disk: {} keys, {} bytes", stats.keys, stats.bytes);
             }
             Err(error) => {
                 tracing::error!("Background saving error: {error}");
-                self.state.lock().save_failed_ms = clock::unix_ms();
+                self.state.lock().save_failed_ms = clock::steady_ms();
                 engine.persistence.set_restriction(restriction::SAVE_FAILED, stops_writes);
             }
         }
@@ -731,7 +736,7 @@ impl Pacer for MonitoringPacer<'_> {
     #[inline]
     fn pause(&mut self) {
         self.pacer.pause();
-        let now_ms = clock::unix_ms();
+        let now_ms = clock::steady_ms();
         if now_ms >= self.updated_ms + TICK_PERIOD.as_millis() as u64 {
             self.updated_ms = now_ms;
             self.service.update_log_status(Some(self.log));
@@ -786,9 +791,9 @@ mod tests {
         let service = PersistenceService::load(&engine, &directory).unwrap();
         engine.persistence.request(JobKind::Save).unwrap();
         service.save_in_background(|| panic!("a test"), 0);
-        let began_ms = clock::unix_ms();
+        let began_ms = clock::steady_ms();
         while engine.persistence.is_running(JobKind::Save) {
-            assert!(clock::unix_ms() < began_ms + 20_000, "the save never ends");
+            assert!(clock::steady_ms() < began_ms + 20_000, "the save never ends");
             std::thread::sleep(SAVE_POLL_PERIOD);
         }
         engine.persistence.with_job_status(JobKind::Save, |report| assert!(!report.last_ok));
@@ -819,7 +824,7 @@ mod tests {
                 service.log.lock().as_ref().unwrap().journal.fail("a test");
             }
             assert_eq!(service.shut_down(kind).is_ok(), ends, "{case}");
-            assert_eq!(engine.pause.current(0).is_some(), ends, "{case}: writes are delayed only if the process ends");
+            assert_eq!(engine.pause.current().is_some(), ends, "{case}: writes are delayed only if the process ends");
             service.shut_down(ShutdownKind::NoSave).unwrap();
             fs::remove_dir_all(&directory).unwrap();
         }

@@ -47,7 +47,7 @@ pub struct ReplicaLink {
     eof_mark: Option<String>,
     /// The replica wants only the data set, not the stream.
     rdb_only: bool,
-    /// Unix time in milliseconds of the last empty line.
+    /// Value of `clock::steady_ms` at the last empty line.
     last_keepalive_ms: u64,
 }
 
@@ -64,7 +64,7 @@ pub enum LinkAction {
     GoOnline,
     /// Send the next part of the replication stream.
     SendCommands,
-    /// Do nothing until this Unix time in milliseconds, unless the full sync makes progress.
+    /// Do nothing until this value of `clock::steady_ms`, unless the full sync makes progress.
     Wait {
         deadline_ms: u64,
     },
@@ -182,7 +182,7 @@ pub struct PrimaryStatus {
     pub now_ms: u64,
     pub last_ping_ms: u64,
     pub replica_count: usize,
-    /// Unix time in milliseconds when the last replica was removed.
+    /// Value of `clock::steady_ms` when the last replica was removed.
     pub no_replicas_since_ms: u64,
     pub has_backlog: bool,
 }

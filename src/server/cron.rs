@@ -32,7 +32,7 @@ pub fn run(engine: &Arc<Engine>) {
         std::thread::sleep(Duration::from_millis(period_ms));
         // Load the configuration again, because it can change during the sleep.
         let config = engine.config.load();
-        let is_paused = engine.pause.current(clock::unix_ms()).is_some();
+        let is_paused = engine.pause.current().is_some();
         let expires = engine.debug.active_expiry.load(Ordering::Relaxed) && !engine.is_replica();
         // Expiry and eviction stop while a data set is loaded.
         if let Some(_background) = engine.background_lock.try_lock()
@@ -48,7 +48,7 @@ pub fn run(engine: &Arc<Engine>) {
         engine.registration_cleanup.remove_deferred(&engine.keyspace);
         replication_cron(engine, &config);
         engine.sample_stats();
-        let now_ms = clock::unix_ms();
+        let now_ms = clock::steady_ms();
         if now_ms >= clients_checked_ms + CLIENT_CHECK_MS {
             clients_checked_ms = now_ms;
             engine.migrate_transport.get().inspect(|transport| transport.close_idle());
@@ -77,7 +77,8 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
 /// Does the periodic work of a primary: sends PING, frees an unused backlog, records the position of the stream, and
 /// closes replicas that time out.
 fn replication_cron(engine: &Engine, config: &Config) {
-    let (replicas, stream, now_ms) = (&engine.replication.replicas, &engine.feeds.replication_stream, clock::unix_ms());
+    let (replicas, stream, now_ms) =
+        (&engine.replication.replicas, &engine.feeds.replication_stream, clock::steady_ms());
     let due_actions = || {
         let status = PrimaryStatus {
             now_ms,
@@ -89,7 +90,7 @@ fn replication_cron(engine: &Engine, config: &Config) {
         primary::due_actions(status, config)
     };
     let due = due_actions();
-    if due.ping && engine.pause.current(now_ms).is_none() {
+    if due.ping && engine.pause.current().is_none() {
         stream.append_control(&[b"PING"]);
         replicas.last_ping_ms.store(now_ms, Ordering::Relaxed);
     }
@@ -99,7 +100,7 @@ fn replication_cron(engine: &Engine, config: &Config) {
             config.repl_backlog_ttl
         );
     }
-    engine.record_stream_position(now_ms);
+    engine.record_stream_position(clock::unix_ms());
     for replica in replicas.all() {
         let must_send_acks = replica.sends_acks() && replica.state() == ReplicaState::Online;
         if must_send_acks && primary::has_timed_out(replica.idle_ms(now_ms), config) {

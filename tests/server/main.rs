@@ -2,6 +2,7 @@
 //! of one subject; `support` has the shared code.
 
 mod bitmaps;
+mod clocks;
 mod cluster;
 mod cluster_bus;
 mod cluster_commands;

@@ -54,7 +54,7 @@ pub struct FullSync {
     pub content: SyncContent,
     /// The mark that ends the RDB file. If `None`, the length is sent first.
     pub eof_mark: Option<String>,
-    /// Unix time in milliseconds at which the full sync begins.
+    /// Value of `clock::steady_ms` at which the full sync begins.
     start_ms: AtomicU64,
     /// The full sync begins earlier if this many replicas have joined. 0 turns this off.
     pub start_at_clients: usize,

@@ -149,9 +149,9 @@ pub struct Replicas {
     /// Clients to wake at the next acknowledgement.
     waiting_clients: Mutex<Vec<Arc<ClientHandle>>>,
     pub full_syncs: FullSyncs,
-    /// Unix time in milliseconds when the last replica was removed, or when this server became a primary.
+    /// Value of `clock::steady_ms` when the last replica was removed, or when this server became a primary.
     no_replicas_since_ms: AtomicU64,
-    /// Unix time in milliseconds of the last PING to the replicas.
+    /// Value of `clock::steady_ms` at the last PING to the replicas.
     pub last_ping_ms: AtomicU64,
 }
 

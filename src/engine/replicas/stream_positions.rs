@@ -230,7 +230,7 @@ impl Engine {
         }
         let has_replica = !self.is_replica()
             && self.feeds.replication_stream.accepts_effects()
-            && self.replication.replicas.count_good(now_ms, ACK_AGE_MAX_S) > 0;
+            && self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) > 0;
         if !has_replica || self.global_lock.is_exclusive() {
             // Discard the unfinished position. It could miss commands that wait behind an exclusive lock: they already
             // have a timestamp, but do not count as running.

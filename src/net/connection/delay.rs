@@ -31,9 +31,7 @@ impl Connection {
         let over = match delay {
             RequestDelay::Throttle(timer) | RequestDelay::Slots(Some(timer)) => timer.as_mut().poll(cx).is_ready(),
             RequestDelay::Slots(None) => self.session.slot_reservation.as_mut().is_none_or(|own| own.can_run()),
-            RequestDelay::Pause(timer) => {
-                timer.as_mut().poll(cx).is_ready() || worker.engine.pause.current(worker.now_ms).is_none()
-            }
+            RequestDelay::Pause(timer) => timer.as_mut().poll(cx).is_ready() || worker.engine.pause.current().is_none(),
             RequestDelay::Migration(generation) => worker.engine.slots.is_migration_over(*generation),
         };
         if over {

@@ -17,7 +17,7 @@ pub struct OutputBuffer {
     len: usize,
     /// Allocated bytes of all chunks.
     capacity: usize,
-    /// Since when the client exceeds its soft limit, as Unix time in milliseconds.
+    /// Since when the client exceeds its soft limit, as a value of `clock::steady_ms`.
     pub over_soft_limit_since_ms: Option<u64>,
 }
 

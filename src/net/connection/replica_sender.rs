@@ -61,7 +61,7 @@ impl ReplicaSender {
         }
         // Drop the cursor first, because only replicas in the list may have a cursor.
         drop(self.cursor);
-        engine.replication.replicas.remove(&self.replica.client, clock::unix_ms());
+        engine.replication.replicas.remove(&self.replica.client, clock::steady_ms());
     }
 }
 
@@ -71,7 +71,7 @@ impl Connection {
         let Some(BlockedOn::Psync(request)) = self.session.blocked_on.take() else { return };
         self.handle.set_flag(flag::BLOCKED, false);
         shared.executor.worker.refresh();
-        let (engine, now_ms) = (shared.executor.worker.engine.clone(), shared.executor.worker.now_ms);
+        let (engine, now_ms) = (shared.executor.worker.engine.clone(), clock::steady_ms());
         let replica = self.session.replica.get_or_insert_with(|| Arc::new(Replica::new(self.handle.clone()))).clone();
         replica.set_sends_acks(request.wants_offset);
         // This fails for a Unix socket, which does not need the option.
@@ -163,7 +163,7 @@ impl Connection {
         self.replica_sender = Some(sender);
         self.update_output_info(shared);
         // Sending counts as activity for the idle time in CLIENT LIST.
-        self.handle.last_active_ms.store(shared.executor.worker.now_ms, Ordering::Relaxed);
+        self.handle.last_active_ms.store(clock::steady_ms(), Ordering::Relaxed);
         close
     }
 }
@@ -192,7 +192,7 @@ impl ReplicaSender {
     fn next_step(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> SendStep {
         let worker = &mut shared.executor.worker;
         worker.refresh();
-        let (engine, now_ms) = (worker.engine.clone(), worker.now_ms);
+        let (engine, now_ms) = (worker.engine.clone(), clock::steady_ms());
         let sync_progress = self.full_sync.as_ref().map_or(FullSyncProgress::default(), |sync| sync.progress());
         if sync_progress.offset.is_some() && self.cursor.is_none() {
             self.cursor = self.full_sync.as_ref().and_then(|sync| sync.cursor(&self.replica.client));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::write::SEND_BYTES;
 use super::{Connection, RequestDelay};
+use crate::base::clock;
 use crate::engine::Session;
 use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
@@ -68,7 +69,7 @@ impl Connection {
         let timer = |wait_ms| Box::pin(tokio::time::sleep(Duration::from_millis(wait_ms)));
         self.delay = match result.delay_reason {
             Some(DelayReason::Pause { deadline_ms: until_ms }) => {
-                Some(RequestDelay::Pause(timer(until_ms.saturating_sub(shared.executor.worker.now_ms).max(1))))
+                Some(RequestDelay::Pause(timer(until_ms.saturating_sub(clock::steady_ms()).max(1))))
             }
             Some(DelayReason::Throttle { delay_ms }) => Some(RequestDelay::Throttle(timer(delay_ms))),
             Some(DelayReason::SlotsBusy { retry_ms: delay_ms }) => Some(RequestDelay::Slots(delay_ms.map(timer))),

@@ -77,7 +77,7 @@ impl Connection {
     /// Restarts the time for the directive `timeout`. On the link to a primary, only input counts as activity.
     pub(super) fn reset_idle_time(&self) {
         if !self.handle.has_flag(flag::PRIMARY) {
-            self.handle.last_active_ms.store(clock::unix_ms(), Ordering::Relaxed);
+            self.handle.last_active_ms.store(clock::steady_ms(), Ordering::Relaxed);
         }
     }
 
@@ -92,7 +92,7 @@ impl Connection {
         let worker = &mut shared.executor.worker;
         worker.refresh();
         let limit = self.output_limit(worker);
-        let now_ms = worker.now_ms;
+        let now_ms = clock::steady_ms();
         let over_soft = limit.soft_bytes > 0 && bytes > limit.soft_bytes;
         let since_ms = match (over_soft, self.unsent.over_soft_limit_since_ms) {
             (false, _) => None,

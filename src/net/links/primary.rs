@@ -170,7 +170,7 @@ impl PrimaryLink {
         while let Some(link) = role.link() {
             let acknowledge = || link.send(&Message::raw(self.engine.replconf_ack_command()));
             acknowledge();
-            let silent_ms = clock::unix_ms().saturating_sub(link.last_active_ms.load(Ordering::Relaxed));
+            let silent_ms = clock::steady_ms().saturating_sub(link.last_active_ms.load(Ordering::Relaxed));
             if silent_ms > u64::from(self.engine.config.load().repl_timeout) * 1000 {
                 tracing::warn!("The primary has sent nothing for repl-timeout seconds. Closing the link.");
                 link.kill();
@@ -426,7 +426,7 @@ impl ConnectAttempt<'_> {
             file.write_all(&bytes[..count]).map_err(failed)?;
             socket.consume(count);
             let (total_bytes, read_bytes) = (incoming.total_bytes, incoming.read_bytes);
-            let progress = IncomingSyncProgress { total_bytes, read_bytes, last_read_ms: clock::unix_ms() };
+            let progress = IncomingSyncProgress { total_bytes, read_bytes, last_read_ms: clock::steady_ms() };
             self.link.engine.replication.role.set_sync_progress(self.generation, progress);
         }
         tracing::info!("The full sync was received: {} bytes", incoming.read_bytes);
@@ -459,7 +459,7 @@ struct KeepaliveReader<'a> {
 
 impl Read for KeepaliveReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let now_ms = clock::unix_ms();
+        let now_ms = clock::steady_ms();
         if now_ms >= self.last_keepalive_ms + KEEPALIVE_MS {
             self.last_keepalive_ms = now_ms;
             if !self.attempt.is_current() {
