@@ -31,7 +31,7 @@ const RETURN_LAG_MS_MAX: u64 = 200;
 /// Time between two pings of a primary to a current replica.
 const PING_MS: u64 = 300;
 /// A replica considers itself current only if it has heard so within this time before the end of its primary.
-const DECLARATION_MS: u64 = 1000;
+const ANNOUNCEMENT_AGE_MS_MAX: u64 = 1000;
 
 /// The replication links of a primary at one moment.
 #[derive(Clone, Debug, Default)]
@@ -125,8 +125,8 @@ impl ClusterState {
         self.replicas_of(self.myself).filter_map(|(key, node)| Some((key, node, self.acked_offset(node)?)))
     }
 
-    /// Tells all nodes if the current replicas of this node have changed, or the history of its data. Other nodes also
-    /// learn from this if a replica has data for readers.
+    /// Sends the announcement to all nodes if the current replicas or the replication id have changed. The announcement
+    /// also shows whether a replica can serve reads.
     pub(super) fn update_announcement(&mut self) {
         let (now_ms, before) = (self.environment.now_ms, &self.myself().announcement);
         let is_current = |(_, node, offset): &(NodeKey, &Node, u64)| {
@@ -150,7 +150,7 @@ impl ClusterState {
     }
 
     /// Returns true if `node` is a current replica of this node, and must hear this again.
-    pub(super) fn must_repeat_declaration(&self, node: &Node) -> bool {
+    pub(super) fn must_repeat_announcement(&self, node: &Node) -> bool {
         self.environment.now_ms >= node.answered_ping_ms + PING_MS
             && node.announcement.replication_id.is_some()
             && self.myself().announcement.current_replicas.contains(&node.id)
@@ -186,7 +186,7 @@ impl ClusterState {
     pub(super) fn may_take_over_early(&self, replica: &Node) -> bool {
         let Some(primary) = replica.primary.map(|key| self.node(key)) else { return false };
         let ended_ms = primary.refused_since_ms.unwrap_or(primary.failed_ms);
-        let is_recent = !replica.has(flag::MYSELF) || ended_ms <= primary.announced_ms + DECLARATION_MS;
+        let is_recent = !replica.has(flag::MYSELF) || ended_ms <= primary.announced_ms + ANNOUNCEMENT_AGE_MS_MAX;
         primary.has_no_log || primary.announcement.current_replicas.contains(&replica.id) && is_recent
     }
 

@@ -45,7 +45,7 @@ impl ClusterState {
         // A new node ignores the content of pings until its handshake ends. So ping it again after that time.
         let handshake_end_ms = node.inbound_created_ms + HANDSHAKE_MS_MIN;
         let is_new = handshake_end_ms < now_ms && node.answered_ping_ms <= handshake_end_ms;
-        let is_due = is_quiet || is_new || node.is_failed() || self.must_repeat_declaration(node);
+        let is_due = is_quiet || is_new || node.is_failed() || self.must_repeat_announcement(node);
         node.ping_sent_ms == 0 && is_due || self.manual_failover.is_for(key)
     }
 
