@@ -11,7 +11,8 @@
 //! this process. The primary announces each change at once.
 //!
 //! If the primary is cut off, its announcement does not arrive. Therefore it pings its current replicas several times a
-//! second. A replica without a recent ping does not consider itself current.
+//! second. A replica without a recent ping does not consider itself current, unless the connection has ended in
+//! order. Then it has missed no message. A large process can need seconds from its last ping to its end.
 //!
 //! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout.
 
@@ -22,7 +23,7 @@ use super::node::{Node, NodeKey, flag};
 use super::node_id::NodeId;
 use super::position::ShardData;
 use super::state::ClusterState;
-use super::step::Action;
+use super::step::{Action, LinkId};
 
 /// A replica that leaves a write unacknowledged for this time is no longer current.
 const LAG_MS_MAX: u64 = 400;
@@ -163,6 +164,13 @@ impl ClusterState {
         let node = self.node_mut(sender);
         node.announcement.clone_from(announcement);
         node.announced_ms = now_ms;
+    }
+
+    /// Records that the last announcement on this connection is still the latest one of its sender.
+    pub(super) fn on_end_of_stream(&mut self, link: LinkId) {
+        if let Some(sender) = self.links.get(&link).copied().filter(|_| link.is_inbound) {
+            self.node_mut(sender).announced_ms = self.environment.now_ms;
+        }
     }
 
     /// Pings the primary of this node. Returns the time for [`ClusterState::has_primary_answered`].

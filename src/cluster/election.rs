@@ -205,10 +205,11 @@ impl ClusterState {
         }
         let primary = node.primary.filter(|_| node.is_replica()).ok_or("it is no replica of a known primary")?;
         // Valkey also sets FORCE_VOTE in automatic failovers. So ignore the flag while the primary is unreachable but
-        // may still accept writes.
+        // may still accept writes. From Valkey, also ignore it if the primary has failed.
         let is_lost = self.node(primary).has(flag::FAILED | flag::SUSPECTED);
-        let is_forced =
-            header.message_flags & message_flag::FORCE_VOTE != 0 && !(is_lost && self.may_accept_writes(primary));
+        let may_be_automatic =
+            is_lost && self.may_accept_writes(primary) || node.is_valkey() && self.node(primary).is_failed();
+        let is_forced = header.message_flags & message_flag::FORCE_VOTE != 0 && !may_be_automatic;
         if !is_forced && (!self.node(primary).is_failed() || self.may_accept_writes(primary)) {
             return Err("its primary works");
         }
@@ -312,6 +313,20 @@ mod tests {
         voter.step(Environment { now_ms: 1, ..Environment::default() }, Input::Tick);
         let votes = [0, 5, RETRY_MS_MIN].map(|ms| gets_vote(&mut voter, REPLICA, Body::VoteRequest, 60_000 + ms));
         assert_eq!(votes, [true, false, true]);
+    }
+
+    #[test]
+    fn a_valkey_replica_gets_an_early_vote_only_if_it_is_current() {
+        for is_current in [false, true] {
+            let mut voter = state_of(VOTER);
+            voter.step(Environment { now_ms: 1, ..Environment::default() }, Input::Tick);
+            let (primary, replica) = (state_of(PRIMARY).myself().id, state_of(REPLICA).myself().id);
+            voter.node_mut(voter.find(&replica).unwrap()).set(flag::SHORT_HEADER, true);
+            let node = voter.node_mut(voter.find(&primary).unwrap());
+            (node.data_received_ms, node.refused_since_ms) = (59_000, Some(59_500));
+            node.announcement.current_replicas.extend(is_current.then_some(replica));
+            assert_eq!(gets_vote(&mut voter, REPLICA, Body::VoteRequest, 60_000), is_current);
+        }
     }
 
     #[test]

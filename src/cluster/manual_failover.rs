@@ -79,8 +79,17 @@ impl ManualFailover {
         matches!(self.phase, Phase::Paused { .. })
     }
 
+    /// Returns the replica for which this primary pauses writes. Only this replica may learn of the pause. Otherwise
+    /// a second replica could win the next epoch, and discard the writes of the first.
+    pub fn paused_for(&self) -> Option<NodeKey> {
+        match self.phase {
+            Phase::Pausing { replica } | Phase::Paused { replica } => Some(replica),
+            _ => None,
+        }
+    }
+
     pub fn pauses_writes(&self) -> bool {
-        matches!(self.phase, Phase::Pausing { .. } | Phase::Paused { .. })
+        self.paused_for().is_some()
     }
 
     pub fn is_offered_to(&self, key: NodeKey) -> bool {
@@ -129,7 +138,12 @@ impl ClusterState {
         if self.node(sender).primary != Some(self.myself) || !self.myself().is_primary() {
             return;
         }
-        if self.is_linked(sender) {
+        if self.manual_failover.paused_for().is_some_and(|replica| replica != sender) {
+            tracing::warn!(
+                "The replica {} wants to replace this node, but another replica was first.",
+                self.node(sender).id
+            );
+        } else if self.is_linked(sender) {
             self.pause_for(sender);
         } else if !self.manual_failover.pauses_writes() {
             tracing::info!("The replica {} wants to replace this node, and needs a sync first.", self.node(sender).id);

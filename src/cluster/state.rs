@@ -453,7 +453,6 @@ impl ClusterState {
         let myself = self.myself();
         let primary = myself.primary.and_then(|key| self.nodes.get(&key));
         let slots_of = if myself.is_replica() { primary.unwrap_or(myself) } else { myself };
-        let is_paused = self.manual_failover.is_paused();
         Header {
             sender: myself.id,
             current_epoch: self.current_epoch,
@@ -464,7 +463,7 @@ impl ClusterState {
             address: NodeAddress { ip: self.settings.announced.ip.clone(), ..myself.address.clone() },
             node_flags: myself.flags,
             cluster_is_ok: self.is_ok,
-            message_flags: message_flag::EXTENSIONS | if is_paused { message_flag::PAUSED } else { 0 },
+            message_flags: message_flag::EXTENSIONS,
             is_cairn: true,
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::current_replicas::Acknowledgements;
-use super::message::{Body, HeartbeatKind, Message};
+use super::message::{Body, HeartbeatKind, Message, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::position::{ReplicationId, ShardData};
 use super::slot_set::SlotSet;
@@ -57,6 +57,8 @@ pub enum Input {
     Tick,
     /// A connection that [`Action::Connect`] requested is open.
     Connected(LinkId),
+    /// The other side has closed a connection, and all of its messages have arrived. [`Input::Disconnected`] follows.
+    EndOfStream(LinkId),
     /// A connection was closed, or could not be opened. `refused` is true if no process listens on the port.
     Disconnected {
         link: LinkId,
@@ -142,6 +144,7 @@ impl ClusterState {
         match input {
             Input::Tick => self.tick(),
             Input::Connected(link) => self.on_connected(link),
+            Input::EndOfStream(link) => self.on_end_of_stream(link),
             Input::Disconnected { link, refused } => self.on_disconnected(link, refused),
             Input::Received { link, message, peer } => self.on_message(link, *message, &peer),
             Input::WritesPaused => self.on_writes_paused(),
@@ -214,8 +217,12 @@ impl ClusterState {
             return;
         }
         self.count_sent(body.type_number(), links.len() as u64);
-        let message = Arc::new(Message { header: self.header(), body });
-        self.actions.push(Action::Send { links, message });
+        let mut header = self.header();
+        let is_to_successor = |link| self.links.get(link).copied() == self.manual_failover.paused_for();
+        if self.manual_failover.is_paused() && links.iter().all(is_to_successor) {
+            header.message_flags |= message_flag::PAUSED;
+        }
+        self.actions.push(Action::Send { links, message: Arc::new(Message { header, body }) });
     }
 
     /// Queues a message for all nodes that are connected and match `filter`.

@@ -299,7 +299,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("mem_clients_normal", stats.clients_bytes);
     text.field("mem_cluster_links", cx.engine().cluster.unsent_bytes.lock().values().sum::<usize>());
     text.zeros(&["mem_aof_buffer"]);
-    // Memory of the background threads for log and snapshots. `used_memory` excludes this memory, as Redis excludes the
+    // Memory that background jobs own. `used_memory` excludes this memory, as Redis excludes the
     // memory of a forked child.
     text.field("mem_background", memory::background_bytes());
     // Mapped files are mainly the journal segments. The system can take back their pages when it needs memory, so
@@ -323,7 +323,7 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
     let loads = persistence.is_loading();
     text.heading("Persistence");
     text.field("loading", u8::from(loads));
-    // Cairn does not fork, so it has no copy-on-write memory. If writers copy slots for a snapshot, `mem_background`
+    // Cairn does not fork, so it has no copy-on-write memory. If writers copy keys for a snapshot, `mem_background`
     // contains the copies.
     text.zeros(&["async_loading", "current_cow_peak", "current_cow_size", "current_cow_size_age"]);
     text.ratio("current_fork_perc", 0.0);

@@ -105,6 +105,9 @@ impl World {
         }
         let closed = Input::Disconnected { link: peer.1, refused: false };
         let delay_ms = if self.is_cut(end.0, peer.0) { CLOSE_TIMEOUT_MS } else { self.latency_ms(end.0, peer.0) };
+        if !self.is_cut(end.0, peer.0) {
+            self.schedule(delay_ms, Event::Input(peer.0, Input::EndOfStream(peer.1)));
+        }
         self.schedule(delay_ms, Event::Input(peer.0, closed));
     }
 

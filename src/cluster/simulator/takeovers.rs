@@ -131,6 +131,37 @@ fn a_replica_waits_for_a_primary_that_was_cut_off_before_it_was_killed() {
     }
 }
 
+/// The kernel frees the memory of a process before it closes its sockets.
+#[test]
+fn a_primary_that_needs_seconds_to_end_is_replaced_within_a_second() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.run(5000);
+    world.machines[0].is_paused = true;
+    world.run(3000);
+    world.kill(0);
+    world.run_until(800, |world| world.accepts_writes(3));
+}
+
+/// The machines 3 and 6 are the replicas.
+#[test]
+fn only_one_of_two_manual_failovers_succeeds() {
+    for (seed, gap_ms) in SEEDS.zip([0, 3, 10, 30, 90]) {
+        let mut world = World::new(seed, 9, &settings(TIMEOUT_MS));
+        world.create_cluster(3, 2);
+        world.run(1000);
+        let epoch = world.running().map(|(_, state)| state.current_epoch()).max().unwrap();
+        world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        world.run(gap_ms);
+        // After the first failover, the command would ask the new primary.
+        if !is_replica(&world, 0) && is_replica(&world, 3) {
+            world.administer(6, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        }
+        world.run(7000);
+        assert!(world.running().all(|(_, state)| state.current_epoch() == epoch + 1), "one election");
+        assert!(world.accepts_writes(3) != world.accepts_writes(6));
+    }
+}
+
 #[test]
 fn a_primary_without_a_log_syncs_its_restarted_replica_before_it_stops() {
     // The replica has not connected yet, waits for its full sync, or receives it.

@@ -57,7 +57,9 @@ impl Node {
     }
 
     pub fn is_ok(&self) -> bool {
-        self.run("CLUSTER INFO").text().contains("cluster_state:ok")
+        // A replica replies LOADING during its full sync.
+        let reply = self.run("CLUSTER INFO");
+        !reply.is_error() && reply.text().contains("cluster_state:ok")
     }
 }
 

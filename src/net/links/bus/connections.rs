@@ -266,8 +266,9 @@ impl Links {
         let reader = Reader { engine: self.engine.clone(), id, state: state.clone(), peer, sender: None };
         let links = self.clone();
         let reading = spawn_local(async move {
-            // An error ends the connection in the same way as its peer does.
-            let _ = reader.run(input).await;
+            if reader.run(input).await.is_ok() {
+                links.engine.step_cluster(Input::EndOfStream(id));
+            }
             links.close(id, false);
         });
         let writing = spawn_local(self.clone().write(id, output, state.clone()));
