@@ -31,8 +31,9 @@ fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64
     }
     let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse().ok());
     let mapped_bytes = kilobytes.unwrap_or(0_u64) << 10;
-    // The allocator maps up to twice as much as it hands out, because it rounds sizes up and grows in large steps.
-    Some(memory::used_bytes() + limit.rlim_cur.saturating_sub(mapped_bytes) / 2)
+    // For values that keep growing, the allocator maps almost four times as much as is in use. It rounds sizes up, grows
+    // in large steps, and keeps the ranges of the smaller values. Other arenas cannot use these ranges.
+    Some(memory::used_bytes() + limit.rlim_cur.saturating_sub(mapped_bytes) / 4)
 }
 
 /// Returns the smallest memory limit of the control groups in `cgroups` and their parents. `cgroups` and `mounts` have
