@@ -1,4 +1,5 @@
-//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, and nodes.conf.
+//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, and Lua code. The server
+//! compiles Lua code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -8,10 +9,25 @@
 #[path = "../../tests/server/text/round_trips.rs"]
 mod round_trips;
 
+use std::sync::LazyLock;
+
+use cairn::engine::script::{CodeKind, ScriptEngine};
+use cairn::scripting::LuaEngine;
 use libfuzzer_sys::fuzz_target;
 
 /// Separates the arguments of ACL SETUSER, which may contain spaces and line ends.
 const ARGUMENT_END: u8 = 1;
+
+/// Code with constants of each type, loops, closures and calls of commands.
+const LUA_CODE: &str = "local n, t = 0.5, {1, 'a', x = true, nil}
+local function f(keys, ...) n = -n return redis.call('mget', keys[1], ...) end
+for i = 1, #t do t[i] = not t.x and i % 2 or ('k' .. i):upper() end
+for _, key in ipairs(KEYS) do if key < 'b' then break end redis.pcall('del', key) end
+repeat n = n + 1 until n >= 3
+redis.register_function('f', f)
+return f(KEYS, unpack(KEYS))";
+
+static LUA: LazyLock<LuaEngine> = LazyLock::new(|| LuaEngine::new(false));
 
 fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
     // The fuzzer cannot guess a valid file. So the rest of the input replaces a part of one: the first bytes select the
@@ -21,10 +37,12 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 4 {
+    match format % 6 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
+        3 => LUA.analyze(&changed(LUA_CODE), CodeKind::Script).is_ok(),
+        4 => LUA.analyze(&changed(LUA_CODE), CodeKind::Library).is_ok(),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });
