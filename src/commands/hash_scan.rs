@@ -143,7 +143,7 @@ impl<'a> FieldSampler<'a> {
         self.write_array_header(reply, count);
         for field in (0..count).filter_map(|_| self.sample()) {
             self.write_field(reply, field);
-            if reply.len() > reply_bytes_max {
+            if reply.must_stop(reply_bytes_max) {
                 break;
             }
         }

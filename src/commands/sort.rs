@@ -45,6 +45,19 @@ impl<'a> SortPattern<'a> {
         }
     }
 
+    /// Like `look_up`, and adds the size of the value to `copied_bytes`. Many items can find the same large value, so
+    /// the copies count for the limit of the reply.
+    fn copy_value(
+        &self,
+        cx: &mut Cx<'_>,
+        item: &[u8],
+        copied_bytes: &mut usize,
+    ) -> Result<Option<Vec<u8>>, ReplyError> {
+        let value = self.look_up(cx, item);
+        *copied_bytes += value.as_ref().map_or(0, Vec::len);
+        cx.reply.check_room(*copied_bytes).map(|()| value)
+    }
+
     /// Returns the value that the pattern finds for an item.
     fn look_up(&self, cx: &mut Cx<'_>, item: &[u8]) -> Option<Vec<u8>> {
         let (before, after, field) = match self {
@@ -247,9 +260,14 @@ fn parse_weight(text: &[u8]) -> Result<f64, ReplyError> {
 
 /// Sets the weights by which the items are sorted.
 fn set_weights(cx: &mut Cx<'_>, items: &mut [SortItem], request: &SortRequest<'_>) -> CommandResult {
+    let mut copied_bytes = 0;
     for item in items {
-        let found = request.by_pattern.as_ref().map(|pattern| pattern.look_up(cx, &item.text));
-        item.weight = match (found, request.alphabetic) {
+        // Only text weights stay in memory.
+        if !request.alphabetic {
+            copied_bytes = 0;
+        }
+        let found = request.by_pattern.as_ref().map(|pattern| pattern.copy_value(cx, &item.text, &mut copied_bytes));
+        item.weight = match (found.transpose()?, request.alphabetic) {
             (Some(found), true) => SortWeight::Text(found),
             (None, true) => SortWeight::ItemText,
             (Some(None), false) => SortWeight::Number(0.0),
@@ -271,12 +289,16 @@ fn sort_generic(cx: &mut Cx<'_>, args: &[&[u8]], may_store: bool) -> CommandResu
         items.truncate(range.end);
         items.drain(..range.start);
     }
+    let mut copied_bytes = items.len() * request.get_patterns.len() * size_of::<Option<Vec<u8>>>();
+    cx.reply.check_room(copied_bytes)?;
     let mut results: Vec<Option<Vec<u8>>> = Vec::with_capacity(items.len() * request.get_patterns.len().max(1));
     for item in items {
         if request.get_patterns.is_empty() {
             results.push(Some(item.text));
         } else {
-            results.extend(request.get_patterns.iter().map(|pattern| pattern.look_up(cx, &item.text)));
+            for pattern in &request.get_patterns {
+                results.push(pattern.copy_value(cx, &item.text, &mut copied_bytes)?);
+            }
         }
     }
     if let Some(target) = request.store {

@@ -65,16 +65,84 @@ pub fn write_command(to: &mut Vec<u8>, words: &[impl AsRef<[u8]>]) {
     words.iter().for_each(|word| writer.bulk(word.as_ref()));
 }
 
+/// Returns true if there is memory for a reply of this many bytes.
+pub type ReplyFits = fn(usize) -> bool;
+
+/// A reply of up to this size is within every limit.
+const SMALL_REPLY_BYTES: usize = 1 << 20;
+
+/// The limit for the reply of a command that a script calls.
+#[derive(Clone, Copy, Debug)]
+enum Limit {
+    None,
+    /// The reply begins at the offset `start`.
+    Active {
+        start: usize,
+        fits: ReplyFits,
+    },
+    /// The reply is too large, and parts of it may be missing.
+    Exceeded,
+}
+
 /// Appends replies to a buffer.
 #[derive(Debug)]
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
     pub protocol: Protocol,
+    limit: Limit,
 }
 
 impl<'a> ReplyWriter<'a> {
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> ReplyWriter<'a> {
-        ReplyWriter { out, protocol }
+        ReplyWriter { out, protocol, limit: Limit::None }
+    }
+
+    /// Limits the size of the next reply. The caller must call [`ReplyWriter::end_limit`] before it uses that reply.
+    #[inline]
+    pub fn begin_limit(&mut self, fits: ReplyFits) {
+        self.limit = Limit::Active { start: self.out.len(), fits };
+    }
+
+    /// Removes the limit. Fails if the reply has exceeded it. The caller must then remove the reply.
+    #[inline]
+    pub fn end_limit(&mut self) -> Result<(), ReplyError> {
+        let result = self.check_room(0);
+        self.limit = Limit::None;
+        result
+    }
+
+    /// Fails if the reply has a limit, and would exceed it with `bytes` more bytes. All later checks then fail, too.
+    #[inline]
+    pub fn check_room(&mut self, bytes: usize) -> Result<(), ReplyError> {
+        let has_room = match self.limit {
+            Limit::None => true,
+            Limit::Active { start, fits } => {
+                let total = (self.out.len() - start).saturating_add(bytes);
+                total <= SMALL_REPLY_BYTES || fits(total)
+            }
+            Limit::Exceeded => false,
+        };
+        if has_room {
+            return Ok(());
+        }
+        self.limit = Limit::Exceeded;
+        Err(ReplyError::new("ERR the reply is too large for the memory limit of scripts"))
+    }
+
+    /// Returns true if the command must stop writing, because the reply will not be used. That is so if it has exceeded
+    /// its limit, or if the buffer has more than `bytes_max` bytes.
+    pub fn must_stop(&mut self, bytes_max: usize) -> bool {
+        let is_over = self.out.len() > bytes_max;
+        if is_over && matches!(self.limit, Limit::Active { .. }) {
+            self.limit = Limit::Exceeded;
+        }
+        is_over || matches!(self.limit, Limit::Exceeded)
+    }
+
+    /// Makes space for `bytes` more bytes. Returns false if the limit does not allow them.
+    #[cold]
+    fn grow(&mut self, bytes: usize) -> bool {
+        self.check_room(bytes).map(|()| self.out.reserve(bytes)).is_ok()
     }
 
     /// Returns the number of bytes in the buffer, including earlier replies.
@@ -149,7 +217,10 @@ impl<'a> ReplyWriter<'a> {
 
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.out.reserve(bytes.len() + 32);
+        let needed = bytes.len() + 32;
+        if needed > self.out.capacity() - self.out.len() && !self.grow(needed) {
+            return;
+        }
         self.header(b'$', bytes.len() as i64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");

@@ -2,7 +2,7 @@
 //!
 //! Two limits apply. The allocator of each Lua state enforces the room that the state had when its run began. Scripts
 //! that run at the same time also share that room: they report their growth to one total from time to time, and before
-//! each large string.
+//! each large string. The large reply of a command counts for this total, too.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -17,7 +17,7 @@ const UNREPORTED_BYTES: usize = 4 << 20;
 
 /// It is read at the first use of Lua, and again after each large run, which can leave less address space.
 static PROCESS_LIMIT_BYTES: LazyLock<AtomicU64> = LazyLock::new(|| memory_limit_bytes().into());
-/// Sum of `Growth::reported_bytes` of all threads.
+/// Sum of `Growth::reported_bytes` and `Growth::reply_bytes` of all threads.
 static TOTAL_GROWTH_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns by how much Lua states may grow: half of the memory that the process has left.
@@ -32,6 +32,8 @@ pub fn room_bytes(used_memory_bytes: u64) -> usize {
 pub struct Growth {
     run: Cell<Option<RunStart>>,
     reported_bytes: Cell<usize>,
+    /// The reported memory of the reply that a command of the script is building.
+    reply_bytes: Cell<usize>,
     is_large: Cell<bool>,
 }
 
@@ -55,7 +57,25 @@ impl Growth {
     /// Returns true if the state may have `state_bytes` beside the other running scripts. Then they see this size.
     pub fn try_grow_to(&self, state_bytes: usize) -> bool {
         let Some(start) = self.run.get() else { return true };
-        let (old, new) = (self.reported_bytes.get(), state_bytes.saturating_sub(start.state_bytes + UNREPORTED_BYTES));
+        self.try_report(start, &self.reported_bytes, state_bytes.saturating_sub(start.state_bytes + UNREPORTED_BYTES))
+    }
+
+    /// Returns true if the reply of the running command may use `bytes`. They count until [`Growth::release_reply`].
+    pub fn try_hold_reply(&self, bytes: usize) -> bool {
+        let Some(start) = self.run.get() else { return true };
+        self.try_report(start, &self.reply_bytes, bytes.saturating_sub(UNREPORTED_BYTES).max(self.reply_bytes.get()))
+    }
+
+    #[inline]
+    pub fn release_reply(&self) {
+        if self.reply_bytes.get() > 0 {
+            TOTAL_GROWTH_BYTES.fetch_sub(self.reply_bytes.take(), Ordering::Relaxed);
+        }
+    }
+
+    /// Changes `reported` to `new`, and the total with it. Returns false if the total would grow beyond the room.
+    fn try_report(&self, start: RunStart, reported: &Cell<usize>, new: usize) -> bool {
+        let old = reported.get();
         if new == old {
             return true;
         }
@@ -65,13 +85,14 @@ impl Growth {
             |total: usize| Some((total - old).saturating_add(new)).filter(|total| new < old || *total <= room);
         let fits = TOTAL_GROWTH_BYTES.try_update(Ordering::Relaxed, Ordering::Relaxed, replace).is_ok();
         if fits {
-            self.reported_bytes.set(new);
+            reported.set(new);
         }
         fits
     }
 
     #[cold]
     fn end_large_run(&self) {
+        self.release_reply();
         PROCESS_LIMIT_BYTES.store(memory_limit_bytes(), Ordering::Relaxed);
         TOTAL_GROWTH_BYTES.fetch_sub(self.reported_bytes.take(), Ordering::Relaxed);
     }

@@ -81,6 +81,11 @@ pub fn may_grow_to(state_bytes: usize) -> bool {
     SHARED.try_with(|shared| shared.growth.try_grow_to(state_bytes)).unwrap_or(true)
 }
 
+/// Returns true if the running script has room for a command's reply of this size. The reply exists twice for a moment.
+fn reply_fits(bytes: usize) -> bool {
+    SHARED.with(|shared| bytes <= shared.memory_limit_bytes.get() / 2 && shared.growth.try_hold_reply(2 * bytes))
+}
+
 // ---- from scripts to the server: redis.call and redis.pcall -------------------------------------------------------
 
 /// The result of a command. Its reply or the error text is in the buffer.
@@ -212,8 +217,9 @@ unsafe fn execute_command(state: *mut ffi::lua_State, buffer: &mut Vec<u8>) -> C
             }
             let called = shared.host.with(|host| match shared.stop.get() {
                 Some(stop) => CallResult::Interrupted(stop),
-                None => host.call(&arguments, &mut |reply| buffer.extend_from_slice(reply)),
+                None => host.call(&arguments, reply_fits, &mut |reply| buffer.extend_from_slice(reply)),
             });
+            shared.growth.release_reply();
             match called {
                 None => {
                     write_failure(buffer, "ERR redis.call/pcall can only be called inside a script invocation", false)

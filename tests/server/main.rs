@@ -41,6 +41,7 @@ mod replica;
 mod replication;
 mod restart;
 mod scan;
+mod scripts;
 mod service;
 mod sets;
 mod sorted_sets;

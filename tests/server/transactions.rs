@@ -1,7 +1,5 @@
 //! Tests of MULTI, EXEC, DISCARD, WATCH and UNWATCH with keys of several slots, and of all their errors.
 
-mod scripts;
-
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::support::{Client, Protocol, Reply, Server, check, wait_until};

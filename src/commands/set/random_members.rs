@@ -133,7 +133,7 @@ pub fn srandmember(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             let packed: Option<Vec<Element<'_>>> =
                 (!matches!(set, SetRef::Large(_)) && count > 1).then(|| set.iter().collect());
             for _ in 0..count {
-                if cx.reply.len() > reply_bytes_max {
+                if cx.reply.must_stop(reply_bytes_max) {
                     break;
                 }
                 let member = match &packed {

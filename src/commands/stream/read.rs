@@ -221,6 +221,9 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let starts = request.starts(cx)?;
     let (begin, mut stream_count) = (cx.reply.len(), 0);
     for ((key, id), from) in request.keys.iter().zip(request.ids).zip(&starts) {
+        if cx.reply.must_stop(usize::MAX) {
+            break;
+        }
         let ReadStart::After(after) = *from else { continue };
         let Some(entry) = cx.keyspace.peek(key) else { continue };
         let entries = &entry.downcast_large::<Stream>().entries;
@@ -274,6 +277,9 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reserve_log_for_claims(cx, args, &request, &starts)?;
     let (begin, mut stream_count) = (cx.reply.len(), 0);
     for (key, from) in request.keys.iter().zip(&starts) {
+        if cx.reply.must_stop(usize::MAX) {
+            break;
+        }
         let consumer_ref = ConsumerRef { key, group, consumer };
         let result = read_for_group(cx, &request, &consumer_ref, *from)?;
         stream_count += usize::from(result.has_entries);

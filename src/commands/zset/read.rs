@@ -111,7 +111,7 @@ pub fn zrandmember(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if count < 0 {
         replies::write_members_header(reply, usize::try_from(requested).unwrap_or(usize::MAX), with_scores);
         for _ in 0..requested {
-            if reply.len() > reply_bytes_max {
+            if reply.must_stop(reply_bytes_max) {
                 break;
             }
             reply_member_at(reply, random::below(len));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::library::{Function, LibraryCode};
 use super::registry::Script;
+use crate::resp::reply::ReplyFits;
 use crate::resp::{Protocol, ReplyWriter};
 
 /// A script or function to run.
@@ -75,8 +76,9 @@ pub enum ScriptResult {
 
 /// What a running script can do with the server.
 pub trait ScriptHost {
-    /// Runs a command and calls `on_reply` with its reply, in the protocol of the script.
-    fn call(&mut self, args: &[&[u8]], on_reply: &mut dyn FnMut(&[u8])) -> CallResult;
+    /// Runs a command and calls `on_reply` with its reply, in the protocol of the script. If `fits` refuses the size of
+    /// the reply, the reply is an error.
+    fn call(&mut self, args: &[&[u8]], fits: ReplyFits, on_reply: &mut dyn FnMut(&[u8])) -> CallResult;
     /// Sets the protocol of the replies that the script gets.
     fn set_protocol(&mut self, protocol: Protocol);
     fn protocol(&self) -> Protocol;

@@ -22,6 +22,7 @@ use crate::execution::keys::{self, KeyPositions, KeyRefs};
 use crate::execution::registry::Command;
 use crate::execution::spec::{SCANS_SLOTS, WRITE};
 use crate::execution::{copy_check, effects, redirect, statistics};
+use crate::resp::reply::ReplyFits;
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::SlotState;
 
@@ -261,7 +262,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
 }
 
 impl ScriptHost for ScriptContext<'_, '_> {
-    fn call(&mut self, args: &[&[u8]], on_reply: &mut dyn FnMut(&[u8])) -> CallResult {
+    fn call(&mut self, args: &[&[u8]], fits: ReplyFits, on_reply: &mut dyn FnMut(&[u8])) -> CallResult {
         let Ok(command) = self.cx.lookup.resolve(args) else {
             return self.refuse_command(None, "ERR Unknown Redis command called from script");
         };
@@ -288,7 +289,16 @@ impl ScriptHost for ScriptContext<'_, '_> {
         cx.keyspace.effect = Effect::default();
         cx.reply.protocol = self.protocol;
         let started = clock::raw_ticks();
-        let failed = run_handler(cx, args);
+        cx.reply.begin_limit(fits);
+        let mut failed = run_handler(cx, args);
+        if let Err(error) = cx.reply.end_limit()
+            && !failed
+        {
+            cx.reply.truncate(start);
+            cx.reply.error(&error);
+            cx.engine().statistics.count_error(error.code());
+            failed = true;
+        }
         let took_ns = clock::raw_ticks().nanos_since(started);
         statistics::record_call(cx.worker, cx.session, command, args, took_ns, failed);
         cx.reply.protocol = self.client_protocol;

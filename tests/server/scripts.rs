@@ -155,3 +155,71 @@ fn scripts_with_their_arguments_in_the_text_use_bounded_memory() {
     assert!((100..=500).contains(&cached), "{cached}");
     assert_eq!(clients[0].info("stats", "evicted_scripts"), (1200 - cached).to_string());
 }
+
+/// Starts a server that has 400 MB of address space left.
+fn start_with_little_memory() -> (Server, Client) {
+    // The log would map journal segments in the background, after this test has measured the address space.
+    let server = Server::start_with(&["--io-threads", &WORKERS.to_string(), "--appendonly", "no"]);
+    let mut client = server.client();
+    client.wait_for("SET key value", &Reply::ok());
+    let status = std::fs::read_to_string(format!("/proc/{}/status", server.process_id())).unwrap();
+    let mapped = status.lines().find_map(|line| line.strip_prefix("VmSize:")?.strip_suffix("kB")).unwrap();
+    let limit = (mapped.trim().parse::<u64>().unwrap() << 10) + (400 << 20);
+    let arguments = [format!("--pid={}", server.process_id()), format!("--as={limit}")];
+    assert!(std::process::Command::new("prlimit").args(arguments).status().unwrap().success());
+    (server, client)
+}
+
+#[test]
+fn the_memory_limit_of_scripts_follows_the_limit_of_the_process() {
+    let (server, mut client) = start_with_little_memory();
+    let error = eval(&mut client, "local text = 'x' while true do text = text .. text end").error();
+    assert!(error.contains("not enough memory"), "{error}");
+    let error = eval(&mut client, "local t = {string.rep('x', 2^20)} for i = 1, 9 do t = {t, t} end return t").error();
+    assert!(error.contains("memory limit"), "{error}");
+    // Scripts on all workers share the room.
+    let mut clients: Vec<Client> = (0..WORKERS).map(|_| server.client()).collect();
+    let script = "local t, text = {}, string.rep('x', 2^20) for i = 1, 1e6 do t[i] = text .. i end";
+    clients.iter_mut().for_each(|client| client.send_line(&format!("EVAL \"{script}\" 0")));
+    clients.iter_mut().for_each(|client| assert!(client.reply().error().contains("not enough memory")));
+    assert_eq!(eval(&mut client, "return #string.rep('x', 2^20)"), Reply::Integer(1 << 20));
+}
+
+/// Each command repeats a value of 1 MB thousands of times, or finds millions of missing values.
+#[test]
+fn a_command_in_a_script_fails_if_its_reply_is_too_large() {
+    let (_server, mut client) = start_with_little_memory();
+    let fill = "local v = string.rep('x', 2^20) redis.call('set', 'big', v) redis.call('hset', 'hash', 'big', v)
+        redis.call('sadd', 'set', v) redis.call('zadd', 'zset', 1, v) redis.call('xadd', 'stream', 1, 'f', v)
+        for _ = 1, 4000 do redis.call('rpush', 'list', 'big') end";
+    assert_eq!(eval(&mut client, &format!("{fill} return 1")), Reply::Integer(1));
+    let call = |arguments: &str| {
+        format!(
+            "local function many(word) local t = {{}} for i = 1, 4000 do t[i] = word end return t end
+             local streams = many('stream') for i = 2001, 4000 do streams[i] = 0 end
+             local reply = redis.pcall({arguments}) return reply.err or #reply"
+        )
+    };
+    let too_large = Reply::bulk("ERR the reply is too large for the memory limit of scripts");
+    for arguments in [
+        "'mget', unpack(many('big'))",
+        "'hmget', 'hash', unpack(many('big'))",
+        "'srandmember', 'set', -2^24",
+        "'hrandfield', 'hash', -2^24, 'withvalues'",
+        "'zrandmember', 'zset', -2^24",
+        "'xread', 'streams', unpack(streams)",
+        "'sort', 'list', 'by', 'nosort', 'get', '*'",
+        "'sort', 'list', 'by', 'nosort', 'get', '*', 'store', 'copy'",
+        "'sort', 'list', 'by', '*', 'alpha'",
+        "'sort', 'list', 'alpha', unpack(many('get'))",
+    ] {
+        assert_eq!(eval(&mut client, &call(arguments)), too_large, "{arguments}");
+        assert_eq!(eval(&mut client, &call("'mget', 'big', 'big', 'big'")), Reply::Integer(3), "after {arguments}");
+    }
+    assert_eq!(client.run("EXISTS copy"), Reply::Integer(0));
+    // With a limit for the output buffer, the count may be any number.
+    for limit in ["normal 2mb 0 0", "normal 100gb 0 0"] {
+        assert_eq!(client.command(&["CONFIG", "SET", "client-output-buffer-limit", limit]), Reply::ok());
+        assert_eq!(eval(&mut client, &call("'srandmember', 'set', -2^50")), too_large);
+    }
+}
