@@ -12,6 +12,7 @@ use super::arguments::parse_integer;
 use super::generic::delete_key;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::topology::SlotOwner;
 use crate::engine::effect::del_effect_bytes;
 use crate::engine::migration::{Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigratedKey};
 use crate::engine::rdb_convert::to_rdb_value;
@@ -25,6 +26,7 @@ use crate::execution::registry::{self, CommandId};
 use crate::execution::{Executor, statistics};
 use crate::rdb::{RdbDialect, payload};
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::store::SlotState;
 
 /// Timeout for calls whose timeout argument is 0 or negative.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
@@ -106,6 +108,12 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // The transport is missing if the program has no network layer.
     let transport = cx.engine().migrate_transport.get().ok_or(CONNECTION_ERROR)?;
     if cx.denies_blocking() {
+        // A script does not wait for undeclared keys. If it moved such a key, the other MIGRATE would see a deleted key
+        // and remove it from the target.
+        let mut slots = request.keys.iter().map(|migrated| SlotId::of_key(&migrated.key));
+        if !options.is_copy && slots.any(|id| cx.keyspace.slots.slot(id).state().has(SlotState::MIGRATING)) {
+            return Err(ReplyError::new("TRYAGAIN Another MIGRATE is moving keys of the same slot"));
+        }
         let result = transport.send_blocking(&request);
         if !options.is_copy {
             for migrated in transferred_keys(&request.keys, &result) {
@@ -156,7 +164,7 @@ fn serialize_key(cx: &mut Cx<'_>, key: &[u8], dialect: RdbDialect) -> Option<Mig
     let compressing = cx.config().rdbcompression;
     let entry = cx.keyspace.read(key)?;
     let (payload, expiry_ms) = (payload::encode_for(dialect, to_rdb_value(entry), compressing), entry.expiry_ms());
-    Some(MigratedKey { key: key.to_vec(), payload, expiry_ms, changed: Default::default() })
+    Some(MigratedKey { key: key.to_vec(), payload, expiry_ms, is_deleted: false, changed: Default::default() })
 }
 
 /// Returns the keys that the target server has accepted.
@@ -224,7 +232,7 @@ pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result
 /// Ends the migration of one key. The caller must hold the lock of the slot.
 ///
 /// Deletes the key if the target server has accepted it and it is unchanged. If an accepted key has changed meanwhile,
-/// keeps it and returns its new value, which must be sent again.
+/// keeps it and returns its new value, which must be sent again. If it is gone, returns it with `is_deleted`.
 fn finish_key(
     cx: &mut Cx<'_>,
     migrated: MigratedKey,
@@ -238,11 +246,18 @@ fn finish_key(
         return Ok(None);
     }
     if has_changed {
-        let changed_key = serialize_key(cx, &migrated.key, dialect);
+        let changed_key = serialize_key(cx, &migrated.key, dialect).or_else(|| {
+            // A server also drops its keys if it loses their slot or becomes a replica. Then the target keeps them.
+            let must_remove = !migrated.is_deleted && is_primary_of(cx, SlotId::of_key(&migrated.key));
+            must_remove.then(|| MigratedKey { is_deleted: true, changed: Default::default(), ..migrated })
+        });
         if let Some(again) = &changed_key {
             cx.keyspace.slots.slot(SlotId::of_key(&again.key)).watch(db, &again.key, &again.changed);
         }
         return Ok(changed_key);
+    }
+    if migrated.is_deleted {
+        return Ok(None);
     }
     cx.keyspace
         .pending_effects
@@ -255,6 +270,12 @@ fn finish_key(
         effects::propagate_effect(cx, db, &[], changes)?;
     }
     Ok(None)
+}
+
+fn is_primary_of(cx: &Cx<'_>, slot: SlotId) -> bool {
+    let engine = cx.engine();
+    let is_owner = || engine.cluster.topology().is_some_and(|topology| topology.owner(slot) == SlotOwner::Myself);
+    !engine.is_replica() && (!engine.cluster.is_enabled() || is_owner())
 }
 
 fn reply_to_client(worker: &Worker, job: MigrateJob) {
@@ -393,10 +414,10 @@ mod tests {
             panic!()
         };
         assert!(again.request.replace);
-        assert_eq!(again.request.keys.len(), 1, "b has changed, c is gone");
-        assert_eq!(again.request.keys[0].key, b"b");
+        let keys: Vec<_> = again.request.keys.iter().map(|again| (&again.key[..], again.is_deleted)).collect();
+        assert_eq!(keys, [(&b"b"[..], false), (b"c", true)]);
         assert!(server.blocked_reply(0).is_none());
-        assert!(matches!(finish_migration(&mut server.executor, again, result_of(&[true])), MigrateProgress::Done));
+        assert!(matches!(finish_migration(&mut server.executor, again, result_of(&[true; 2])), MigrateProgress::Done));
         assert_eq!(server.blocked_reply(0).unwrap(), "+OK\r\n");
         server.expect(&[("EXISTS a b c", ":0\r\n")]);
     }

@@ -12,7 +12,7 @@
 //!
 //! A key can still change during the second step. It can expire, a script can use it without declaring it, or a blocked
 //! BLMOVE can push to it. Each such change sets the flag [`MigratedKey::changed`], as for WATCH. Then the key is sent
-//! again instead of being deleted.
+//! again instead of being deleted. If the key is gone, it is removed from the other server, too.
 //!
 //! The marks are described in `engine/slots.rs`.
 
@@ -32,6 +32,8 @@ pub struct MigratedKey {
     /// The value in the format of DUMP.
     pub payload: Vec<u8>,
     pub expiry_ms: Option<u64>,
+    /// True if the key was deleted here after the other server got `payload`. The other server must remove the key.
+    pub is_deleted: bool,
     /// Set if the key changes on this server. Not used with the option COPY.
     pub changed: WatchFlag,
 }

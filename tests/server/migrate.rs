@@ -287,3 +287,31 @@ fn a_key_that_changes_during_its_migration_is_sent_again() {
     assert_eq!(migrating.reply(), Reply::ok());
     check(&mut here, "EXISTS moving => :0");
 }
+
+#[test]
+fn a_key_that_is_deleted_during_its_migration_is_removed_from_the_target() {
+    let source = Server::start();
+    for target in [Server::start(), Server::start_redis(&[])] {
+        let (mut migrating, mut here, mut there) = (source.client(), source.client(), target.client());
+        let relay = FakeTarget::start();
+        here.run("RPUSH moving a");
+        migrating.send_line(&format!("MIGRATE 127.0.0.1 {} moving 0 10000", relay.port()));
+        let mut connection = relay.accept();
+        read_request(&mut connection);
+        send(&mut connection, "+OK\r\n");
+        let mut forward = |connection: &mut BufReader<TcpStream>| {
+            let request = read_request(connection);
+            assert_eq!(there.command(&request.iter().map(Vec::as_slice).collect::<Vec<_>>()), Reply::ok());
+            there.run("EXISTS moving").integer()
+        };
+        assert_eq!(forward(&mut connection), 1);
+        let script = "return redis.call('MIGRATE', '127.0.0.1', ARGV[1], 'moving', 0, 5000, 'REPLACE')";
+        assert!(here.command(&["EVAL", script, "0", &target.port().to_string()]).error().contains("TRYAGAIN"));
+        assert_eq!(here.command(&["EVAL", "return redis.call('LPOP', ARGV[1])", "0", "moving"]), Reply::bulk("a"));
+        send(&mut connection, "+OK\r\n");
+        assert_eq!(forward(&mut connection), 0);
+        send(&mut connection, "+OK\r\n");
+        assert_eq!(migrating.reply(), Reply::ok());
+        check(&mut here, "EXISTS moving => :0");
+    }
+}

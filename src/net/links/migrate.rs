@@ -264,10 +264,14 @@ impl TargetConnection {
 }
 
 fn push_restore(output: &mut Vec<u8>, migrated_key: &MigratedKey, request: &MigrateRequest) {
+    let name: &[u8] = if request.is_importing { b"RESTORE-ASKING" } else { b"RESTORE" };
+    if migrated_key.is_deleted {
+        // An expiry time in the past removes the key. Unlike DEL, this needs no ASKING and no further permission.
+        return write_command(output, &[name, &migrated_key.key, b"1", &migrated_key.payload, b"REPLACE", b"ABSTTL"]);
+    }
     // Send the remaining time, because the clocks of the two servers may differ. Send at least 1: 0 means no expiry.
     let left_ms = migrated_key.expiry_ms.map_or(0, |expiry_ms| expiry_ms.saturating_sub(clock::unix_ms()).max(1));
     let left = DecimalText::new(left_ms as i64);
-    let name: &[u8] = if request.is_importing { b"RESTORE-ASKING" } else { b"RESTORE" };
     let words: [&[u8]; 5] = [name, &migrated_key.key, left.as_bytes(), &migrated_key.payload, b"REPLACE"];
     write_command(output, &words[..if request.replace { 5 } else { 4 }]);
 }
