@@ -92,7 +92,9 @@ fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8
             entry.downcast_large::<LargeSet>().iter().for_each(|member| push(&[member.into()]));
         }),
         ValueType::Zset => emit_in_chunks(key, b"ZADD", emit, |push| {
-            let zset = ZsetRef::new(entry).iter();
+            let members = || ZsetRef::new(entry).iter();
+            let zset = members().filter(|(_, score)| !is_negative_zero(*score));
+            let zset = zset.chain(members().filter(|(_, score)| is_negative_zero(*score)));
             zset.for_each(|(member, score)| push(&[format_double(score).into_bytes().into(), member.into()]));
         }),
         ValueType::Hash => {
@@ -105,6 +107,11 @@ fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8
         ValueType::String | ValueType::Stream => unreachable!("it is no collection of items"),
     }
     emit_expiry(key, entry.expiry_ms(), emit);
+}
+
+/// Members with the score -0 are emitted last, because a sorted set drops the sign while it is still small.
+fn is_negative_zero(score: f64) -> bool {
+    score == 0.0 && score.is_sign_negative()
 }
 
 fn emit_expiry(key: &[u8], expiry_ms: Option<u64>, emit: &mut impl FnMut(&[&[u8]])) {
@@ -133,7 +140,8 @@ pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&
 /// Emits the commands that add these items, which all belong to `key`.
 pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]])) {
     let (mut command, mut arguments) = (None::<&[u8]>, Vec::<Cow<'_, [u8]>>::new());
-    for item in items {
+    let is_last = |item: &&Item<'_>| matches!(item, Item::ScoredMember(_, score) if is_negative_zero(*score));
+    for item in items.iter().filter(|item| !is_last(item)).chain(items.iter().filter(is_last)) {
         match *item {
             // The string begins as zeros.
             Item::Page { bytes, .. } if bytes.iter().all(|byte| *byte == 0) => {}
@@ -234,4 +242,24 @@ pub fn prepare_rebuild_effect(
     let commands = rebuild_effect(entry, db, key);
     reserve_log_space(cx, args, commands.iter().map(EffectCommand::log_bytes).sum())?;
     Ok(commands)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::execution::testing::TestServer;
+
+    #[test]
+    fn a_rebuilt_large_sorted_set_keeps_the_score_negative_zero() {
+        let (mut source, mut copy) = (TestServer::new(), TestServer::new());
+        for score in 1..=500 {
+            source.run(&format!("ZADD a {score} m{score}"));
+        }
+        source.run("ZADD a -0 zero");
+        source.captured_effects();
+        source.run("COPY a b");
+        for effect in source.effects() {
+            copy.run(&effect);
+        }
+        copy.expect(&[("ZCARD b", ":501\r\n"), ("ZSCORE b zero", "$2\r\n-0\r\n")]);
+    }
 }
