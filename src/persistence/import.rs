@@ -102,6 +102,8 @@ pub fn find_data_set(directory: &Path, config: &Config) -> Result<Option<ImportS
         }
     }
     match snapshot.try_exists() {
+        // As in Redis, an empty name means that there is no snapshot.
+        _ if config.dbfilename.is_empty() => Ok(None),
         Ok(true) => Ok(Some(ImportSource::Snapshot(snapshot))),
         Ok(false) => Ok(None),
         Err(error) => Err(format!("{}: {error}", snapshot.display())),
@@ -212,7 +214,7 @@ pub fn keep_foreign_snapshot(directory: &Path, config: &Config, log: Option<&Pat
     let log_changed = files.filter_map(|file| changed(&file.path())).max();
     let snapshot = directory.join(&config.dbfilename);
     let is_newer = changed(&snapshot).is_some_and(|changed| log_changed.is_none_or(|logged| changed > logged));
-    if !is_newer || is_data_in_log(&snapshot, config) {
+    if config.dbfilename.is_empty() || !is_newer || is_data_in_log(&snapshot, config) {
         return;
     }
     let name = snapshot.display();

@@ -167,6 +167,15 @@ fn a_directory_with_any_name_survives_config_rewrite() {
 }
 
 #[test]
+fn a_server_starts_with_an_empty_dbfilename() {
+    for appendonly in ["no", "yes"] {
+        // Without a file name, the server cannot save.
+        let server = Server::start_with_file(&format!("dbfilename \"\"\nsave \"\"\nappendonly {appendonly}"), &[]);
+        assert_eq!(server.client().run("SET k v"), Reply::ok());
+    }
+}
+
+#[test]
 fn announced_texts_are_refused_or_survive_a_restart() {
     let mut nodes = start_cluster("c", 1);
     let (id, mut client, mut random) = (nodes[0].id(), nodes[0].server.client(), seeded());
