@@ -33,11 +33,11 @@ type BitfieldOperations = SmallVec<[BitfieldOperation; 8]>;
 
 pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let operations = parse_operations(cx, args)?;
-    match written_range(&operations) {
+    match written_ranges(&operations).next() {
         None => run_read_only(cx, args[1], &operations),
-        Some(range) => {
+        Some(_) => {
             let (reply, before) = (&mut cx.reply, cx.keyspace.changes);
-            cx.keyspace.edit_string(args[1], range, |value, grew| {
+            cx.keyspace.edit_string_ranges(args[1], written_ranges(&operations), |value, grew| {
                 reply.array(operations.len());
                 let changed = operations.iter().filter(|operation| {
                     let wrote = operation.run(value, reply);
@@ -55,7 +55,7 @@ pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 pub fn bitfield_ro(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let operations = parse_operations(cx, args)?;
-    if written_range(&operations).is_some() {
+    if written_ranges(&operations).next().is_some() {
         return Err(ReplyError::new("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     run_read_only(cx, args[1], &operations)
@@ -70,13 +70,13 @@ fn run_read_only(cx: &mut Cx<'_>, key: &[u8], operations: &[BitfieldOperation]) 
     Ok(())
 }
 
-/// Returns the range of bytes that contains all SET and INCRBY operations. Returns `None` if all operations are GET.
-fn written_range(operations: &[BitfieldOperation]) -> Option<Range<usize>> {
+/// Returns the range of bytes of each SET and INCRBY operation.
+fn written_ranges(operations: &[BitfieldOperation]) -> impl Iterator<Item = Range<usize>> {
     let writes = operations.iter().filter(|operation| operation.action != BitfieldAction::Get);
     let bytes = |operation: &BitfieldOperation| {
         (operation.offset / 8) as usize..(operation.offset + u64::from(operation.field.bits)).div_ceil(8) as usize
     };
-    writes.map(bytes).reduce(|one, other| one.start.min(other.start)..one.end.max(other.end))
+    writes.map(bytes)
 }
 
 fn parse_operations(cx: &Cx<'_>, args: &[&[u8]]) -> Result<BitfieldOperations, ReplyError> {
@@ -157,5 +157,18 @@ impl BitfieldOperation {
         self.field.write(value, self.offset, new);
         reply.integer(answer);
         Some((old, new))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bytes_between_two_writes_do_not_count_as_written() {
+        let (field, set) = (BitfieldType { signed: false, bits: 8 }, BitfieldAction::Set(1, Overflow::Wrap));
+        let operations = [(8004, set), (80, BitfieldAction::Get), (0, set)];
+        let operations = operations.map(|(offset, action)| BitfieldOperation { field, offset, action });
+        assert_eq!(written_ranges(&operations).collect::<Vec<_>>(), [1000..1002, 0..1]);
     }
 }

@@ -438,9 +438,23 @@ impl<'a> CommandKeyspace<'a> {
         range: Range<usize>,
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
+        self.edit_string_ranges(key, [range], edit)
+    }
+
+    /// Like [`Self::edit_string`], for several ranges. The bytes between the ranges must stay unchanged.
+    pub fn edit_string_ranges<R>(
+        &mut self,
+        key: &[u8],
+        ranges: impl IntoIterator<Item = Range<usize>>,
+        edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
+    ) -> Result<R, ReplyError> {
         let (location, at) = self.find(key);
-        let (clock, hasher, index, len) = (self.access_clock, self.shared_keyspace.hasher(), self.db, range.end);
-        let db = self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range }).db_mut(index);
+        let (clock, hasher, index, mut len) = (self.access_clock, self.shared_keyspace.hasher(), self.db, 0);
+        for range in ranges {
+            len = len.max(range.end);
+            self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range });
+        }
+        let db = self.slots.slot(location.slot).db_mut(index);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
             return Err(ReplyError::WrongType);
