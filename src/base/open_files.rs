@@ -23,7 +23,7 @@ const RUNTIME_FILES: u64 = 4;
 const LANE_FILES: u64 = 2;
 /// Files that are open for a while: snapshots, full syncs, manifests, full segments and the server log.
 const GROWTH_FILES: u64 = 24;
-/// Two sealed segments that wait for checkpoints, and a lane of a new log that replaces the current log.
+/// Number of extra files for each lane: two sealed segments, and the files of one lane of a new log.
 const LANE_GROWTH_FILES: u64 = 2 + LANE_FILES;
 /// Connections that MIGRATE keeps open.
 pub const MIGRATE_CONNECTIONS: usize = 64;

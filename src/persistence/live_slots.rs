@@ -55,7 +55,7 @@ impl LiveSlots for EngineSlots {
     ) -> io::Result<BaseMoment> {
         let keyspace = &self.0.keyspace;
         let (moment, reader, _observer) = loop {
-            // While this thread holds the slot, all changes of the slot have their records.
+            // This thread holds the slot lock, so every earlier change of the slot is in the journal.
             let slot = keyspace.lock(id);
             let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
             let encoder = Box::new(RecordEncoder { slot: id, moment });

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::lua_state::LuaState;
 
-/// A call holds the serial lock or all slots, so it finds the mutex free.
+/// The shared Lua state. A caller must hold the serial lock or all slots.
 #[derive(Default)]
 pub struct StatefulLua(Mutex<Option<MovableState>>);
 

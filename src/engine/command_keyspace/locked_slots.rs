@@ -3,8 +3,8 @@
 //! The state of a slot is stored beside its lock, so the state cannot change while a command holds the slot.
 //! [`LockedSlots::unserved_slot`] reads the state after the command has locked its slots and before the handler runs.
 //!
-//! Observers, such as a running snapshot, see each slot before the command changes it. No observer is added while a
-//! command runs.
+//! Observers, such as a running snapshot, see each slot before the command changes it. No observer of a slot is added
+//! while a command holds this slot.
 
 use std::sync::atomic::AtomicBool;
 
