@@ -15,7 +15,8 @@ const ROOM_MIN_DIVISOR: u64 = 16;
 /// Growth up to this size is not reported. So small scripts write to no shared memory, and never fail because of others.
 const UNREPORTED_BYTES: usize = 4 << 20;
 
-/// It is read at the first use of Lua, and again after each large run, which can leave less address space.
+/// Memory limit of the process, in bytes. It is read at the first use of Lua and after each large run. A large run can
+/// reduce the free address space.
 static PROCESS_LIMIT_BYTES: LazyLock<AtomicU64> = LazyLock::new(|| memory_limit_bytes().into());
 /// Sum of `Growth::reported_bytes` and `Growth::reply_bytes` of all threads.
 static TOTAL_GROWTH_BYTES: AtomicUsize = AtomicUsize::new(0);

@@ -126,6 +126,7 @@ fn a_new_primary_of_a_large_cluster_accepts_writes_with_its_first_slot() {
 fn a_target_that_has_voted_for_its_replica_takes_no_slot() {
     let mut world = cluster_with_open_slot(1);
     world.administer(4, |state| state.fail_over(FailoverMode::Force)).unwrap();
+    world.has_forced_failover = true;
     world.network.cut.insert((4, 1));
     world.run(5);
     assert!(!is_replica(&world, 1));

@@ -161,6 +161,8 @@ impl World {
         (machine.writes_paused_until_ms, machine.unreachable_ms) = (0, self.now_ms);
         let primary = primary.and_then(|ip| self.machine_at(&ip));
         self.load_data(id, primary);
+        // Like the server, complete one step before the first message arrives. This step counts the voters.
+        self.administer(id, |_| ());
         self.find_rivals(id);
         let first_ms = self.rng.below(TICK_MS);
         self.schedule(first_ms, Event::Tick(id));
