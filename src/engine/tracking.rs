@@ -29,7 +29,7 @@ const INVALIDATION_CHANNEL: &[u8] = b"__redis__:invalidate";
 const EVICTED_AT_ONCE_MAX: usize = 1000;
 /// The table may use this share of `maxmemory`, within the limits of [`TABLE_BYTES`].
 const MAXMEMORY_DIVISOR: u64 = 8;
-const TABLE_BYTES: RangeInclusive<u64> = 256 << 10..=1 << 30;
+const TABLE_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 30;
 const TRACKING_FLAGS: u32 = flag::TRACKING | flag::TRACKING_BROADCAST | flag::TRACKING_NO_LOOP | flag::TRACKING_BROKEN;
 
 type Prefix = Box<[u8]>;
