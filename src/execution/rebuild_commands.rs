@@ -14,7 +14,9 @@ use crate::store::hash::{HashRef, earliest_field_expiry_ms};
 use crate::store::list::ListRef;
 use crate::store::listpack::ElementText;
 use crate::store::set::LargeSet;
-use crate::store::stream::{Stream, StreamEntries, StreamEntry, StreamId};
+use crate::store::stream::{
+    ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamEntries, StreamEntry, StreamId, StreamIdText,
+};
 use crate::store::value_reader::{Item, LargeKey, ValueHead};
 use crate::store::zset::ZsetRef;
 use crate::store::{CollectionValue, DbIndex, Encoding, EntryRef, ValueType};
@@ -137,7 +139,8 @@ pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&
     }
 }
 
-/// Emits the commands that add these items, which all belong to `key`.
+/// Emits the commands that add these items, which all belong to `key`. The groups of a stream must come before its
+/// blocks.
 pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]])) {
     let (mut command, mut arguments) = (None::<&[u8]>, Vec::<Cow<'_, [u8]>>::new());
     let is_last = |item: &&Item<'_>| matches!(item, Item::ScoredMember(_, score) if is_negative_zero(*score));
@@ -149,6 +152,15 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
                 emit(&[b"SETRANGE", key, DecimalText::new(offset as i64).as_bytes(), bytes])
             }
             Item::Block(id, block) => block.entries(id).for_each(|entry| emit_stream_entry(entry, key, emit)),
+            Item::Groups(GroupPart::Pending { group_name, group, entries }) => {
+                emit_pending_entries(key, group_name, group, entries, emit);
+            }
+            // The claims of the pending entries have changed the times.
+            Item::Groups(GroupPart::Consumer { group_name, consumer, pending_count: 1.. }) => {
+                emit_consumer_times(key, group_name, &consumer.name, consumer.times, emit);
+            }
+            // The first command has restored the groups and consumers.
+            Item::Groups(_) => {}
             Item::Node(node) => emit_in_chunks(key, b"RPUSH", emit, |push| {
                 node.content().visit(0, |element| {
                     push(&[element.text().to_vec().into()]);
@@ -201,6 +213,49 @@ fn emit_stream_groups(stream: &Stream, key: &[u8], expiry_ms: Option<u64>, emit:
     let expiry = DecimalText::new(expiry_ms.unwrap_or(0) as i64);
     let payload = payload::encode(to_rdb_value(groups.view()), true);
     emit(&[b"RESTORE", key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
+}
+
+/// Emits the commands that add pending entries to a stream that has no entries yet. XCLAIM works only for existing
+/// entries, and the real ones may be deleted. So the stream gets placeholders, and is empty again afterwards.
+fn emit_pending_entries(
+    key: &[u8],
+    group_name: &[u8],
+    group: &ConsumerGroup,
+    entries: &[(StreamId, PendingEntry)],
+    emit: &mut impl FnMut(&[&[u8]]),
+) {
+    // The pending entries of `group` itself are restored with it.
+    let entries = &entries[entries.partition_point(|(id, _)| group.pending(*id).is_some())..];
+    for alike in entries.chunk_by(|one, other| one.1 == other.1) {
+        let ids: Vec<StreamIdText> = alike.iter().map(|(id, _)| id.to_text()).collect();
+        for id in &ids {
+            emit(&[b"XADD", key, id.as_bytes(), b"", b""]);
+        }
+        let PendingEntry { consumer, delivery_time_ms, delivery_count } = alike[0].1;
+        let (time, count) = (DecimalText::new(delivery_time_ms as i64), DecimalText::new(delivery_count as i64));
+        let mut command = vec![&b"XCLAIM"[..], key, group_name, group.consumer_name(consumer), b"0"];
+        command.extend(ids.iter().map(StreamIdText::as_bytes));
+        command.extend([&b"TIME"[..], time.as_bytes(), b"RETRYCOUNT", count.as_bytes(), b"FORCE", b"JUSTID"]);
+        emit(&command);
+    }
+    if !entries.is_empty() {
+        emit(&[b"XTRIM", key, b"MAXLEN", b"0"]);
+        emit(&[b"XSETID", key, b"0-0"]);
+    }
+}
+
+/// Emits the command that sets the times of a consumer in a replay. See `commands/stream/effects.rs`.
+pub fn emit_consumer_times(
+    key: &[u8],
+    group: &[u8],
+    consumer: &[u8],
+    times: ConsumerTimes,
+    emit: &mut impl FnMut(&[&[u8]]),
+) {
+    let seen = DecimalText::new(times.seen_ms as i64);
+    let active = DecimalText::new(times.active_ms.map_or(-1, |time_ms| time_ms as i64));
+    let (seen, active) = (seen.as_bytes(), active.as_bytes());
+    emit(&[b"XCLAIM", key, group, consumer, b"0", b"0-0", b"TIME", seen, b"RETRYCOUNT", active, b"JUSTID"]);
 }
 
 fn emit_stream_entry(item: StreamEntry<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {

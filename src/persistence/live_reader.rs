@@ -31,7 +31,9 @@ use crate::base::memory::Gauge;
 use crate::log::checkpoint::Pacer;
 use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
 use crate::store::keyspace::{Change, SlotObserver};
-use crate::store::value_reader::{DEBT_PER_MARK_BYTES, ITEM_BYTES, Item, ItemSink, LargeKey, ValueHead, ValueReader};
+use crate::store::value_reader::{
+    DEBT_PER_MARK_BYTES, ITEM_BYTES, Item, ItemSink, LargeKey, StreamOrder, ValueHead, ValueReader,
+};
 use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
 
 /// Bytes that are read in one step.
@@ -47,6 +49,8 @@ pub trait KeyEncoder: Send + Sync {
     fn needs_item_bytes(&self, _key: &LargeKey) -> bool {
         false
     }
+
+    fn stream_order(&self) -> StreamOrder;
 
     fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>);
 
@@ -81,10 +85,15 @@ impl ValueOutput {
 
 impl ItemSink for ValueOutput {
     fn add(&self, position: u128, items: &[Item<'_>]) {
-        let mut queue = self.items.lock();
-        queue.release_early(position);
-        if !items.is_empty() {
-            queue.push(&self.output.spool, self.encode(items), 0);
+        self.items.lock().release_early(position);
+        self.append(items);
+    }
+
+    fn append(&self, items: &[Item<'_>]) {
+        let bytes = self.encode(items);
+        if !bytes.is_empty() {
+            let mut queue = self.items.lock();
+            queue.push(&self.output.spool, bytes, 0);
             queue.seal(&self.output.spool);
         }
     }
@@ -270,8 +279,10 @@ impl LiveReader {
             let (index, hash) = (key.db, self.hasher.hash(&key.key));
             let at = find(slot, &key, hash).expect("the slot was locked since the key was found");
             let output = Arc::new(ValueOutput { key, output: self.output.clone(), items: Mutex::default() });
-            let reader = (slot.db_mut(index))
-                .update(at, |entry| ValueReader::new(entry, &output.key.head, output.clone(), self.memory.clone()));
+            let order = self.output.encoder.stream_order();
+            let reader = (slot.db_mut(index)).update(at, |entry| {
+                ValueReader::new(entry, &output.key.head, order, output.clone(), self.memory.clone())
+            });
             let value = Arc::new(LargeValue { slot: id, hash, reader, output });
             progress.values.entry((index, hash)).or_default().push(value.clone());
             self.large_values.lock().push_back(value);

@@ -13,7 +13,7 @@ use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_comm
 use crate::log::checkpoint::{BaseMoment, LiveSlots, Pacer};
 use crate::log::record::{self, RecordHeader, RecordKind};
 use crate::store::entry_table::CURSOR_END;
-use crate::store::value_reader::{Item, LargeKey};
+use crate::store::value_reader::{Item, LargeKey, StreamOrder};
 use crate::store::{DbIndex, EntryRef, SlotState};
 
 /// Number of buckets that are scanned while a slot is locked.
@@ -110,6 +110,10 @@ impl KeyEncoder for RecordEncoder {
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
         let mut append = self.appender(db, out);
         entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
+    }
+
+    fn stream_order(&self) -> StreamOrder {
+        StreamOrder::GroupsFirst
     }
 
     fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {

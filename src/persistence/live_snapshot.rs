@@ -15,7 +15,7 @@ use crate::engine::Engine;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::log::checkpoint::Pacer;
 use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
-use crate::store::value_reader::{Item, LargeKey, ValueHead};
+use crate::store::value_reader::{Item, LargeKey, StreamOrder, ValueHead};
 use crate::store::{DbIndex, EntryRef};
 
 impl KeyEncoder for RdbWriteOptions {
@@ -26,6 +26,10 @@ impl KeyEncoder for RdbWriteOptions {
 
     fn needs_item_bytes(&self, key: &LargeKey) -> bool {
         self.compression && matches!(key.head, ValueHead::String { .. })
+    }
+
+    fn stream_order(&self) -> StreamOrder {
+        StreamOrder::BlocksFirst
     }
 
     fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {

@@ -3,7 +3,8 @@
 //!
 //! A value consists of items: pages of a string, nodes of a list, blocks of a stream, members or fields. A
 //! [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls its
-//! [`Readers`]. They pass on the old item at once, and skip this item later.
+//! [`Readers`]. They pass on the old item at once, and skip this item later. The pending entries of a stream have
+//! their own reader, see `stream/group_reader.rs`.
 //!
 //! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
 //! reader must read the rest of the value.
@@ -18,7 +19,7 @@ use smallvec::SmallVec;
 use super::hash::LargeHash;
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
-use super::stream::{Stream, StreamBlock, StreamEntries, StreamId};
+use super::stream::{GroupPart, GroupReader, PendingChange, Stream, StreamBlock, StreamEntries, StreamId};
 use super::zset::LargeZset;
 use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
 use crate::base::memory::Gauge;
@@ -42,6 +43,14 @@ pub enum Item<'a> {
     ScoredMember(&'a [u8], f64),
     Field(EntryRef<'a>),
     Block(StreamId, &'a StreamBlock),
+    Groups(GroupPart<'a>),
+}
+
+/// The order in which the parts of a stream are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum StreamOrder {
+    BlocksFirst,
+    GroupsFirst,
 }
 
 /// A key whose value is read in steps.
@@ -70,10 +79,10 @@ pub enum ValueHead {
         fields: usize,
         earliest_expiry_ms: Option<u64>,
     },
-    /// `state` has the counters and the consumer groups, but no blocks.
+    /// `state` is the [`Stream::outline`].
     Stream {
         blocks: usize,
-        state: Box<Stream>,
+        state: Arc<Stream>,
     },
 }
 
@@ -98,9 +107,7 @@ impl ValueHead {
             }
             ValueType::Stream => {
                 let stream = entry.downcast_large::<Stream>();
-                let mut state = Box::new(stream.clone_without_entries());
-                state.entries = stream.entries.clone_without_blocks();
-                ValueHead::Stream { blocks: stream.entries.block_count(), state }
+                ValueHead::Stream { blocks: stream.entries.block_count(), state: Arc::new(stream.outline()) }
             }
         })
     }
@@ -111,6 +118,9 @@ impl ValueHead {
 pub trait ItemSink: Send + Sync {
     /// Adds the next items. They follow all early items with a lower position.
     fn add(&self, position: u128, items: &[Item<'_>]);
+
+    /// Adds the next items, before all early items that still wait.
+    fn append(&self, items: &[Item<'_>]);
 
     /// Adds an item before its turn, because it is about to change.
     fn add_early(&self, position: u128, item: Item<'_>);
@@ -124,6 +134,9 @@ pub struct ValueReader(Arc<Mutex<Reading>>);
 
 struct Reading {
     unread: Unread,
+    /// The unread consumer groups of a stream.
+    groups: Option<GroupReader>,
+    order: StreamOrder,
     /// Bytes that writers must read before their next change.
     debt_bytes: usize,
     sink: Arc<dyn ItemSink>,
@@ -154,7 +167,13 @@ enum Unread {
 impl ValueReader {
     /// Begins to read the value of `entry`, which has this head. `memory` counts what changes of the value allocate for
     /// the reader.
-    pub fn new(entry: &mut Entry, head: &ValueHead, sink: Arc<dyn ItemSink>, memory: Arc<Gauge>) -> ValueReader {
+    pub fn new(
+        entry: &mut Entry,
+        head: &ValueHead,
+        order: StreamOrder,
+        sink: Arc<dyn ItemSink>,
+        memory: Arc<Gauge>,
+    ) -> ValueReader {
         let unread = match *head {
             ValueHead::String { bytes } => {
                 Unread::Pages { pages: 0..bytes.div_ceil(PAGE_BYTES), string_bytes: bytes, saved: BTreeSet::new() }
@@ -168,7 +187,11 @@ impl ValueReader {
                 Unread::Members { cursor: 0, saved: BTreeSet::new() }
             }
         };
-        let reading = Arc::new(Mutex::new(Reading { unread, debt_bytes: 0, sink, memory }));
+        let groups = match head {
+            ValueHead::Stream { state, .. } => Some(GroupReader::new(entry.view().downcast_large(), state.clone())),
+            _ => None,
+        };
+        let reading = Arc::new(Mutex::new(Reading { unread, groups, order, debt_bytes: 0, sink, memory }));
         if let Some(readers) = Readers::of(entry) {
             let list = readers.0.get_or_insert_default();
             list.retain(|other| other.strong_count() > 0);
@@ -187,7 +210,7 @@ impl ValueReader {
         let mut reading = self.0.lock();
         let is_same_value = match &reading.unread {
             // A list may have become a packed list since it gave away its last node.
-            Unread::Nothing => true,
+            Unread::Nothing if reading.groups.is_none() => true,
             Unread::Nodes(runs) if runs.0.is_empty() => true,
             Unread::Pages { string_bytes, .. } => {
                 entry.view().is_string() && entry.view().value().len() >= *string_bytes
@@ -198,11 +221,11 @@ impl ValueReader {
             return Err(ValueLost);
         }
         let mut read_bytes = 0;
-        while read_bytes < bytes && !matches!(reading.unread, Unread::Nothing) {
+        while read_bytes < bytes && !reading.is_complete() {
             read_bytes += ITEM_BYTES + reading.read_next(entry.view());
         }
         reading.debt_bytes = reading.debt_bytes.saturating_sub(read_bytes);
-        let is_complete = matches!(reading.unread, Unread::Nothing);
+        let is_complete = reading.is_complete();
         if is_complete && let Some(readers) = Readers::of(entry) {
             readers.retain(|other| !Arc::ptr_eq(&other, &self.0));
         }
@@ -232,6 +255,33 @@ fn block_position(id: StreamId) -> u128 {
 }
 
 impl Reading {
+    fn is_complete(&self) -> bool {
+        matches!(self.unread, Unread::Nothing) && self.groups.is_none()
+    }
+
+    /// Passes the next block or the next parts of the groups to the sink. Returns their size in bytes.
+    fn read_next_of_stream(&mut self, stream: &Stream) -> usize {
+        let is_turn_of_blocks = self.order == StreamOrder::BlocksFirst || self.groups.is_none();
+        if is_turn_of_blocks && let Unread::Blocks { first, last, saved } = &mut self.unread {
+            let (found, mut bytes) = (stream.entries.block_from(*first).filter(|(id, _)| id <= last), 0);
+            if let Some((id, block)) = found.filter(|(id, _)| !saved.remove(id)) {
+                self.sink.add(block_position(id), &[Item::Block(id, block)]);
+                bytes = block.memory_bytes();
+            }
+            if let Some(next) = found.and_then(|(id, _)| id.next()) {
+                *first = next;
+            } else {
+                self.sink.add(u128::MAX, &[]);
+                self.unread = Unread::Nothing;
+            }
+            return bytes;
+        }
+        let Some(groups) = &mut self.groups else { return 0 };
+        let count = groups.read_next(stream, |part| self.sink.append(&[Item::Groups(part)]));
+        self.groups.take_if(|groups| groups.is_complete());
+        count * ITEM_BYTES
+    }
+
     /// Passes the next item or batch of items to the sink. Returns their size in bytes.
     fn read_next(&mut self, entry: EntryRef<'_>) -> usize {
         let (mut bytes, sink) = (0, &self.sink);
@@ -275,15 +325,7 @@ impl Reading {
                 }
                 *cursor != 0
             }
-            Unread::Blocks { first, last, saved } => {
-                let found = entry.downcast_large::<Stream>().entries.block_from(*first).filter(|(id, _)| id <= last);
-                if let Some((id, block)) = found.filter(|(id, _)| !saved.remove(id)) {
-                    sink.add(block_position(id), &[Item::Block(id, block)]);
-                    bytes = block.memory_bytes();
-                }
-                found.and_then(|(id, _)| id.next()).inspect(|next| *first = *next).is_some()
-            }
-            Unread::Nothing => false,
+            Unread::Blocks { .. } | Unread::Nothing => return self.read_next_of_stream(entry.downcast_large()),
         };
         if !has_more {
             self.unread = Unread::Nothing;
@@ -419,7 +461,7 @@ impl Readers {
     /// Calls `save` for each reader. It returns true if it has marked an item. Returns the readers that still exist.
     fn notify(mut self, save: impl Fn(&mut Unread, &dyn ItemSink) -> bool) -> Readers {
         self.retain(|reading| {
-            let Reading { unread, debt_bytes, sink, memory } = &mut *reading.lock();
+            let Reading { unread, debt_bytes, sink, memory, .. } = &mut *reading.lock();
             if memory.measure(|| save(unread, &**sink)) {
                 *debt_bytes += DEBT_PER_MARK_BYTES;
             }
@@ -464,6 +506,31 @@ impl Readers {
             }
             runs.0.len() > run_count
         })
+    }
+
+    /// Must be called after pending entries of a group have changed.
+    #[cold]
+    pub(super) fn after_pending_changes(&mut self, group: &[u8], changes: &[PendingChange]) {
+        self.retain(|reading| {
+            if let Reading { groups: Some(groups), debt_bytes, memory, .. } = &mut *reading.lock() {
+                *debt_bytes += memory.measure(|| groups.keep(group, changes)) * DEBT_PER_MARK_BYTES;
+            }
+            true
+        });
+    }
+
+    /// Lets the readers that still need this group read up to its end.
+    #[cold]
+    pub(super) fn finish_group(mut self, stream: &Stream, group: &[u8]) -> Readers {
+        self.retain(|reading| {
+            let mut reading = reading.lock();
+            let memory = reading.memory.clone();
+            while reading.groups.as_ref().is_some_and(|groups| groups.needs(group)) {
+                memory.measure(|| reading.read_next_of_stream(stream));
+            }
+            true
+        });
+        self
     }
 
     /// Must be called before the block with this id is added, changed or removed.

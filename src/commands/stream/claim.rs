@@ -182,6 +182,8 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         just_id: options.just_id,
         force: options.force,
     };
+    // The effect that sets the times of a consumer must not remove a pending entry 0-0, which RESTORE can create.
+    let only_sets_times = is_replay && !options.force && ids == [StreamId::MIN];
     let (begin, reply) = (cx.reply.len(), &mut cx.reply);
     let work = |entries: &StreamEntries, group: &mut ConsumerGroup| {
         let mut effects = ClaimEffects::default();
@@ -191,7 +193,7 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         effects.last_id = group.last_id;
         let consumer = claiming_consumer(group, consumer_ref.consumer, claim.now_ms, &mut effects);
-        for id in &ids {
+        for id in ids.iter().filter(|_| !only_sets_times) {
             let claimed = group.claim(entries, *id, consumer, &claim);
             effects.add(*id, claimed);
             if let ClaimResult::Claimed(_) = claimed {

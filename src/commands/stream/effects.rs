@@ -10,6 +10,7 @@
 
 use crate::base::number::DecimalText;
 use crate::execution::Cx;
+use crate::execution::rebuild_commands::emit_consumer_times;
 use crate::store::stream::{ConsumerGroup, ConsumerTimes, StreamId, StreamIdText};
 
 /// Maximum number of IDs in one effect.
@@ -107,13 +108,9 @@ impl ConsumerRef<'_> {
     pub fn add_times_effect(&self, cx: &mut Cx<'_>, change: TimesChange, delivery_time_ms: Option<u64>) {
         let replayed = delivery_time_ms.map(|time_ms| times_after_replayed_claim(change.before, time_ms));
         let Some(times) = change.after.filter(|after| Some(*after) != replayed.or(change.before)) else { return };
-        let seen = DecimalText::new(times.seen_ms as i64);
-        let active = DecimalText::new(times.active_ms.map_or(-1, |time_ms| time_ms as i64));
-        let (key, group, consumer, seen, active) =
-            (self.key, self.group, self.consumer, seen.as_bytes(), active.as_bytes());
-        let effect =
-            [&b"XCLAIM"[..], key, group, consumer, b"0", b"0-0", b"TIME", seen, b"RETRYCOUNT", active, b"JUSTID"];
-        cx.keyspace.effect.add(cx.keyspace.db, &effect);
+        emit_consumer_times(self.key, self.group, self.consumer, times, &mut |effect| {
+            cx.keyspace.effect.add(cx.keyspace.db, effect);
+        });
     }
 
     pub fn add_setid_effect(&self, cx: &mut Cx<'_>, position: GroupPosition) {

@@ -172,8 +172,7 @@ pub fn delete_consumer(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[2], args[3]);
     check_group(cx, key, name)?;
     let pending = cx.keyspace.edit_stream_state(key, |stream| {
-        let remove = |_: &StreamEntries, group: &mut ConsumerGroup| group.remove_consumer(args[4]);
-        let pending = stream.update_group(name, remove).flatten();
+        let pending = stream.remove_consumer(name, args[4]);
         (u64::from(pending.is_some()), pending)
     })?;
     let pending = pending.flatten();

@@ -17,7 +17,8 @@ use crate::persistence::live_slots::EngineSlots;
 use crate::persistence::snapshot::SnapshotWriter;
 use crate::persistence::{import, live_snapshot};
 use crate::rdb::RdbDialect;
-use crate::store::digest;
+use crate::store::stream::{PendingEntry, Stream, StreamId};
+use crate::store::{ValueType, digest};
 
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;
@@ -116,7 +117,13 @@ fn contents(engine: &Engine) -> BTreeMap<(DbIndex, Vec<u8>), Digest> {
         let mut cursor = 0;
         while cursor < CURSOR_END {
             cursor = db.table().scan(cursor as u32, engine.keyspace.hasher(), |entry| {
-                contents.insert((index, entry.key().to_vec()), digest::of_entry(index, entry));
+                let mut digest = digest::of_entry(index, entry);
+                if entry.value_type() == ValueType::Stream {
+                    for consumer in entry.downcast_large::<Stream>().groups().flat_map(|(_, group)| group.consumers()) {
+                        digest.add(format!("{:?} {}", consumer.times, consumer.pending_count()).as_bytes());
+                    }
+                }
+                contents.insert((index, entry.key().to_vec()), digest);
             });
         }
     }
@@ -138,6 +145,17 @@ fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pace
     copy
 }
 
+/// Returns the data set that a new base of the slot contains.
+fn replay_base(engine: &Arc<Engine>, pacer: &mut dyn Pacer) -> Arc<Engine> {
+    let mut records = Vec::new();
+    let mut write = |bytes: &[u8]| io::Write::write_all(&mut records, bytes);
+    EngineSlots(engine.clone()).write_base(slot(), pacer, &mut write).unwrap();
+    let replayed = TestServer::new().engine;
+    let mut replayer = Replayer::new(replayed.clone());
+    raw_records(&records).for_each(|raw| replayer.replay_record(&record::read_trusted(raw).0).unwrap());
+    replayed
+}
+
 #[test]
 fn readers_see_the_slot_as_it_was_when_they_began() {
     for seed in 0..6 {
@@ -156,12 +174,8 @@ fn readers_see_the_slot_as_it_was_when_they_began() {
         change(20);
 
         // A second reader begins later and ends first.
-        let (before_base, mut records) = (contents(&engine), Vec::new());
-        let mut write = |bytes: &[u8]| io::Write::write_all(&mut records, bytes);
-        EngineSlots(engine.clone()).write_base(slot(), &mut Writer(|| change(seed % 3 + 1)), &mut write).unwrap();
-        let replayed = TestServer::new().engine;
-        let mut replayer = Replayer::new(replayed.clone());
-        raw_records(&records).for_each(|raw| replayer.replay_record(&record::read_trusted(raw).0).unwrap());
+        let before_base = contents(&engine);
+        let replayed = replay_base(&engine, &mut Writer(|| change(seed % 3 + 1)));
         assert!(contents(&replayed) == before_base, "the base of seed {seed}");
 
         let loaded = load_snapshot(&engine, &reader, dialect, &mut Writer(|| change(2)));
@@ -207,4 +221,89 @@ fn a_reader_that_falls_behind_needs_little_memory() {
     assert!(reader.memory.bytes() < 6 << 20, "{} bytes", reader.memory.bytes());
     assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
     assert!(reader.memory.bytes() < 1 << 20, "{} bytes", reader.memory.bytes());
+}
+
+/// Gives the group `g0` of `{t}stream` pending entries without stream entries, as RESTORE can.
+fn add_pending(engine: &Engine, ids: impl Iterator<Item = StreamId>) {
+    let (mut slot, key) = (engine.keyspace.lock(slot()), b"{t}stream");
+    let at = slot.db(0).unwrap().find(engine.keyspace.hasher().hash(key), key).unwrap();
+    slot.db_mut(0).update(at, |entry| {
+        entry.downcast_large_mut::<Stream>().update_group(b"g0", |_, group| {
+            let (consumer, _) = group.find_or_add_consumer(b"restored", 7);
+            let pending = PendingEntry { consumer, delivery_time_ms: FAR_FUTURE_MS, delivery_count: 0 };
+            ids.for_each(|id| group.set_pending(id, pending));
+        })
+    });
+}
+
+fn random_group_change(rng: &mut Rng, kinds: u64) -> String {
+    let (group, consumer, first) = (rng.below(4), rng.below(4), 1 + rng.below(ITEMS));
+    let count = if rng.below(20) == 0 { 300 } else { 3 };
+    let ids = (first..first + count).map(|id| id.to_string()).collect::<Vec<_>>().join(" ");
+    match rng.below(kinds) {
+        0 => format!("XACK {{t}}stream g{group} {ids}"),
+        1 => format!("XCLAIM {{t}}stream g{group} c{consumer} 0 {ids} TIME {first} FORCE JUSTID"),
+        2 => format!("XAUTOCLAIM {{t}}stream g{group} c{consumer} 0 {first} COUNT {count}"),
+        3 => format!("XREADGROUP GROUP g{group} c{consumer} COUNT {count} STREAMS {{t}}stream >"),
+        4 => format!("XREADGROUP GROUP g{group} c{consumer} COUNT {count} STREAMS {{t}}stream {first}"),
+        5 => format!("XDEL {{t}}stream {first}"),
+        6 => format!("XGROUP CREATE {{t}}stream g{group} 0"),
+        7 => format!("XGROUP SETID {{t}}stream g{group} {first}"),
+        8 => format!("XGROUP DELCONSUMER {{t}}stream g{group} c{consumer}"),
+        _ => format!("XGROUP DESTROY {{t}}stream g{group}"),
+    }
+}
+
+#[test]
+fn readers_see_consumer_groups_as_they_were_when_they_began() {
+    for seed in 0..12 {
+        let (mut server, mut rng) = (TestServer::new(), Rng::from_seed(seed));
+        let engine = server.engine.clone();
+        for number in 1..=ITEMS {
+            server.run(&format!("XADD {{t}}stream {number} field value"));
+        }
+        for (group, count) in [ITEMS, 600, ITEMS].into_iter().enumerate() {
+            server.run(&format!("XGROUP CREATE {{t}}stream g{group} 0"));
+            server.run(&format!("XREADGROUP GROUP g{group} c0 COUNT {count} STREAMS {{t}}stream >"));
+        }
+        server.run("XGROUP CREATECONSUMER {t}stream g1 idle");
+        add_pending(&engine, [StreamId::MIN, StreamId::MAX].into_iter());
+        for _ in 0..seed * 2 {
+            server.run(&random_group_change(&mut rng, 8));
+        }
+        server.run(&format!("XTRIM {{t}}stream MAXLEN {}", [ITEMS, ITEMS, 900, 0][seed as usize % 4]));
+        let mut change = |count: u64| {
+            for _ in 0..count {
+                server.run(&random_group_change(&mut rng, 8 + seed % 3));
+            }
+        };
+        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let (before_snapshot, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        change(seed % 5);
+        let before_base = contents(&engine);
+        assert!(contents(&replay_base(&engine, &mut Writer(|| change(1)))) == before_base, "the base of seed {seed}");
+        let loaded = load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| change(1)));
+        assert!(contents(&loaded) == before_snapshot, "the snapshot of seed {seed}");
+    }
+}
+
+#[test]
+fn many_pending_entries_are_read_in_steps_and_not_copied() {
+    for removal in ["XGROUP DESTROY {t}stream g0", "XGROUP DELCONSUMER {t}stream g0 restored"] {
+        let mut server = TestServer::new();
+        let engine = server.engine.clone();
+        server.run("XGROUP CREATE {t}stream g0 0 MKSTREAM");
+        add_pending(&engine, (1..=20_000).map(|ms| StreamId::new(ms, 0)));
+        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        let read_bytes = || reader.large_values.lock()[0].output.items.lock().total_bytes() as usize;
+        for id in (1..=20_000).step_by(2000) {
+            server.run(&format!("XACK {{t}}stream g0 {id}"));
+        }
+        assert!(read_bytes() < 40 << 10, "{} bytes", read_bytes());
+        assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
+        server.run(removal);
+        assert!(read_bytes() > 20_000 * 40, "{removal} moves the entries to the spool");
+        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+    }
 }

@@ -1,4 +1,4 @@
-//! Writes a large value in parts: its start, its items and its end. Together they have the format of the value's type.
+//! Writes a large value in parts: its start and its items. Together they have the format of the value's type.
 
 use std::io::{self, Write};
 
@@ -41,9 +41,6 @@ pub fn write_item<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead, item:
             hash::write_field(encoder, field.key(), field.value(), field.expiry_ms(), earliest_expiry_ms)
         }
         Item::Block(id, block) => stream::write_block(encoder, id, block),
+        Item::Groups(part) => stream::write_group_part(encoder, part),
     }
-}
-
-pub fn write_end<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead) -> io::Result<()> {
-    if let ValueHead::Stream { state, .. } = head { stream::write_state(encoder, state) } else { Ok(()) }
 }

@@ -36,7 +36,8 @@ use crate::rdb::format::opcode;
 use crate::rdb::primitives::RdbEncoder;
 use crate::store::CollectionValue;
 use crate::store::stream::{
-    COUNT_MAX, Consumer, ConsumerGroup, ConsumerTimes, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
+    COUNT_MAX, Consumer, ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamBlock, StreamEntries,
+    StreamId,
 };
 
 pub const LISTPACKS: u8 = 15;
@@ -241,7 +242,8 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Resu
     let entries = &stream.entries;
     encoder.write_length(entries.block_count() as u64)?;
     entries.blocks().try_for_each(|(base, block)| write_block(encoder, base, block))?;
-    write_state(encoder, stream)
+    write_counters(encoder, stream)?;
+    stream.groups().try_for_each(|(name, group)| write_group(encoder, name, group))
 }
 
 pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {
@@ -249,16 +251,15 @@ pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block:
     encoder.write_string(&block.framed())
 }
 
-/// Writes everything that follows the blocks.
-pub fn write_state<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
+/// Writes what is between the blocks and the first group.
+fn write_counters<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
     let entries = &stream.entries;
     encoder.write_length(entries.len())?;
     for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
         write_id(encoder, id)?;
     }
     encoder.write_length(entries.entries_added)?;
-    encoder.write_length(stream.groups().len() as u64)?;
-    stream.groups().try_for_each(|(name, group)| write_group(encoder, name, group))
+    encoder.write_length(stream.groups().len() as u64)
 }
 
 fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<()> {
@@ -267,24 +268,46 @@ fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<(
 }
 
 fn write_group<W: Write>(encoder: &mut RdbEncoder<W>, name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
-    encoder.write_string(name)?;
-    write_id(encoder, group.last_id)?;
-    encoder.write_length(group.entries_read.unwrap_or(UNKNOWN))?;
-    encoder.write_length(group.pending_count() as u64)?;
-    for (id, pending) in group.pending_range(..) {
-        encoder.out.write_all(&id.to_bytes())?;
-        encoder.out.write_all(&pending.delivery_time_ms.to_le_bytes())?;
-        encoder.write_length(pending.delivery_count)?;
-    }
-    encoder.write_length(group.consumer_count() as u64)?;
-    group.consumers().try_for_each(|consumer| write_consumer(encoder, group, consumer))
+    write_group_part(encoder, GroupPart::Group { name, group, pending_count: group.pending_count() })?;
+    group.pending_range(..).try_for_each(|(id, pending)| write_pending(encoder, id, pending))?;
+    write_group_part(encoder, GroupPart::ConsumerCount(group.consumer_count()))?;
+    group.consumers().try_for_each(|consumer| {
+        write_consumer(encoder, consumer, consumer.pending_count())?;
+        let id = group.find_consumer(&consumer.name);
+        let mut pending = id.into_iter().flat_map(|id| group.consumer_pending_range(id, ..));
+        pending.try_for_each(|(id, _)| encoder.out.write_all(&id.to_bytes()))
+    })
 }
 
-fn write_consumer<W: Write>(encoder: &mut RdbEncoder<W>, group: &ConsumerGroup, consumer: &Consumer) -> io::Result<()> {
+/// Writes a part of what follows the blocks.
+pub fn write_group_part<W: Write>(encoder: &mut RdbEncoder<W>, part: GroupPart<'_>) -> io::Result<()> {
+    match part {
+        GroupPart::Start(stream) => write_counters(encoder, stream),
+        GroupPart::Group { name, group, pending_count } => {
+            encoder.write_string(name)?;
+            write_id(encoder, group.last_id)?;
+            encoder.write_length(group.entries_read.unwrap_or(UNKNOWN))?;
+            encoder.write_length(pending_count as u64)
+        }
+        GroupPart::Pending { entries, .. } => {
+            entries.iter().try_for_each(|(id, pending)| write_pending(encoder, *id, *pending))
+        }
+        GroupPart::ConsumerCount(count) => encoder.write_length(count as u64),
+        GroupPart::Consumer { consumer, pending_count, .. } => write_consumer(encoder, consumer, pending_count),
+        GroupPart::ConsumerPending(entries) => {
+            entries.iter().try_for_each(|(id, _)| encoder.out.write_all(&id.to_bytes()))
+        }
+    }
+}
+
+fn write_pending<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId, pending: PendingEntry) -> io::Result<()> {
+    encoder.out.write_all(&id.to_bytes())?;
+    encoder.out.write_all(&pending.delivery_time_ms.to_le_bytes())?;
+    encoder.write_length(pending.delivery_count)
+}
+
+fn write_consumer<W: Write>(encoder: &mut RdbEncoder<W>, consumer: &Consumer, pending_count: usize) -> io::Result<()> {
     encoder.write_string(&consumer.name)?;
     encoder.out.write_all(&consumer.times.seen_ms.to_le_bytes())?;
-    encoder.write_length(consumer.pending_count() as u64)?;
-    let id = group.find_consumer(&consumer.name);
-    let mut pending = id.into_iter().flat_map(|id| group.consumer_pending_range(id, ..));
-    pending.try_for_each(|(id, _)| encoder.out.write_all(&id.to_bytes()))
+    encoder.write_length(pending_count as u64)
 }

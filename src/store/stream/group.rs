@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
-use super::StreamId;
+use super::{PendingChange, StreamId};
 
 /// The number of a consumer in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +55,8 @@ pub struct ConsumerGroup {
     consumer_ids: BTreeMap<Box<[u8]>, ConsumerId>,
     next_consumer: u32,
     names_bytes: usize,
+    /// Exists only during [`ConsumerGroup::record_changes`].
+    changes: Option<Vec<PendingChange>>,
 }
 
 /// Estimated bytes per pending entry, in the group's tree and the consumer's tree together. Assumes that tree nodes are
@@ -74,6 +76,38 @@ impl ConsumerGroup {
             + self.names_bytes
             + self.consumers.len() * CONSUMER_BYTES
             + self.pending.len() * PENDING_BYTES
+    }
+
+    /// Returns a copy without the pending entries. Only an entry with the id 0-0 stays, because no command besides
+    /// RESTORE can create it.
+    pub(super) fn outline(&self) -> ConsumerGroup {
+        let consumers = self.consumers.iter().map(|(id, Consumer { name, times, .. })| {
+            (*id, Consumer { name: name.clone(), times: *times, pending: BTreeSet::new() })
+        });
+        let mut outline = ConsumerGroup {
+            pending: BTreeMap::new(),
+            consumers: consumers.collect(),
+            consumer_ids: self.consumer_ids.clone(),
+            changes: None,
+            ..*self
+        };
+        if let Some(pending) = self.pending(StreamId::MIN) {
+            outline.set_pending(StreamId::MIN, pending);
+        }
+        outline
+    }
+
+    /// Calls `work`. Returns its result and its changes of pending entries, oldest first.
+    pub(super) fn record_changes<R>(&mut self, work: impl FnOnce(&mut ConsumerGroup) -> R) -> (R, Vec<PendingChange>) {
+        self.changes = Some(Vec::new());
+        let result = work(self);
+        (result, self.changes.take().unwrap_or_default())
+    }
+
+    fn record(&mut self, id: StreamId, old: Option<PendingEntry>) {
+        if let Some(changes) = &mut self.changes {
+            changes.push((id, old));
+        }
     }
 
     // ---- consumers ----------------------------------------------------------------------------------------------
@@ -136,7 +170,8 @@ impl ConsumerGroup {
         let consumer = self.consumers.remove(&self.consumer_ids.remove(name)?)?;
         self.names_bytes -= 2 * name.len();
         for id in &consumer.pending {
-            self.pending.remove(id);
+            let old = self.pending.remove(id);
+            self.record(*id, old);
         }
         Some(consumer.pending.len())
     }
@@ -170,7 +205,9 @@ impl ConsumerGroup {
 
     /// Sets the data of a pending entry. If another consumer had the entry, the entry is removed from that consumer.
     pub fn set_pending(&mut self, id: StreamId, pending: PendingEntry) {
-        let old_consumer = self.pending.insert(id, pending).map(|old_consumer| old_consumer.consumer);
+        let old = self.pending.insert(id, pending);
+        self.record(id, old);
+        let old_consumer = old.map(|old| old.consumer);
         if old_consumer == Some(pending.consumer) {
             return;
         }
@@ -185,6 +222,7 @@ impl ConsumerGroup {
     /// Removes a pending entry. Returns false if the entry is not pending.
     pub fn remove_pending(&mut self, id: StreamId) -> bool {
         let Some(pending) = self.pending.remove(&id) else { return false };
+        self.record(id, Some(pending));
         if let Some(consumer) = self.consumers.get_mut(&pending.consumer) {
             consumer.pending.remove(&id);
         }

@@ -10,6 +10,7 @@ mod claim;
 mod entries;
 mod group;
 mod group_read;
+mod group_reader;
 mod id;
 mod value;
 
@@ -17,6 +18,8 @@ pub use block::{StreamBlock, StreamBlockLimits, StreamEntry};
 pub use claim::{ClaimOptions, ClaimResult};
 pub use entries::{StreamAppendError, StreamEntries, TrimOptions, TrimStrategy};
 pub use group::{Consumer, ConsumerGroup, ConsumerId, ConsumerTimes, PendingEntry};
+pub use group_reader::GroupPart;
+pub(super) use group_reader::{GroupReader, PendingChange};
 pub use id::{NewId, StreamId, StreamIdText};
 pub use value::Stream;
 

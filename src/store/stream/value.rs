@@ -12,6 +12,9 @@ use crate::store::{LargeCollection, ValueType};
 
 /// Groups of at least this size are freed in the background.
 const LARGE_GROUP_BYTES: usize = 64 << 10;
+/// Before more pending entries than this are removed at once, readers read up to the end of the group. So they do
+/// not keep these entries in memory.
+const KEPT_PENDING_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
@@ -66,6 +69,15 @@ impl Stream {
         Stream { entries: StreamEntries::default(), groups: self.groups.clone(), groups_bytes: self.groups_bytes }
     }
 
+    /// Returns a stream with the counters, groups and consumers of this one, but without blocks and pending entries.
+    pub fn outline(&self) -> Stream {
+        let mut outline = Stream { entries: self.entries.clone_without_blocks(), ..Stream::default() };
+        for (name, group) in self.groups() {
+            outline.add_group(name, group.outline());
+        }
+        outline
+    }
+
     /// Calls `work` to change a group. `work` can also read the entries.
     pub fn update_group<R>(
         &mut self,
@@ -74,7 +86,13 @@ impl Stream {
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
         let before = group.memory_bytes();
-        let result = work(&self.entries, group);
+        let result = if self.entries.readers.exist() {
+            let (result, changes) = group.record_changes(|group| work(&self.entries, group));
+            self.entries.readers.after_pending_changes(name, &changes);
+            result
+        } else {
+            work(&self.entries, group)
+        };
         self.groups_bytes = self.groups_bytes + group.memory_bytes() - before;
         Some(result)
     }
@@ -89,8 +107,28 @@ impl Stream {
         true
     }
 
+    /// Removes a consumer and its pending entries. Returns the number of these entries, or `None` if there is no such
+    /// consumer.
+    pub fn remove_consumer(&mut self, group_name: &[u8], name: &[u8]) -> Option<usize> {
+        let group = self.group(group_name)?;
+        let pending_count = group.consumer(group.find_consumer(name)?)?.pending_count();
+        self.before_pending_removal(group_name, pending_count);
+        self.update_group(group_name, |_, group| group.remove_consumer(name))?
+    }
+
+    fn before_pending_removal(&mut self, group: &[u8], count: usize) {
+        if count > KEPT_PENDING_MAX && self.entries.readers.exist() {
+            self.entries.readers = std::mem::take(&mut self.entries.readers).finish_group(self, group);
+        }
+    }
+
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
+        self.before_pending_removal(name, self.group(name).map_or(0, ConsumerGroup::pending_count));
         let Some(group) = self.groups.remove(name) else { return false };
+        if group.pending_count() <= KEPT_PENDING_MAX && self.entries.readers.exist() {
+            let changes: Vec<_> = group.pending_range(..).map(|(id, pending)| (id, Some(pending))).collect();
+            self.entries.readers.after_pending_changes(name, &changes);
+        }
         self.groups_bytes -= group.memory_bytes() + name.len();
         if group.memory_bytes() >= LARGE_GROUP_BYTES {
             LAZYFREE_QUEUE.push(Box::new(group));
