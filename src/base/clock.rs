@@ -24,6 +24,10 @@ impl Ticks {
     pub fn nanos_since(self, earlier: Ticks) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
+
+    pub fn minus_nanos(self, nanos: u64) -> Ticks {
+        Ticks(self.0.saturating_sub(nanos))
+    }
 }
 
 #[inline]

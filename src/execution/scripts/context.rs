@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::find::is_read_only;
 use super::run::is_memory_full;
-use crate::base::clock::{self, Ticks};
+use crate::base::clock::{self, RawTicks, Ticks};
 use crate::base::key_slot::SlotId;
 use crate::cluster::topology::SlotOwner;
 use crate::engine::effect::{Effect, effect_bytes_for_request};
@@ -56,9 +56,11 @@ pub struct ScriptContext<'c, 'a> {
     client_protocol: Protocol,
     /// Protocol of the replies that the script gets.
     protocol: Protocol,
-    started_at: Ticks,
+    /// The kernel's clock would slow short scripts down. So it is first read in `started_at`.
+    raw_start: RawTicks,
+    start: Option<Ticks>,
     busy_script: Option<Arc<BusyScript>>,
-    served_others_at: Ticks,
+    served_others_at: Option<Ticks>,
 }
 
 impl<'c, 'a> ScriptContext<'c, 'a> {
@@ -71,7 +73,6 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         is_single_call: bool,
     ) -> ScriptContext<'c, 'a> {
         let declares = flags & EVAL_COMPAT_MODE == 0;
-        let started = clock::ticks();
         // As in Redis, memory is checked once, when the script starts. If memory is full, commands that need memory are
         // rejected, unless the script has the flag `allow-oom`.
         let memory_full = is_memory_full(cx) && !(declares && flags & ALLOW_OOM != 0);
@@ -89,11 +90,17 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             is_single_call,
             client_protocol: cx.reply.protocol,
             protocol: Protocol::Resp2,
-            started_at: started,
+            raw_start: clock::raw_ticks(),
+            start: None,
             busy_script: None,
-            served_others_at: started,
+            served_others_at: None,
             cx,
         }
+    }
+
+    /// Returns the start of the script on the kernel's clock.
+    fn started_at(&mut self) -> Ticks {
+        *self.start.get_or_insert_with(|| clock::ticks().minus_nanos(clock::raw_ticks().nanos_since(self.raw_start)))
     }
 
     /// Removes the script from the list of busy scripts. Must be called after the script has ended.
@@ -330,18 +337,19 @@ impl ScriptHost for ScriptContext<'_, '_> {
         let engine = self.cx.engine();
         let Some(busy_script) = &self.busy_script else {
             let threshold_ms = self.cx.config().busy_reply_threshold;
-            let took_ms = clock::ticks().nanos_since(self.started_at) / 1_000_000;
+            let started = self.started_at();
+            let took_ms = clock::ticks().nanos_since(started) / 1_000_000;
             if threshold_ms > 0 && took_ms >= threshold_ms as u64 {
                 self.register_busy_script(took_ms);
             }
             return None;
         };
         let now = clock::ticks();
-        if now.nanos_since(self.served_others_at) >= SERVE_OTHERS_PERIOD_NS {
+        if self.served_others_at.is_none_or(|served| now.nanos_since(served) >= SERVE_OTHERS_PERIOD_NS) {
             if let Some(serve_others) = engine.scripting.busy.serve_others_hook.get() {
                 serve_others();
             }
-            self.served_others_at = now;
+            self.served_others_at = Some(now);
         }
         busy_script.is_killed().then_some(Interrupt::Killed)
     }
@@ -370,7 +378,7 @@ impl ScriptContext<'_, '_> {
         let command = self.args.iter().map(|argument| argument.to_vec()).collect();
         let client = self.cx.session.handle.id;
         let busy_script =
-            Arc::new(BusyScript::new(name, is_function, command, self.started_at, client, self.limits.has_written));
+            Arc::new(BusyScript::new(name, is_function, command, self.started_at(), client, self.limits.has_written));
         let engine = self.cx.engine();
         engine.scripting.busy.add(busy_script.clone(), &engine.persistence);
         engine.slot_reservations.wake_all();
