@@ -296,7 +296,8 @@ impl Selector {
 
     /// Returns `(rule rule ...)`, from which [`Selector::parse`] creates an equal selector.
     pub fn describe_in_parentheses(&self) -> Vec<u8> {
-        // Without quotes around the rule, `)` would end the selector, and a quote would begin a quoted text.
+        // Quote a rule that ends with `)` or contains a quote character. Otherwise the parser would end the selector at
+        // `)`, or begin a quoted text at the quote character.
         let quoted = |rule: Vec<u8>| match rule.ends_with(b")") || rule.contains(&b'"') || rule.contains(&b'\'') {
             true => quote(&rule).into_bytes(),
             false => rule,

@@ -42,8 +42,8 @@ fn create_with(path: &Path, sync_name: &mut dyn FnMut(&Path) -> io::Result<()>) 
     let missing: Vec<&Path> =
         path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
     if missing.is_empty() && path.is_dir() {
-        // An earlier process may have ended before its sync. But the directory may also come from an administrator,
-        // and this process may lack the right to open the parent.
+        // Sync the name, because an earlier process may have ended before its sync. Ignore a missing permission: if an
+        // administrator has created the directory, this process may be unable to open the parent.
         return sync_name(path).or_else(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => Ok(()),
             _ => Err(error),

@@ -4,9 +4,9 @@
 //! counters of jemalloc lag behind, because its threads cache memory. Each thread has its own counter, so counting
 //! costs one load and one store. The sum of all counters is the exact total, whichever thread frees an allocation.
 //!
-//! The memory limit must ignore the buffers of background jobs. So [`used_bytes`] is the total minus what running jobs
-//! own: the growth of a thread during [`run_job`], and the value of each [`Gauge`]. Both end with their owner, so an
-//! error cannot accumulate.
+//! The memory limit must ignore the buffers of background jobs. So [`used_bytes`] subtracts two amounts from the total:
+//! the growth of each thread during [`run_job`], and the value of each [`Gauge`]. An amount disappears when its job
+//! ends or its gauge is dropped. So counting errors cannot accumulate.
 //!
 //! Values that jemalloc does not report are zero: the server only displays them.
 
@@ -201,8 +201,8 @@ impl Gauge {
         self.add(bytes as i64 - self.bytes.load(Ordering::Relaxed));
     }
 
-    /// Runs `work`, and adds what it allocates to the gauge, minus what it frees. This changes neither [`thread_bytes`]
-    /// nor the memory of this thread's job.
+    /// Runs `work`, and adds the allocated minus the freed bytes to the gauge. These bytes count neither for
+    /// [`thread_bytes`] nor for the job of this thread.
     pub fn measure<R>(&self, work: impl FnOnce() -> R) -> R {
         let before = thread_bytes();
         let result = work();

@@ -21,8 +21,9 @@ pub fn memory_limit_bytes() -> u64 {
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
 }
 
-/// Returns the size that the heap can reach under a limit of mapped memory. Stacks, files and the ranges that the
-/// allocator keeps after their data was freed count for this limit, too. The line `field` of `status` has their total.
+/// Returns the size in bytes that the heap can reach under `resource`, a limit of mapped memory. The line `field` of
+/// `status` shows the total mapped memory. This total includes stacks, files, and freed address ranges that the
+/// allocator keeps.
 fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a live, writable rlimit.
@@ -31,8 +32,8 @@ fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64
     }
     let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse().ok());
     let mapped_bytes = kilobytes.unwrap_or(0_u64) << 10;
-    // For values that keep growing, the allocator maps almost four times as much as is in use. It rounds sizes up, grows
-    // in large steps, and keeps the ranges of the smaller values. Other arenas cannot use these ranges.
+    // If values keep growing, the allocator maps almost four times the used memory. It rounds sizes up and grows in
+    // large steps. It also keeps the address ranges of the earlier, smaller values, and other arenas cannot use them.
     Some(memory::used_bytes() + limit.rlim_cur.saturating_sub(mapped_bytes) / 4)
 }
 

@@ -4,9 +4,10 @@
 //! 0                                                                                      limit
 //! | permanent files | MIGRATE | `maxclients`: clients, replicas and links of the bus | growth |
 //! ```
-//! The server reduces `maxclients` until all parts fit. But a part can exceed its size: strangers connect to the bus,
-//! or the log has very many files. So a second rule protects the last part. Linux gives each new file the lowest free
-//! number. If a new connection gets a number of the last part, all other numbers are in use, and the server closes it.
+//! The server reduces `maxclients` until all parts fit. But a part can exceed its size, for example if unknown hosts
+//! connect to the bus or the log has very many files. So the server also protects the part "growth". Linux gives each
+//! new file the lowest free descriptor. If a new connection gets a descriptor in "growth", all lower descriptors are in
+//! use. The server then closes this connection.
 
 #![allow(unsafe_code)]
 
@@ -28,7 +29,7 @@ const LANE_GROWTH_FILES: u64 = 2 + LANE_FILES;
 /// Connections that MIGRATE keeps open.
 pub const MIGRATE_CONNECTIONS: usize = 64;
 
-/// Size of the last part. 0 until [`Reserve::protect`] is called.
+/// Number of files in the part "growth". 0 until [`Reserve::protect`] is called.
 static PROTECTED_FILES: AtomicU64 = AtomicU64::new(0);
 
 /// The open files that a server needs in addition to `maxclients`.
@@ -48,7 +49,7 @@ impl Reserve {
         permanent + MIGRATE_CONNECTIONS as u64 + self.growth_files()
     }
 
-    /// Sets the numbers for which [`is_protected`] returns true.
+    /// Reserves the descriptors of the part "growth". [`is_protected`] then returns true for these descriptors.
     pub fn protect(self) {
         PROTECTED_FILES.store(self.growth_files(), Ordering::Relaxed);
     }
@@ -62,7 +63,8 @@ impl Reserve {
     }
 }
 
-/// Returns true if a new connection has one of the last numbers below the limit. The caller must then close it.
+/// Returns true if the descriptor of a new connection is in the part "growth". The caller must then close the
+/// connection.
 pub fn is_protected(connection: RawFd) -> bool {
     // The limit is read each time, because another process can change it.
     read_limit().is_ok_and(|limit| connection as u64 + PROTECTED_FILES.load(Ordering::Relaxed) >= limit.rlim_cur)

@@ -6,13 +6,15 @@
 //!                         <------------------ REPLCONF ACK
 //! heartbeat: replication id, current replicas --> may ask for votes --> may vote
 //! ```
-//! Only the running primary can declare a replica current, so after a start none is. It needs the pongs of a majority
-//! before its first write, and its pings carry the list. So each majority of voters includes a node that has the list of
-//! this process. The primary announces each change at once.
+//! Only a running primary can declare a replica current. So after the primary starts, no replica is current. Before its
+//! first write, the primary needs pongs from a majority, and its pings contain the list of current replicas. So in each
+//! majority of voters, at least one node has the list from the running process. The primary announces each change of
+//! the list at once.
 //!
-//! If the primary is cut off, its announcement does not arrive. Therefore it pings its current replicas several times a
-//! second. A replica without a recent ping does not consider itself current, unless the connection has ended in
-//! order. Then it has missed no message. A large process can need seconds from its last ping to its end.
+//! If the primary is cut off, its announcement does not arrive. Therefore the primary pings its current replicas
+//! several times a second. A replica considers itself current only after a recent ping, or if the primary has closed
+//! the connection normally. After a normal close, the replica has missed no message. This second case is needed because
+//! a large process can take seconds to end after its last ping.
 //!
 //! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout.
 
@@ -31,7 +33,8 @@ const LAG_MS_MAX: u64 = 400;
 const RETURN_LAG_MS_MAX: u64 = 200;
 /// Time between two pings of a primary to a current replica.
 const PING_MS: u64 = 300;
-/// A replica considers itself current only if it has heard so within this time before the end of its primary.
+/// Maximum age of the last announcement when the primary ends. If the announcement is older, the replica does not
+/// consider itself current.
 const ANNOUNCEMENT_AGE_MS_MAX: u64 = 1000;
 
 /// The replication links of a primary at one moment.
@@ -97,7 +100,7 @@ impl ClusterState {
         progress.add_write(written_offset, self.environment.now_ms);
         progress.links = links;
         let is_needed = self.replicas_with_offsets().any(|(_, _, offset)| offset < written_offset);
-        // A request changes the offset, and a manual failover relies on a final offset.
+        // The request itself advances the offset. So send no request while a manual failover needs a final offset.
         if is_needed
             && self.replica_progress.requested_offset != written_offset
             && !self.manual_failover.pauses_writes()
@@ -115,7 +118,7 @@ impl ClusterState {
         self.replica_progress.links.iter().rfind(|link| link.belongs_to(replica)).map(|link| link.offset)
     }
 
-    /// Returns true if a link without a node id belongs to no known address of a replica.
+    /// Returns true if a link has no node id, and its address matches no known replica.
     pub(super) fn has_unknown_link(&self) -> bool {
         let is_known = |link: &AckedLink| self.replicas_of(self.myself).any(|(_, replica)| link.belongs_to(replica));
         self.replica_progress.links.iter().any(|link| link.node_id.is_none() && !is_known(link))
@@ -150,7 +153,7 @@ impl ClusterState {
         self.node_mut(self.myself).announcement = Announcement::default();
     }
 
-    /// Returns true if `node` is a current replica of this node, and must hear this again.
+    /// Returns true if `node` is a current replica of this node, and its next announcement is due.
     pub(super) fn must_repeat_announcement(&self, node: &Node) -> bool {
         self.environment.now_ms >= node.answered_ping_ms + PING_MS
             && node.announcement.replication_id.is_some()
@@ -173,7 +176,8 @@ impl ClusterState {
         }
     }
 
-    /// Pings the primary of this node. Returns the time for [`ClusterState::has_primary_answered`].
+    /// Pings the primary of this node. Returns the current time, which is `since_ms` for
+    /// [`ClusterState::has_primary_answered`].
     pub fn ping_primary(&mut self) -> u64 {
         let primary = self.my_primary();
         for link in self.connected_links(|key, _| Some(key) == primary) {
@@ -189,8 +193,9 @@ impl ClusterState {
         })
     }
 
-    /// Returns true if `replica` may replace its primary before the node timeout. Other replicas wait, because a failover
-    /// would lose writes and a restart of the primary would not. A primary without a log has no writes to return with.
+    /// Returns true if `replica` may replace its primary before the node timeout. A replica that is not current must
+    /// wait: a failover would lose writes that the primary still has after a restart. If the primary has no log, a
+    /// restart loses these writes too, so no replica waits.
     pub(super) fn may_take_over_early(&self, replica: &Node) -> bool {
         let Some(primary) = replica.primary.map(|key| self.node(key)) else { return false };
         let ended_ms = primary.refused_since_ms.unwrap_or(primary.failed_ms);

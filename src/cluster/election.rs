@@ -233,7 +233,7 @@ impl ClusterState {
         node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
     }
 
-    /// Returns true if `primary` has not been unreachable for the whole node timeout yet.
+    /// Returns true if the node timeout has not passed yet since `primary` became unreachable.
     fn may_return(&self, primary: NodeKey) -> bool {
         let node = self.node(primary);
         self.environment.now_ms <= node.data_received_ms.max(node.ping_sent_ms) + self.settings.node_timeout_ms

@@ -143,7 +143,8 @@ impl ClusterState {
     /// second.
     pub(super) fn on_fail_message(&mut self, id: NodeId) {
         let now_ms = self.environment.now_ms;
-        // The connection can lead to another node, which has the hostname of an ended process.
+        // An open connection does not prove that the node works. Its process may have ended, and another node may now
+        // have its hostname.
         let works = |node: &Node| {
             node.is_connected && now_ms.saturating_sub(node.data_received_ms) < RECENT_MS && !has_ended(node, now_ms)
         };

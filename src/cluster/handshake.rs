@@ -7,8 +7,9 @@
 //!                                     <---- PING -----  connects in the other direction
 //!                                     ----- PONG ---->  gets its real id
 //! ```
-//! Either handshake can fail alone. So each side repeats the MEET until the other side has sent a second message on its
-//! own connection, which no node does during a handshake. Afterwards, a node that was reset is never added again.
+//! One handshake can fail while the other succeeds. So node A repeats its MEET until node B sends a second message on
+//! the connection that B has opened. B sends this message only after its handshake is complete. Afterwards, A sends no
+//! more MEET. So if B is reset later, it is never added again.
 //!
 //! Nodes tell each other about further nodes by gossip, so one MEET is enough for a new node.
 
@@ -54,7 +55,8 @@ impl ClusterState {
         self.settings.node_timeout_ms.max(HANDSHAKE_MS_MIN)
     }
 
-    /// Meets the nodes again whose own handshake has failed. Redis and Valkey expect a MEET on a new connection.
+    /// Repeats the MEET for each node whose handshake with this node has failed. Closes the connection first, because
+    /// Redis and Valkey expect a MEET on a new connection.
     pub(super) fn repeat_meets(&mut self) {
         let now_ms = self.environment.now_ms;
         let is_due = |node: &Node| {
@@ -73,7 +75,8 @@ impl ClusterState {
         self.node_mut(key).introduction = Introduction::Unconfirmed { deadline_ms };
     }
 
-    /// Records that a node knows this node, and gives it the same proof: two messages on the connection of this node.
+    /// Records that the node `key` knows this node. Sends two pings on the connection that this node has opened. They
+    /// prove to `key` that this node knows `key`, too.
     fn complete_introduction(&mut self, key: NodeKey) {
         let node = self.node_mut(key);
         node.introduction = Introduction::Complete;

@@ -24,7 +24,7 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 /// If a primary reaches the majority again, it waits for this time before it accepts writes. The time is the node
 /// timeout, limited to this range.
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
-/// Requests wait at most this long for the answers of a majority that permit writes.
+/// Maximum time that a request waits until a majority answers and so permits writes.
 const CONFIRMATION_MS: u64 = 1000;
 /// Safety margin for clock drift: the permission to write is shorter than the node timeout by 1/40. This is enough if
 /// the local clock is 1 % too slow and the other clocks are 1 % too fast.
@@ -93,8 +93,8 @@ impl ClusterState {
         self.is_ok && self.environment.now_ms < self.claimed_ms + CONFIRMATION_MS
     }
 
-    /// Returns true if this node refuses no request because the cluster is down. Requests may have to wait a moment for
-    /// the permission to write. This is `cluster_state` in CLUSTER INFO.
+    /// Returns true if this node accepts requests, and false if it refuses them because the cluster is down. An
+    /// accepted request may wait a moment for the permission to write. This is `cluster_state` in CLUSTER INFO.
     pub fn serves_clients(&self, now_ms: u64) -> bool {
         let expects_permission = now_ms < self.claimed_ms.max(self.unrivaled_until_ms) + CONFIRMATION_MS;
         self.is_ok && (expects_permission || now_ms < self.write_permission_until_ms())
@@ -160,8 +160,9 @@ impl ClusterState {
         *oldest_needed_ms + timeout_ms - timeout_ms / CLOCK_DRIFT_PART
     }
 
-    /// Returns true if new answers of a majority are no longer enough to continue with writes. They are enough for a
-    /// moment if only the voters have changed, or if this node has no replica.
+    /// Returns true if the short wait for a new permission to write is over. During this wait, writes continue as soon
+    /// as a majority answers. There is such a wait in two cases: only the voters have changed, or this node has no
+    /// replica.
     fn has_waited_for_permission(&self) -> bool {
         let extra_ms = if self.is_alone_in_shard() { CONFIRMATION_MS } else { 0 };
         self.environment.now_ms >= self.unrivaled_until_ms + extra_ms
@@ -181,7 +182,7 @@ impl ClusterState {
             self.is_ok = false;
             self.changes.add(Changes::visible());
         }
-        // A primary without slots needs the answers as soon as it gets its first slot.
+        // A primary without slots also pings the voters. It needs their answers as soon as it gets its first slot.
         if self.myself().is_replica() || self.confirmed_until_ms() > now_ms + timeout_ms / 2 + TICK_MS {
             return;
         }

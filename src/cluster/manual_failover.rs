@@ -1,5 +1,5 @@
-//! A replica replaces its working primary, and no write is lost. An operator asks for this with CLUSTER FAILOVER. A
-//! primary that stops asks for it itself.
+//! A replica replaces its working primary, and no write is lost. An operator starts this failover with CLUSTER
+//! FAILOVER. A primary also starts it when the primary shuts down.
 //!
 //! ```text
 //! replica                                                   primary
@@ -25,7 +25,7 @@ const TIMEOUT_MS: u64 = 5000;
 /// If the primary does not pause writes within this time, the replica asks again. The first request is lost if the
 /// connection to the primary was just being replaced.
 const RETRY_MS: u64 = 1000;
-/// Time in which a primary that stops finds a replica that has just started again.
+/// Time that a stopping primary waits for a connection to a replica that has just restarted.
 const RECONNECT_MS: u64 = 300;
 /// Maximum pause of writes. It is longer than `TIMEOUT_MS`, so that clients can be redirected to the new primary.
 const PAUSE_MS: u64 = 2 * TIMEOUT_MS;
@@ -96,7 +96,8 @@ impl ManualFailover {
         self.phase == Phase::Offering { replica: key }
     }
 
-    /// Returns true if the next step is up to the replica `key`. The replica then gets a ping at each tick.
+    /// Returns true if this primary waits for the replica `key` to do the next step. The replica then gets a ping at
+    /// each tick.
     pub fn is_for(&self, key: NodeKey) -> bool {
         self.phase == Phase::Paused { replica: key } || self.is_offered_to(key)
     }
@@ -121,7 +122,8 @@ impl ClusterState {
         if self.manual_failover.phase == Phase::WaitingForOffset && now_ms >= self.manual_failover.retry_ms {
             let primary = self.my_primary().map(|key| self.node(key));
             let link = primary.and_then(|node| node.link);
-            // Other primaries pause at once, so their time limit already runs.
+            // Only a primary that announces a replication id waits for the full sync. Other primaries pause writes at
+            // once, so their time limit has already started.
             let waits_for_sync = primary.is_some_and(|node| node.announcement.replication_id.is_some());
             if waits_for_sync && self.environment.primary_link == PrimaryLink::ReceivingFullSync {
                 self.enter_phase(Phase::WaitingForOffset);
@@ -201,7 +203,8 @@ impl ClusterState {
             _ if self.environment.now_ms > self.manual_failover.deadline_ms => {
                 tracing::warn!("The manual failover has taken too long.");
                 if self.manual_failover.is_paused() {
-                    // The replica may have won without this node knowing it. So ask a majority before writing again.
+                    // The replica may have won the election, and this node may not know it yet. So ask a majority
+                    // before the next write.
                     self.confirm_ownership();
                 }
                 self.reset_manual_failover();
@@ -281,7 +284,8 @@ impl ClusterState {
         Some(handover)
     }
 
-    /// Returns true until this node is a replica. Also returns false if the chosen replica has stopped, too.
+    /// Returns true while this node is still a primary and is connected to the chosen replica. The connection ends if
+    /// the replica stops, too.
     pub fn is_handing_over(&self, handover: &Handover) -> bool {
         self.myself().is_primary() && self.find(&handover.replica).is_some_and(|key| self.node(key).is_connected)
     }
@@ -295,7 +299,8 @@ pub struct Handover {
     pub request: HandoverRequest,
 }
 
-/// How a replica learns that it must take over. The caller sends the command, which is CLUSTER FAILOVER.
+/// The way in which a replica is asked to take over. "Command" means that the caller sends CLUSTER FAILOVER to the
+/// replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandoverRequest {
     Bus,

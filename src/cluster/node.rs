@@ -49,11 +49,12 @@ pub struct NodeAddress {
     pub bus_port: u16,
 }
 
-/// Says if a node that has answered a handshake also knows this node. Its own handshake can fail.
+/// Progress of the handshake in the other direction. A node that has answered the handshake of this node may still not
+/// know this node, because its own handshake can fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Introduction {
     Complete,
-    /// If the node has no connection to this node at this time, it gets another MEET.
+    /// If the other node has no connection to this node at `deadline_ms`, the other node gets another MEET.
     Unconfirmed {
         deadline_ms: u64,
     },

@@ -58,8 +58,8 @@ impl ClusterState {
         self.open_slots_of_primary = open_slots;
     }
 
-    /// Returns the slots whose keys are moving away from the primary of this replica, each with the node that knows
-    /// more about a missing key. That is the target, or the primary if the target is unknown here.
+    /// Returns the slots that the primary of this replica is moving to another node. With each slot, returns the node
+    /// to ask for a missing key: the target of the move, or the primary if this replica does not know the target.
     pub(super) fn exports_of_primary(&self) -> impl Iterator<Item = (SlotId, NodeKey)> {
         self.open_slots_of_primary.iter().filter(|open| !open.is_import).filter_map(|open| {
             let primary = self.my_primary()?;

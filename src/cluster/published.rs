@@ -51,8 +51,8 @@ pub struct Receiver {
     pub is_in_my_shard: bool,
     /// True if the node is suspected or has failed.
     pub is_silent: bool,
-    /// True if the node has certainly seen who has opened `link`. Before that, Valkey closes the connection if it gets
-    /// a light header.
+    /// True if the node certainly knows that this node has opened `link`. Until then, Valkey closes the connection if
+    /// it gets a light header.
     pub knows_link: bool,
 }
 
@@ -106,7 +106,7 @@ impl<'m> Published<'m> {
 impl PublishedHeader {
     /// Returns a full header that repeats `latest`, the header that this node has sent last.
     pub fn full(latest: &Header) -> PublishedHeader {
-        // A manual failover may have ended since that message.
+        // Clear the flags of a manual failover, because the failover may have ended since `latest` was sent.
         let header = Header { message_flags: latest.message_flags & message_flag::EXTENSIONS, ..latest.clone() };
         PublishedHeader::Full(wire::encode(&Message { header, body: Body::Other(PUBLISH) }))
     }
@@ -142,7 +142,7 @@ impl ClusterState {
             // During a failover, only the shard id shows that a node still belongs to the shard.
             is_in_my_shard: key == my_primary || node.primary == Some(my_primary) || node.shard_id == shard_id,
             is_silent: node.has(flag::SUSPECTED | flag::FAILED),
-            // The node learns the id of this node on its own connection.
+            // The other node learns the id of this node through the connection that the other node has opened.
             knows_link: node.inbound_link.is_some()
                 && node.answered_ping_ms >= node.link_created_ms.max(node.inbound_created_ms + HANDSHAKE_MS_MIN),
         };

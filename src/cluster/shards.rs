@@ -19,8 +19,8 @@ impl ClusterState {
 
     /// Returns the current primary of the shard of a node, or the node itself if none is known.
     fn shard_primary(&self, key: NodeKey) -> NodeKey {
-        // A replica may still name a primary that is a replica by now. The limit ends loops, which outdated messages
-        // can cause.
+        // The primary of a replica may have become a replica itself, so follow the chain. Outdated messages can cause a
+        // loop in the chain, so limit its length.
         let chain = std::iter::successors(Some(key), |key| self.node(*key).primary);
         let last = chain.take(self.nodes.len()).last().unwrap_or(key);
         let node = self.node(last);
@@ -39,7 +39,8 @@ impl ClusterState {
 mod tests {
     use crate::cluster::{ClusterState, Settings};
 
-    /// Returns the shards of nodes that have a digit as id. A node is its shard, flags, primary and slots.
+    /// Returns the shards of a test cluster. Each tuple describes a node: shard, flags, primary and slots. The id of a
+    /// node is its index in `nodes`.
     fn shards(nodes: &[(u8, &str, Option<u8>, &str)]) -> Vec<Vec<u32>> {
         let id = |digit: u8| digit.to_string().repeat(40);
         let line = |(number, (shard, flags, primary, slots)): (u8, &(u8, &str, Option<u8>, &str))| {

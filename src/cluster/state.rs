@@ -110,8 +110,8 @@ pub struct ClusterState {
     pub(super) started_ms: u64,
     /// Time when this node last announced its slots to all nodes. Answers to earlier pings do not permit writes.
     pub(super) claimed_ms: u64,
-    /// Time before which no replica can replace this node, according to the last permission to write. It stays valid
-    /// when new voters, which have not answered yet, end that permission.
+    /// Time until which no replica can replace this node, according to the last permission to write. New voters that
+    /// have not answered yet end that permission, but this time stays valid.
     pub(super) unrivaled_until_ms: u64,
     /// Time when this node last could not reach a majority.
     pub(super) minority_ms: u64,

@@ -34,8 +34,8 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Returns the offset for other nodes. It is 0 unless the data comes from the primary of this node. Then no node
-    /// offers this replica to readers, and other replicas ask for votes first.
+    /// Returns the offset that this node announces. Returns 0 if the data does not come from the primary of this node.
+    /// With offset 0, no node offers this replica to readers, and other replicas ask for votes first.
     pub(super) fn announced_offset(&self) -> u64 {
         if self.data == ShardData::Synced { self.offset } else { 0 }
     }

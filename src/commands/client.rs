@@ -180,7 +180,7 @@ impl<'a> KillFilter<'a> {
     }
 
     fn matches(&self, client: &ClientHandle, own_id: u64) -> bool {
-        // The path of a Unix socket may also be given as CLIENT LIST shows it.
+        // CLIENT LIST escapes the path of a Unix socket. Accept both the original and the escaped path.
         let is_same = |own: String, given| own.as_bytes() == given || field_value(own.as_bytes()).as_bytes() == given;
         self.address.is_none_or(|address| is_same(client.peer.address(), address))
             && self.local_address.is_none_or(|address| is_same(client.peer.local_address(), address))

@@ -15,8 +15,8 @@ use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
 
 const TARGET_EXISTS: ReplyError = ReplyError::new("BUSYKEY Target key name already exists.");
-/// Length up to which RESTORE accepts a string of a payload, even with a lower `proto-max-bulk-len`. Such a string can
-/// be compressed, or contain many elements.
+/// RESTORE accepts strings of this length in a payload, even if `proto-max-bulk-len` is lower. The reason is that such
+/// a string can be compressed, or contain many elements.
 const UNPACKED_BYTES_MAX: u64 = 1 << 30;
 
 /// DUMP key

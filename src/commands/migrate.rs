@@ -108,8 +108,8 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // The transport is missing if the program has no network layer.
     let transport = cx.engine().migrate_transport.get().ok_or(CONNECTION_ERROR)?;
     if cx.denies_blocking() {
-        // A script does not wait for undeclared keys. If it moved such a key, the other MIGRATE would see a deleted key
-        // and remove it from the target.
+        // Another MIGRATE may be moving an undeclared key of a script, and the script does not wait for it. If the
+        // script also moved this key, the other MIGRATE would find the key deleted and remove it from the target.
         let mut slots = request.keys.iter().map(|migrated| SlotId::of_key(&migrated.key));
         if !options.is_copy && slots.any(|id| cx.keyspace.slots.slot(id).state().has(SlotState::MIGRATING)) {
             return Err(ReplyError::new("TRYAGAIN Another MIGRATE is moving keys of the same slot"));
@@ -247,7 +247,8 @@ fn finish_key(
     }
     if has_changed {
         let changed_key = serialize_key(cx, &migrated.key, dialect).or_else(|| {
-            // A server also drops its keys if it loses their slot or becomes a replica. Then the target keeps them.
+            // The key may also be gone because this server has lost the slot or become a replica. In these cases, the
+            // target must keep the key.
             let must_remove = !migrated.is_deleted && is_primary_of(cx, SlotId::of_key(&migrated.key));
             must_remove.then(|| MigratedKey { is_deleted: true, changed: Default::default(), ..migrated })
         });

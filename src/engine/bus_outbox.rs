@@ -65,7 +65,7 @@ impl Batch {
     }
 }
 
-/// When the bus must take the batches.
+/// The moment at which the thread of the bus must take the batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wake {
     /// After the requests that this worker has already received. They may publish more messages.
@@ -109,8 +109,8 @@ impl OutboxState {
     }
 }
 
-/// Returns the backlog above which publishers wait. They must wait long before `cluster-link-sendbuf-limit` closes the
-/// connection to a working node.
+/// Returns the backlog in bytes above which publishers wait. It is far below `cluster-link-sendbuf-limit`, so that this
+/// directive does not close the connection to a working node.
 fn backlog_limit(config: &Config) -> usize {
     match config.cluster_link_sendbuf_limit {
         0 => BACKLOG_BYTES_MAX,

@@ -218,7 +218,8 @@ impl Session {
         self.handle.db.store(db, Ordering::Relaxed);
     }
 
-    /// Returns the database that the replication stream has selected. No server has the database `DbIndex::MAX`.
+    /// Returns the database that the replication stream has selected. If this server lacks that database, returns
+    /// `DbIndex::MAX`, which is invalid on every server.
     pub fn stream_db(&self) -> DbIndex {
         if self.lacks_database { DbIndex::MAX } else { self.db }
     }

@@ -35,7 +35,7 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 /// Commands faster than this count as short. After a short command, all clients queued behind it retry at once.
 const SHORT_NS: u64 = 1_000_000;
 
-/// A lock that has its own queue.
+/// A lock for which clients can wait in a queue: the lock of one slot, or the serial lock of scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueuedLock {
     Slot(SlotId),
@@ -55,7 +55,7 @@ impl QueuedLock {
 
 pub struct SlotReservations {
     queues: Mutex<QueueState>,
-    /// One bit for each `QueuedLock`, set if it has a queue. Can be read without the lock.
+    /// One bit for each `QueuedLock`. The bit is set if that lock has a queue. Can be read without locking `queues`.
     has_queue: [AtomicU64; SLOT_COUNT / 64 + 1],
     /// True if clients wait for all slots. Can be read without the lock.
     has_all_slots_queue: AtomicBool,

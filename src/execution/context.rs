@@ -55,8 +55,8 @@ impl<'a> Cx<'a> {
         self.worker.config()
     }
 
-    /// Returns the length in bytes up to which a command may extend a string. A primary, or the server that wrote an
-    /// imported file, has already checked its own limit.
+    /// Returns the length in bytes up to which a command may extend a string. Commands from a primary or an imported
+    /// file have no limit here, because their source has already checked its own limit.
     pub fn string_bytes_max(&self) -> u64 {
         if self.session.must_obey() { i64::MAX as u64 } else { self.config().proto_max_bulk_len }
     }

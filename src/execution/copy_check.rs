@@ -62,7 +62,8 @@ fn quote(bytes: &[u8]) -> String {
     bytes.iter().take(QUOTED_BYTES_MAX).map(printable).collect()
 }
 
-/// Rejects a command that is meant for a database that this server lacks. It would change another database.
+/// Rejects a command if its selected database does not exist on this server. Otherwise the command would change the
+/// wrong database.
 #[inline]
 pub fn check_database(session: &Session, command: &Command) -> Result<(), ReplyError> {
     let uses_database = || {
@@ -75,8 +76,8 @@ pub fn check_database(session: &Session, command: &Command) -> Result<(), ReplyE
     }
 }
 
-/// Takes the failures of the last request. If it was rejected inside a transaction, the other commands of the
-/// transaction can still run.
+/// Takes the failures of the last request. Also clears the error of an open transaction, so that its other commands can
+/// still run.
 pub fn take_failures(session: &mut Session) -> Vec<CommandFailure> {
     if let Some(transaction) = &mut session.transaction {
         transaction.has_error = false;
@@ -124,7 +125,8 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     }
 }
 
-/// Reports bytes that are no request, if they come from the primary. The caller closes the connection.
+/// Reports invalid bytes that the primary has sent instead of a request. Ignores other clients. The caller closes the
+/// connection.
 #[cold]
 pub fn note_protocol_error(worker: &Worker, session: &Session, error: &[u8]) {
     if let Some(generation) = session.relay_buffer.as_ref().and_then(|_| link_generation(&worker.engine, session)) {

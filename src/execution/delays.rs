@@ -166,7 +166,8 @@ fn may_write(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
     command.has(WRITE | MAY_REPLICATE)
 }
 
-/// Returns true if a call probably publishes a message. For scripts and transactions, only the past of the client tells.
+/// Returns true if a call probably publishes a message. For a script or transaction, returns true if the client has
+/// published before.
 fn may_publish(session: &Session, command: &Command) -> bool {
     let is_publish = matches!(command.full_name.as_str(), "publish" | "spublish");
     !session.must_obey() && (is_publish || session.has_published && command.has(RUNS_QUEUE | RUNS_SCRIPT))

@@ -29,7 +29,7 @@ pub(super) enum RequiredSlots {
 }
 
 impl RequiredSlots {
-    /// Returns the single locks. Returns nothing for `None` and `All`.
+    /// Returns the lock of each slot, and the serial lock if it is needed. Returns nothing for `None` and `All`.
     pub fn locks(&self) -> impl Iterator<Item = QueuedLock> + Clone {
         let slots: &[SlotId] = match self {
             RequiredSlots::None | RequiredSlots::All => &[],
@@ -87,7 +87,7 @@ fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]])
     match script.map(Runnable::isolation) {
         Some(Isolation::Parallel) => slots_of_keys(command, args),
         Some(Isolation::Exclusive) => RequiredSlots::All,
-        // Only EVAL brings its own code. The other commands fail without running anything.
+        // The script is unknown. Only EVAL contains the code, so the other commands fail and run nothing.
         None if scripts::script_ref(command) != ScriptRef::Body => slots_of_keys(command, args),
         Some(Isolation::Serial | Isolation::Stateful) | None => {
             let mut slots = SmallVec::new();
@@ -133,7 +133,7 @@ fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
         if command.has(RUNS_SCRIPT) {
             match scripts::find(worker, command, &args).as_ref().map(Runnable::isolation) {
                 Some(Isolation::Parallel) => {}
-                // A script that is unknown now can exist when its turn comes.
+                // An unknown script may be loaded before the transaction reaches this command.
                 Some(Isolation::Serial | Isolation::Stateful) | None => needs_serial_lock = true,
                 Some(Isolation::Exclusive) => return RequiredSlots::All,
             }

@@ -6,9 +6,9 @@
 //!                                                    +--> KeyEncoder --> Spool --> the job's thread writes the bytes
 //! a writer: reads the old key before it changes it --+
 //! ```
-//! Each key is read once. If a writer has read a key early, the scan skips this key. For each such key, writers also
-//! advance the scan a little, so that there are few of them. A large value is read item by item in the same way: see
-//! `store/value_reader.rs`. The spool moves its bytes to a file if the job falls behind.
+//! Each key is read once. If a writer has read a key early, the scan skips this key. For each such key, the writer also
+//! advances the scan a little. So the set of keys to skip stays small. A large value is read item by item in the same
+//! way: see `store/value_reader.rs`. The spool moves its bytes to a file if the job falls behind.
 //!
 //! So the memory of a job and the time for which it locks a slot do not depend on the size of a key or slot. But a
 //! command that removes or replaces unread data waits until this data is in the spool.
@@ -39,8 +39,8 @@ use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
 /// Bytes that are read in one step.
 const STEP_BYTES: usize = 16 << 10;
 
-/// Format of the keys that a [`LiveReader`] reads. All methods append to `out`. Their results must be valid in any
-/// order, but a large key is always its start, its items and its end.
+/// Encoder for the keys that a [`LiveReader`] reads. All methods append to `out`. The encoded keys must be valid in any
+/// order. The parts of one large key always stay in order: start, items, end.
 pub trait KeyEncoder: Send + Sync {
     /// Encodes small keys of one database.
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>);
@@ -59,10 +59,10 @@ pub trait KeyEncoder: Send + Sync {
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>);
 }
 
-/// Receiver of encoded bytes, and of the number of keys that begin in them.
+/// Callback that receives encoded bytes, and the number of keys that begin in these bytes.
 pub type WriteKeys<'a> = dyn FnMut(&[u8], usize) -> io::Result<()> + 'a;
 
-/// The parts of a reader that all threads use to add bytes.
+/// The encoder and the spool of a [`LiveReader`]. The job's thread and the writers both use them to add encoded keys.
 struct Output {
     encoder: Box<dyn KeyEncoder>,
     spool: Spool,
@@ -112,7 +112,7 @@ struct LargeValue {
 
 #[derive(Default)]
 struct SlotProgress {
-    /// Database and cursor at which the scan continues. The database is above all others at the end.
+    /// Database and cursor at which the scan continues. `SCAN_END` if the scan is complete.
     next: (u32, u32),
     /// Databases and hashes of the keys that the scan must skip.
     saved: BTreeSet<(DbIndex, u64)>,
@@ -124,7 +124,7 @@ struct SlotProgress {
 
 const SCAN_END: (u32, u32) = (u32::MAX, 0);
 
-/// Reader of a range of slots. It reads them as they were when it became an observer of the keyspace.
+/// Reader of a range of slots. It sees the slots as they were when the reader became an observer of the keyspace.
 pub struct LiveReader {
     hasher: KeyHasher,
     slots: Range<usize>,
@@ -257,7 +257,7 @@ impl LiveReader {
         }
     }
 
-    /// Encodes the small entries. Returns the others.
+    /// Encodes the small entries. Returns the keys of the large entries.
     fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<LargeKey> {
         let mut large_keys = Vec::new();
         entries.retain(|entry| {

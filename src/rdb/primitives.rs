@@ -170,7 +170,8 @@ impl<W: Write> RdbEncoder<W> {
         self.out.write_all(string)
     }
 
-    /// Begins a string of `len` bytes that is written in parts. With compression, the written parts have `part_bytes`.
+    /// Begins a string of `len` bytes that is written in parts. `part_bytes` is the total length of the compressed
+    /// parts. It is used only with compression.
     pub fn begin_string_parts(&mut self, len: u64, part_bytes: u64) -> io::Result<()> {
         if self.is_compressing {
             self.write_byte(COMPRESSED)?;

@@ -129,8 +129,8 @@ impl<'a> ReplyWriter<'a> {
         Err(ReplyError::new("ERR the reply is too large for the memory limit of scripts"))
     }
 
-    /// Returns true if the command must stop writing, because the reply will not be used. That is so if it has exceeded
-    /// its limit, or if the buffer has more than `bytes_max` bytes.
+    /// Returns true if the reply has exceeded its limit, or if the buffer has more than `bytes_max` bytes. The command
+    /// must then stop writing, because the reply will not be used.
     pub fn must_stop(&mut self, bytes_max: usize) -> bool {
         let is_over = self.out.len() > bytes_max;
         if is_over && matches!(self.limit, Limit::Active { .. }) {

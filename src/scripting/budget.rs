@@ -1,8 +1,8 @@
 //! The memory that scripts may use. It follows the memory limit of the process.
 //!
-//! Two limits apply. The allocator of each Lua state enforces the room that the state had when its run began. Scripts
-//! that run at the same time also share that room: they report their growth to one total from time to time, and before
-//! each large string. The large reply of a command counts for this total, too.
+//! Two limits apply. First, the allocator of each Lua state limits its growth to the value of [`room_bytes`] at the
+//! start of the run. Second, all running scripts together must stay within that value. They add their growth to one
+//! total from time to time, and before each large string. The large reply of a command counts for this total, too.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::base::memory_limit::memory_limit_bytes;
 
-/// A script may always use this part of the process's memory limit, so that small scripts work on a full server.
+/// A script may always use the memory limit of the process divided by this number. So small scripts work on a full
+/// server.
 const ROOM_MIN_DIVISOR: u64 = 16;
 /// Growth up to this size is not reported. So small scripts write to no shared memory, and never fail because of others.
 const UNREPORTED_BYTES: usize = 4 << 20;
@@ -55,13 +56,15 @@ impl Growth {
         GrowthGuard(self)
     }
 
-    /// Returns true if the state may have `state_bytes` beside the other running scripts. Then they see this size.
+    /// Returns true if the shared budget allows the state to grow to `state_bytes`. The new size then counts for the
+    /// other running scripts, too.
     pub fn try_grow_to(&self, state_bytes: usize) -> bool {
         let Some(start) = self.run.get() else { return true };
         self.try_report(start, &self.reported_bytes, state_bytes.saturating_sub(start.state_bytes + UNREPORTED_BYTES))
     }
 
-    /// Returns true if the reply of the running command may use `bytes`. They count until [`Growth::release_reply`].
+    /// Returns true if the reply of the running command may use `bytes`. These bytes count for the total until
+    /// [`Growth::release_reply`].
     pub fn try_hold_reply(&self, bytes: usize) -> bool {
         let Some(start) = self.run.get() else { return true };
         self.try_report(start, &self.reply_bytes, bytes.saturating_sub(UNREPORTED_BYTES).max(self.reply_bytes.get()))
@@ -74,7 +77,8 @@ impl Growth {
         }
     }
 
-    /// Changes `reported` to `new`, and the total with it. Returns false if the total would grow beyond the room.
+    /// Sets `reported` to `new`, and adds the difference to the total. If the total would grow above [`room_bytes`],
+    /// changes neither and returns false.
     fn try_report(&self, start: RunStart, reported: &Cell<usize>, new: usize) -> bool {
         let old = reported.get();
         if new == old {

@@ -81,7 +81,8 @@ pub fn may_grow_to(state_bytes: usize) -> bool {
     SHARED.try_with(|shared| shared.growth.try_grow_to(state_bytes)).unwrap_or(true)
 }
 
-/// Returns true if the running script has room for a command's reply of this size. The reply exists twice for a moment.
+/// Returns true if the running script has memory for a command's reply of `bytes`. Counts the size twice, because two
+/// copies of the reply exist for a moment.
 fn reply_fits(bytes: usize) -> bool {
     SHARED.with(|shared| bytes <= shared.memory_limit_bytes.get() / 2 && shared.growth.try_hold_reply(2 * bytes))
 }
@@ -209,7 +210,7 @@ unsafe fn execute_command(state: *mut ffi::lua_State, buffer: &mut Vec<u8>) -> C
                 Ok(arguments) => arguments,
                 Err(text) => return write_failure(buffer, text, false),
             };
-            // One string can be many arguments, and the command copies each of them.
+            // A script can pass the same string many times, and the command copies each argument.
             if arguments.spilled()
                 && arguments.iter().map(|one| one.len()).sum::<usize>() > shared.memory_limit_bytes.get() / 2
             {

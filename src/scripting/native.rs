@@ -90,7 +90,8 @@ impl NativeArgs<'_> {
         self.0.get(index)
     }
 
-    /// Returns the total length of the arguments that are strings. One string can be many arguments.
+    /// Returns the total length of the arguments that are strings. If a script passes the same string many times, it
+    /// counts each time.
     pub fn string_bytes(&self) -> usize {
         self.0.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum()
     }

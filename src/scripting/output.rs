@@ -1,4 +1,4 @@
-//! Keeps bytes that are built from Lua values within the memory limit of the script: JSON, MessagePack, packed structs
+//! Applies the memory limit of a script to the output that is built from Lua values: JSON, MessagePack, packed structs
 //! and the reply.
 //!
 //! A small table can stand for a huge output, because it can contain the same string or table many times. So a large
@@ -77,8 +77,9 @@ impl Output<'_> {
     }
 }
 
-/// Writes an output to `sink` with `write`. If it is large, calls `restart` with its size to empty the sink, and then
-/// `write` again. After an error, the sink can contain a part of the output.
+/// Calls `write` to write an output to `sink`. If the output is large, this first call only measures it. Then `restart`
+/// gets the size and empties the sink, and `write` runs again. After an error, the sink can contain a part of the
+/// output.
 #[inline]
 pub fn build<S>(
     lua: &Lua,

@@ -4,7 +4,8 @@
 //! that differ only in an id share one bucket, and reading n of them takes n² comparisons. Lua has no option for this.
 //! Instead, `build.rs` tells the linker to send all calls of `luaS_newlstr` to this file.
 //!
-//! The same goes for `luaZ_openspace`, so that large strings and concatenations ask the budget of the running scripts.
+//! The linker also sends `luaZ_openspace` here. So large strings and concatenations check the budget of the running
+//! scripts.
 //!
 //! The structures here are the first fields of those in `lstate.h`, `lobject.h` and `lzio.h`.
 //! Lua 5.1.5 is the final release of its line. Every test that runs a script covers them.
@@ -19,7 +20,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::c_interface::may_grow_to;
 
-/// Shorter strings get the same hash as in Redis, so `pairs` and `cjson.encode` visit such keys in the same order.
+/// Minimum length of a string that gets the new hash. Shorter strings get the same hash as in Redis, so `pairs` and
+/// `cjson.encode` visit short keys in the same order as Redis.
 const LONG_STRING_BYTES: usize = 32;
 /// Strings from this size on need room in the budget that all running scripts share.
 const LARGE_STRING_BYTES: usize = 4 << 10;

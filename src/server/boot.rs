@@ -204,7 +204,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
     links::primary::start(acceptor.clone(), service.clone())
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
-    // The start has succeeded. So this server replaces the id of any other process.
+    // The start has succeeded. So write the pid file now, even if it contains the id of another process.
     let pid_file = pid_file.or_else(|| PidFile::write(&config));
     if tcp_count > 0 {
         tracing::info!("Listening on port {}, bind {}, with {workers} workers", config.port, config.bind.join(" "));
@@ -326,8 +326,8 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
     let _ = engine.config_hook.set(Box::new(hook));
 }
 
-/// Returns `io-threads`, or by default the number of cores. If open files are scarce, the default number of workers
-/// needs at most a third of them.
+/// Returns `io-threads`, or by default the number of cores. If the limit of open files is low, reduces the default
+/// until the workers need at most a third of this limit.
 fn worker_count(config: &Config) -> usize {
     if config.io_threads > 0 {
         return config.io_threads;

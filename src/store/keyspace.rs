@@ -108,9 +108,9 @@ impl Keyspace {
 
     /// Adds an observer of all changes from now on. Dropping the result removes the observer.
     ///
-    /// The caller must hold the global lock exclusively. For an observer of one slot, the lock of this slot is enough,
-    /// unless another thread has the exclusive lock. So the observer sees either all changes of a command, transaction
-    /// or script, or none of them.
+    /// The caller must hold the global lock exclusively. If the observer reads only one slot, the caller may hold the
+    /// lock of this slot instead. But then no other thread may hold the global lock exclusively. With these locks, the
+    /// observer sees either all changes of a command, transaction or script, or none of them.
     pub fn add_observer(&self, observer: Arc<dyn SlotObserver>) -> ObserverRegistration<'_> {
         let id = self.change_observers(|observers| {
             observers.last_id += 1;

@@ -26,8 +26,8 @@ const LAZYFREE_ITEMS_MIN: usize = 64;
 /// If databases have more keys than this in total, they are freed in the background.
 const SYNC_FREE_KEYS_MAX: usize = 1000;
 
-/// While the queue has more bytes than this, callers free their garbage themselves if that is quick. So clients cannot
-/// make garbage faster than the server frees it.
+/// Size of the queue above which callers free garbage themselves, if they can free it quickly. So clients cannot make
+/// garbage faster than the server frees it.
 const BACKLOG_BYTES_MAX: u64 = 32 << 20;
 /// Garbage of at most this size is freed within a few milliseconds. The same is true for a string of any size.
 const QUICK_FREE_BYTES_MAX: usize = 4 << 20;
@@ -134,7 +134,8 @@ impl LazyFreeQueue {
         self.enqueue(garbage, 0);
     }
 
-    /// Queues garbage of a known size, so that it causes no eviction. May free it at once instead.
+    /// Queues garbage of a known size. Its bytes then count as pending, so they cause no eviction. May free the garbage
+    /// at once instead.
     pub fn push_sized(&self, garbage: Garbage, bytes: usize) {
         self.push_unless_behind(garbage, bytes, false);
     }

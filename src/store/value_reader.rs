@@ -3,8 +3,8 @@
 //!
 //! A value consists of items: pages of a string, nodes of a list, blocks of a stream, members or fields. A
 //! [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls its
-//! [`Readers`]. They pass on the old item at once, and skip this item later. The pending entries of a stream have
-//! their own reader, see `stream/group_reader.rs`.
+//! [`Readers`]. Each reader passes the old item to its sink at once (an *early* item), and skips this item later. The
+//! pending entries of a stream have their own reader, see `stream/group_reader.rs`.
 //!
 //! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
 //! reader must read the rest of the value.
@@ -28,10 +28,10 @@ use crate::base::memory::Gauge;
 const LARGE_VALUE_BYTES: usize = 128 << 10;
 /// Size of the pages of a string, and of a batch of members.
 const PAGE_BYTES: usize = 16 << 10;
-/// Work for one item besides copying it, in bytes.
+/// Fixed cost of reading one item, counted as bytes. It is added to the size of the item.
 pub const ITEM_BYTES: usize = 64;
-/// Bytes that writers must read for each item that a reader must skip later. So the marks of such items need less than
-/// one percent of the size of the data.
+/// Bytes that writers must read for each mark. A mark records an item that the reader must skip later. With this value,
+/// the marks need less than one percent of the size of the data.
 pub const DEBT_PER_MARK_BYTES: usize = 4096;
 
 /// A part of a large value.
@@ -116,13 +116,14 @@ impl ValueHead {
 /// Receiver of the items of one value. It puts them in the order of their positions. Members and fields have no order,
 /// so their position is 0.
 pub trait ItemSink: Send + Sync {
-    /// Adds the next items. They follow all early items with a lower position.
+    /// Adds the early items with a lower position, and then `items`.
     fn add(&self, position: u128, items: &[Item<'_>]);
 
-    /// Adds the next items, before all early items that still wait.
+    /// Adds `items` at once. The early items that still wait come later.
     fn append(&self, items: &[Item<'_>]);
 
-    /// Adds an item before its turn, because it is about to change.
+    /// Adds an item that was read early, because it is about to change. The item waits until the sink reaches
+    /// `position`.
     fn add_early(&self, position: u128, item: Item<'_>);
 }
 
@@ -165,8 +166,8 @@ enum Unread {
 }
 
 impl ValueReader {
-    /// Begins to read the value of `entry`, which has this head. `memory` counts what changes of the value allocate for
-    /// the reader.
+    /// Begins to read the value of `entry`. `head` describes this value. `memory` counts the bytes that writers
+    /// allocate for the reader when they change the value.
     pub fn new(
         entry: &mut Entry,
         head: &ValueHead,
@@ -205,11 +206,12 @@ impl ValueReader {
         self.0.lock().debt_bytes
     }
 
-    /// Reads items of about `bytes` from the value, which `entry` has now. Returns true if all items are read.
+    /// Reads about `bytes` of items from the value. `entry` is the current entry of the key. Returns true if all items
+    /// are read.
     pub fn advance(&self, entry: &mut Entry, bytes: usize) -> Result<bool, ValueLost> {
         let mut reading = self.0.lock();
         let is_same_value = match &reading.unread {
-            // A list may have become a packed list since it gave away its last node.
+            // After the last node of a list was read, the list may have become a packed list.
             Unread::Nothing if reading.groups.is_none() => true,
             Unread::Nodes(runs) if runs.0.is_empty() => true,
             Unread::Pages { string_bytes, .. } => {
@@ -458,7 +460,8 @@ impl Readers {
         });
     }
 
-    /// Calls `save` for each reader. It returns true if it has marked an item. Returns the readers that still exist.
+    /// Calls `save` for each reader. `save` returns true if it has marked an item to skip. Returns the readers that
+    /// still exist.
     fn notify(mut self, save: impl Fn(&mut Unread, &dyn ItemSink) -> bool) -> Readers {
         self.retain(|reading| {
             let Reading { unread, debt_bytes, sink, memory, .. } = &mut *reading.lock();
@@ -519,7 +522,7 @@ impl Readers {
         });
     }
 
-    /// Lets the readers that still need this group read up to its end.
+    /// Makes each reader that still needs `group` read the rest of this group.
     #[cold]
     pub(super) fn finish_group(mut self, stream: &Stream, group: &[u8]) -> Readers {
         self.retain(|reading| {

@@ -31,7 +31,8 @@ pub enum Link {
     Up { ack_ms: u64 },
 }
 
-/// A part of the stream, or the data set of a full sync. It has the state of the replica after its arrival.
+/// A part of the stream, or the data set of a full sync. `content` and `offset` are the state of the replica after the
+/// chunk has arrived.
 #[derive(Clone, Copy, Debug)]
 struct Chunk {
     arrival_ms: u64,

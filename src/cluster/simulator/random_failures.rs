@@ -18,7 +18,7 @@ const SOON_MS_MAX: u64 = 8000;
 const LAG_MS_MAX: u64 = 4000;
 /// About half of the restarts are too quick for a failover.
 const RESTART_MS_MAX: u64 = 600;
-/// Longer than the steps of a process that has got SIGTERM.
+/// Time that is long enough for a process to stop after SIGTERM.
 const STOP_MS: u64 = 14_000;
 /// Number of nodes that can lose their disk. If more do, no majority may be left.
 const LOST_NODES_MAX: usize = 1;

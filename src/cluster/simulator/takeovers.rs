@@ -152,7 +152,7 @@ fn only_one_of_two_manual_failovers_succeeds() {
         let epoch = world.running().map(|(_, state)| state.current_epoch()).max().unwrap();
         world.administer(3, |state| state.fail_over(FailoverMode::Default)).unwrap();
         world.run(gap_ms);
-        // After the first failover, the command would ask the new primary.
+        // Skip the second command if the first failover has ended. The command would then go to the new primary.
         if !is_replica(&world, 0) && is_replica(&world, 3) {
             world.administer(6, |state| state.fail_over(FailoverMode::Default)).unwrap();
         }

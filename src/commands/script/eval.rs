@@ -47,7 +47,7 @@ fn parse_key_count(args: &[&[u8]], parse_error: ReplyError) -> Result<usize, Rep
 
 /// Returns the script or function that the command runs. Registers the script if EVAL uses it for the first time.
 fn find_or_register(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<Runnable, ReplyError> {
-    // A single call must run the script for which it has taken its locks.
+    // Outside a transaction, the locks were chosen for `cx.script`. So exactly this script must run.
     let found = if cx.in_exec { scripts::find(cx.worker, cx.command, args) } else { cx.script.take() };
     let register = |script| Runnable::Script(register_script(cx, script, Retention::Evictable));
     match (found, script_ref(cx.command)) {

@@ -152,7 +152,8 @@ impl XclaimOptions {
         given.filter(|time_ms| *time_ms <= now_ms || is_replay).unwrap_or(now_ms)
     }
 
-    /// Returns the times that the consumer had on the server that wrote this effect, if the effect shows them.
+    /// Returns the times of the consumer on the server that wrote this effect. Returns `None` if the effect does not
+    /// contain these times.
     fn replayed_times(&self, ids: &[StreamId], effects: &ClaimEffects) -> Option<ConsumerTimes> {
         let time_ms = self.delivery_time_ms.and_then(|time_ms| u64::try_from(time_ms).ok())?;
         match ids {

@@ -4,9 +4,9 @@
 //!
 //! - A delivered entry becomes XCLAIM with FORCE, which sets the consumer, the delivery time and the delivery count.
 //! - A pending entry that was deleted from the stream becomes XACK, because XCLAIM works only for existing entries.
-//! - The times of a consumer follow from the delivery time in such an XCLAIM. If they do not, another XCLAIM contains
-//!   them: `XCLAIM key group consumer 0 0-0 TIME seen RETRYCOUNT active JUSTID`. No entry has the ID 0-0, so Redis
-//!   accepts this command and claims nothing.
+//! - A replay takes the times of a consumer from the delivery time in such an XCLAIM. If the real times differ, another
+//!   XCLAIM sets them: `XCLAIM key group consumer 0 0-0 TIME seen RETRYCOUNT active JUSTID`. No entry has the ID 0-0,
+//!   so Redis accepts this command and claims nothing.
 
 use crate::base::number::DecimalText;
 use crate::execution::Cx;
@@ -104,7 +104,8 @@ impl ConsumerRef<'_> {
     }
 
     /// Adds the effect that sets the times of the consumer, unless the other effects already result in these times.
-    /// `delivery_time_ms` is the time in the effects of claims, if there are any. Must be called after those are added.
+    /// Must be called after the effects of the claims are added. `delivery_time_ms` is the time in those effects, or
+    /// `None` if there are none.
     pub fn add_times_effect(&self, cx: &mut Cx<'_>, change: TimesChange, delivery_time_ms: Option<u64>) {
         let replayed = delivery_time_ms.map(|time_ms| times_after_replayed_claim(change.before, time_ms));
         let Some(times) = change.after.filter(|after| Some(*after) != replayed.or(change.before)) else { return };

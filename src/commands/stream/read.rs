@@ -354,7 +354,8 @@ fn read_for_group(
             true => reply.wrap_in_array(list, count),
             false => reply.truncate(begin),
         }
-        // A client that stays blocked has sent no new command. Otherwise each XADD would log all waiting consumers.
+        // Keep `seen_ms` if a blocked client tries again and gets no entries, because it has sent no new command.
+        // Otherwise each XADD would log an effect for each waiting consumer.
         if let Some(consumer) = group.consumer_mut(consumer) {
             if result.has_entries || !is_retry {
                 consumer.times.seen_ms = now_ms;

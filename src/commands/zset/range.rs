@@ -233,7 +233,8 @@ pub fn zremrangebylex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     remove_range(cx, args, RangeBy::Lex, "zremrangebylex")
 }
 
-/// Returns true if the scores differ. Then a range of members depends on the encoding, which can be another in a copy.
+/// Returns true if the members have different scores. A lexicographic range then depends on the encoding, and a copy of
+/// the sorted set can have another encoding.
 fn has_different_scores(zset: ZsetRef<'_>) -> bool {
     let score_at = |rank: u64| zset.range(rank..rank + 1, false).next().map(|(_, score)| score);
     score_at(0) != score_at(zset.len() - 1)

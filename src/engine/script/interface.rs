@@ -32,8 +32,8 @@ pub enum CodeKind {
     Library,
 }
 
-/// How the calls of a script or library are kept apart from other scripts. It depends only on the code, so it is known
-/// before a call locks anything.
+/// The way in which calls of a script or library are isolated from other scripts. The isolation depends only on the
+/// code, so it is known before a call takes a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// The code provably uses only its declared keys, and leaves nothing behind. A call locks the slots of these keys.

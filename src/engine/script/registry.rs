@@ -73,7 +73,8 @@ pub struct Scripts {
     tables: RwLock<Tables>,
     /// Changes when scripts are removed.
     generation: AtomicU64,
-    /// Advances when a script is added. So calls of known scripts write to no shared memory.
+    /// Logical clock that advances only when a script is added. So repeated calls of a known script do not write to
+    /// shared memory.
     clock: AtomicU64,
 }
 

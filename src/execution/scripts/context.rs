@@ -56,7 +56,8 @@ pub struct ScriptContext<'c, 'a> {
     client_protocol: Protocol,
     /// Protocol of the replies that the script gets.
     protocol: Protocol,
-    /// The kernel's clock would slow short scripts down. So it is first read in `started_at`.
+    /// Start of the script on the processor's counter. Reading the kernel's clock would slow short scripts down, so
+    /// only `started_at` reads that clock.
     raw_start: RawTicks,
     start: Option<Ticks>,
     busy_script: Option<Arc<BusyScript>>,

@@ -132,7 +132,7 @@ impl Spool {
 #[derive(Default)]
 pub struct ChunkQueue {
     chunks: VecDeque<Chunk>,
-    /// Chunks that came before their turn, by position.
+    /// Chunks of items that were read early, by position. They wait for [`ChunkQueue::release_early`].
     early: BTreeMap<u128, Chunk>,
     total_bytes: u64,
 }

@@ -22,7 +22,7 @@ use crate::store::{ValueType, digest};
 
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;
-/// Number of changes that keep the values of the large keys. They are the first ones of [`random_change`].
+/// Number of kinds of changes that edit a large value and do not replace it. They come first in [`random_change`].
 const EDITS: u64 = 27;
 const FAR_FUTURE_MS: u64 = 1 << 45;
 

@@ -64,7 +64,7 @@ pub enum RdbValue<'a> {
 }
 
 impl RdbValue<'_> {
-    /// Returns the stream if the value is a stream to be written.
+    /// Returns the stream if the value is `Stored` and has the type stream.
     pub(super) fn stored_stream(&self) -> Option<&Stream> {
         let RdbValue::Stored(entry) = self else { return None };
         (entry.value_type() == ValueType::Stream).then(|| entry.downcast_large())

@@ -52,14 +52,14 @@ pub const ACTIVE_TIMES: &[u8] = b"cairn-active-times";
 const ID_BYTES: usize = 16;
 const UNKNOWN: u64 = u64::MAX;
 
-/// Where the field [`ACTIVE_TIMES`] of the next value is.
+/// Location of the field [`ACTIVE_TIMES`] for the next value.
 #[derive(Default)]
 pub enum ActiveTimes {
     #[default]
     Missing,
     /// The reader of a file has found this field before the key.
     Found(Vec<u8>),
-    /// The value is that of a payload. The field may follow it.
+    /// The value comes from a DUMP payload. The field may follow the value.
     AfterValue,
 }
 

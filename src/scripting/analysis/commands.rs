@@ -63,7 +63,7 @@ fn finds_only_keys(spec: &KeySpec, args: &Values<'_>) -> bool {
 
 /// Returns true if the arguments from `first` to `last` come from KEYS. A negative `last` counts from the end.
 fn are_keys(args: &Values<'_>, first: usize, last: i64, step: usize) -> bool {
-    // All arguments after the fixed ones have the same value, so one of them stands for all.
+    // All arguments after the fixed ones have the same value. So it is enough to check one of them.
     let count = if args.rest.is_some() { args.fixed.len().max(first) + step } else { args.fixed.len() };
     let end = match usize::try_from(last) {
         Ok(last) => count.min(last + 1),

@@ -63,7 +63,8 @@ struct Analysis<'a, 'b> {
     /// The arguments of each `redis.call` and `redis.pcall`.
     commands: HashSet<Values<'b>>,
     has_uncertain_keys: bool,
-    /// True if the main chunk may call Lua functions. Their local variables can then live as long as the library.
+    /// True if the main chunk may call Lua functions. The local variables of these functions can then live as long as
+    /// the library.
     main_calls_functions: bool,
     /// True if a summary or a variable has grown in this pass.
     has_grown: bool,
@@ -90,7 +91,8 @@ pub fn find_isolation(dump: &[u8], kind: CodeKind, lookup: &CommandLookup) -> Is
     if analysis.run(kind).is_none() || kind == CodeKind::Library && analysis.keeps_state() {
         Isolation::Stateful
     } else if kind == CodeKind::Script && analysis.commands.iter().any(|args| uses_all_slots(lookup, args)) {
-        // In a library, one such function must not make the calls of all other functions exclusive.
+        // Only for scripts. In a library, one function that needs all slots must not make all other functions
+        // exclusive.
         Isolation::Exclusive
     } else if analysis.has_uncertain_keys || !analysis.commands.iter().all(|args| uses_only_declared_keys(lookup, args))
     {
@@ -120,7 +122,7 @@ impl<'b> Analysis<'_, 'b> {
         }
     }
 
-    /// Returns true if a call can leave something in the variables of the library for a later call.
+    /// Returns true if a call can store a value in the variables of the library, where a later call sees it.
     fn keeps_state(&self) -> bool {
         self.variables.iter().any(|((function, _), variable)| {
             (*function == MAIN || self.main_calls_functions)
@@ -447,13 +449,14 @@ impl<'b> Analysis<'_, 'b> {
                     && arguments.count == Some(1)
                     && table.kinds == NEW_TABLE =>
             {
-                // The call with named arguments counts as the call with a name and a callback.
+                // Treat `f{callback = ...}` with named arguments like `f(name, callback)`.
                 Values::exactly(&[Value::of(IMMUTABLE), Value { kinds: 0, ..*table }])
             }
             _ => self.read_list(frame, arguments),
         };
         let values = self.call(frame.function, function, &arguments);
-        // The registers from the function on are temporary. Their old values must not count at the next merge.
+        // The register of the function and all higher registers are temporary. Clear them, so that the next merge
+        // ignores their old values.
         frame.registers[register..].fill(Content::Value(Value::default()));
         self.write_list(frame, results, values);
     }
@@ -501,7 +504,8 @@ impl<'b> Analysis<'_, 'b> {
                 if let Some(callback) = arguments.get(1).closure {
                     self.call_closure(callback, &Values::exactly(&[Value::of(KEYS), unknown]));
                 }
-                // A built-in function as callback gets two tables, which are no command.
+                // Only a closure needs analysis here. A built-in callback gets two tables as arguments, so it cannot
+                // run a command.
                 Values::default()
             }
             READER => Values::repeated(unknown),

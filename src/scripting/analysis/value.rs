@@ -73,8 +73,8 @@ impl<'b> Value<'b> {
         }
     }
 
-    /// Returns the union of two sets. A set holds at most one closure, and none beside `UNKNOWN`. Calls `escape` with
-    /// each closure that the union leaves out.
+    /// Returns the union of two sets. A set holds at most one closure, and a set with `UNKNOWN` holds no closure. Calls
+    /// `escape` with each closure that the union leaves out.
     pub fn union(self, other: Value<'b>, escape: impl FnMut(FunctionId)) -> Value<'b> {
         let mut kinds = self.kinds | other.kinds;
         if self.literal.zip(other.literal).is_some_and(|(one, other)| one != other) {

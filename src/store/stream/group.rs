@@ -78,8 +78,8 @@ impl ConsumerGroup {
             + self.pending.len() * PENDING_BYTES
     }
 
-    /// Returns a copy without the pending entries. Only an entry with the id 0-0 stays, because no command besides
-    /// RESTORE can create it.
+    /// Returns a copy without the pending entries. The copy keeps only a pending entry with the id 0-0, because only
+    /// RESTORE can create such an entry.
     pub(super) fn outline(&self) -> ConsumerGroup {
         let consumers = self.consumers.iter().map(|(id, Consumer { name, times, .. })| {
             (*id, Consumer { name: name.clone(), times: *times, pending: BTreeSet::new() })

@@ -1,7 +1,7 @@
 //! Reads the consumer groups of a stream in short steps, as they were when the reading began.
 //!
-//! The reader has a copy of the groups and consumers, but not of the pending entries. It takes these from the live
-//! stream. Of each pending entry that changes, it keeps the old state until it has read the whole group.
+//! The reader has a copy of the groups and consumers. It reads the pending entries from the live stream. If a pending
+//! entry changes, the reader keeps the old state of this entry until the whole group is read.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub enum GroupPart<'a> {
 pub struct GroupReader {
     outline: Arc<Stream>,
     groups: BTreeMap<Box<[u8]>, UnreadGroup>,
-    /// What comes next. It refers to the first of `groups`, and to the first of its consumers.
+    /// The next step. It applies to the first group in `groups`, and to the first unread consumer of this group.
     next: Step,
 }
 
@@ -60,12 +60,12 @@ enum Step {
 
 struct UnreadGroup {
     pending_count: usize,
-    /// No pending entry had a larger id.
+    /// Largest id of a pending entry when the reading began.
     last_id: StreamId,
     /// The unread consumers in the order of their names, and their numbers of pending entries.
     consumers: VecDeque<(ConsumerId, usize)>,
     old: BTreeMap<StreamId, Option<PendingEntry>>,
-    /// An index of `old`.
+    /// Consumer and id of each entry in `old` that was pending. Finds the old entries of one consumer.
     old_by_consumer: BTreeSet<(ConsumerId, StreamId)>,
 }
 
@@ -85,7 +85,7 @@ impl GroupReader {
         self.groups.contains_key(group)
     }
 
-    /// Keeps the old state of changed pending entries. Returns the number of entries that it had not kept before.
+    /// Saves the old state of changed pending entries. Returns the number of newly saved entries.
     pub fn keep(&mut self, group: &[u8], changes: &[PendingChange]) -> usize {
         let Some(UnreadGroup { last_id, old, old_by_consumer, .. }) = self.groups.get_mut(group) else { return 0 };
         let count_before = old.len();
@@ -168,7 +168,8 @@ impl UnreadGroup {
         }
     }
 
-    /// `live` is the group that has this name now. If it is a new group, all its pending entries count as changed.
+    /// Returns the next pending entries of the group, starting at `from`. `live` is the current group with the same
+    /// name. If the group was created again, all its pending entries count as changed.
     fn group_batch(&self, live: Option<&ConsumerGroup>, from: StreamId) -> Batch {
         let live = live.into_iter().flat_map(|group| group.pending_range(from..=self.last_id));
         self.merge(live, self.old.range(from..).map(|(id, pending)| (*id, *pending)))
@@ -180,7 +181,8 @@ impl UnreadGroup {
         self.merge(live, old.map(|(_, id)| (*id, self.old[id])))
     }
 
-    /// Returns the first entries that result if `old` replaces the changed entries of `live`.
+    /// Returns the next batch: the unchanged entries of `live`, and the old states from `old`, in the order of their
+    /// ids.
     fn merge(
         &self,
         live: impl Iterator<Item = (StreamId, PendingEntry)>,
@@ -189,7 +191,8 @@ impl UnreadGroup {
         let mut entries: Vec<_> = live.take(BATCH_ENTRIES).collect();
         let old: Vec<_> = old.take(BATCH_ENTRIES).collect();
         let work = entries.len() + old.len();
-        // Both lists are complete up to this id.
+        // A list with `BATCH_ENTRIES` entries may have been cut off after its last id. So the batch ends at the
+        // smallest such id. Up to this id, neither list lacks an entry.
         let ends = [entries.get(BATCH_ENTRIES - 1).map(|(id, _)| *id), old.get(BATCH_ENTRIES - 1).map(|(id, _)| *id)];
         let end = ends.into_iter().flatten().min().unwrap_or(self.last_id);
         entries.retain(|(id, _)| !self.old.contains_key(id));

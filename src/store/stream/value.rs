@@ -12,8 +12,8 @@ use crate::store::{LargeCollection, ValueType};
 
 /// Groups of at least this size are freed in the background.
 const LARGE_GROUP_BYTES: usize = 64 << 10;
-/// Before more pending entries than this are removed at once, readers read up to the end of the group. So they do
-/// not keep these entries in memory.
+/// Maximum number of pending entries that readers save for one removal. Before a larger removal, the readers read the
+/// rest of the group. So they do not keep the removed entries in memory.
 const KEPT_PENDING_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
