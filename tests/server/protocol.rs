@@ -267,6 +267,19 @@ fn proto_max_bulk_len_limits_arguments_and_values() {
 }
 
 #[test]
+fn a_raised_proto_max_bulk_len_is_valid_for_the_next_request() {
+    let server = Server::start_with(&["--proto-max-bulk-len", "1mb"]);
+    let mut client = server.client();
+    let raise = encode_command(&["CONFIG", "SET", "proto-max-bulk-len", "2mb"]);
+    client.send(&[&raise[..], b"*3\r\n$6\r\nAPPEND\r\n$3\r\nkey\r\n$1048577\r\n"].concat());
+    assert_eq!(client.reply(), Reply::ok());
+    client.send(&[&vec![b'x'; 1_048_577][..], b"\r\n"].concat());
+    assert_eq!(client.reply(), Reply::Integer(1_048_577));
+    client.send(b"*1\r\n$4\r\nPING\r\n*2\r\n$4\r\nECHO\r\n$2097153\r\n");
+    assert_eq!(escape(&client.read_until_closed()), escape(b"+PONG\r\n-ERR Protocol error: invalid bulk length\r\n"));
+}
+
+#[test]
 fn requests_before_authentication_have_small_limits() {
     let server = Server::start_with(&["--requirepass", "secret"]);
     let cases: &[(&[u8], &str)] = &[

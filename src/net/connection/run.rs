@@ -153,6 +153,8 @@ impl Connection {
                 BatchRest::Incomplete { needed, argument_at } => {
                     break RunResult { consumed, needed, argument_at, delay_reason: None };
                 }
+                // The earlier requests may have raised the limits. So the request is parsed again.
+                BatchRest::Invalid(_) if !ends.is_empty() => executor.worker.refresh(),
                 BatchRest::Invalid(error) => {
                     let text = [b"ERR Protocol error: ", &error.text()[..]].concat();
                     tracing::debug!(
