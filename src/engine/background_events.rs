@@ -20,7 +20,7 @@ impl<'a> BackgroundEvents<'a> {
         BackgroundEvents {
             engine,
             enabled_events,
-            wakes: PendingWakes::default(),
+            wakes: PendingWakes::for_background(),
             broadcast_keys: BroadcastKeys::default(),
         }
     }

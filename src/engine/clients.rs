@@ -273,6 +273,11 @@ impl ClientHandle {
         self.mailbox.enqueue(message, self.protocol_version())
     }
 
+    /// Like [`ClientHandle::enqueue`], for a background message.
+    pub(super) fn enqueue_background(&self, message: &Message) -> bool {
+        self.mailbox.enqueue_background(message, self.protocol_version())
+    }
+
     /// Puts a message into the mailbox and wakes the client if needed.
     pub fn send(&self, message: &Message) {
         if self.enqueue(message) {

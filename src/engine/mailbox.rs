@@ -10,6 +10,10 @@
 //! On a busy machine, the connection's thread may run late and delay the messages. So an idle connection lets other
 //! threads use its socket, see [`SocketAccess`]. Then the sender writes the messages itself. For example, it writes to
 //! the subscribers before it replies to PUBLISH.
+//!
+//! Messages about evicted keys can be larger than these keys. If they counted for `maxmemory`, each eviction would cause
+//! the next one until the connection's task runs. So a buffer with such *background messages* does not count. Bytes
+//! that the socket does not accept count like any other output.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,6 +23,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::clients::ClientHandle;
+use crate::base::memory::{self, Gauge};
 use crate::metrics::WorkerStats;
 use crate::resp::Protocol;
 
@@ -61,12 +66,14 @@ impl Message {
 }
 
 /// Messages in the order in which they must be written.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct MessageBuffer {
     copied: Vec<u8>,
     /// Long messages, each with its insertion offset in `copied`.
     shared: Vec<(usize, Bytes)>,
     shared_bytes: usize,
+    /// The memory of `copied`, if it has background messages.
+    uncounted: Option<Gauge>,
 }
 
 impl MessageBuffer {
@@ -78,6 +85,18 @@ impl MessageBuffer {
             self.shared.push((self.copied.len(), rest.clone()));
             self.shared_bytes += rest.len();
         }
+    }
+
+    /// Adds a background message. Even a long one is copied, so that the gauge has its exact memory.
+    fn push_background(&mut self, type_byte: u8, rest: &[u8]) {
+        self.copied.reserve(1 + rest.len());
+        let (gauge, bytes) =
+            (self.uncounted.get_or_insert_default(), memory::size_class(self.copied.capacity()) as u64);
+        if gauge.bytes() != bytes {
+            gauge.set(bytes);
+        }
+        self.copied.push(type_byte);
+        self.copied.extend_from_slice(rest);
     }
 
     pub fn len(&self) -> usize {
@@ -122,11 +141,15 @@ impl MessageBuffer {
         let start = self.copied.len();
         self.copied.append(&mut other.copied);
         self.shared.extend(other.shared.drain(..).map(|(at, message)| (start + at, message)));
-        self.shared_bytes += std::mem::take(&mut other.shared_bytes);
+        self.shared_bytes += other.shared_bytes;
+        other.clear();
     }
 
-    /// Removes all messages. Keeps a small buffer for reuse.
+    /// Removes all messages. Keeps a small buffer for reuse, unless its memory has not counted so far.
     pub fn clear(&mut self) {
+        if self.uncounted.is_some() {
+            *self = MessageBuffer::default();
+        }
         self.copied.clear();
         self.copied.shrink_to(KEPT_BUFFER_BYTES_MAX);
         self.shared.clear();
@@ -204,6 +227,14 @@ impl Mailbox {
     pub fn enqueue(&self, message: &Message, protocol: Protocol) -> bool {
         let mut state = self.state.lock();
         state.messages.push(message.type_byte(protocol), &message.rest);
+        !self.has_new.swap(true, Ordering::AcqRel)
+    }
+
+    /// Like [`Mailbox::enqueue`], for a background message.
+    #[cold]
+    pub fn enqueue_background(&self, message: &Message, protocol: Protocol) -> bool {
+        let mut state = self.state.lock();
+        state.messages.push_background(message.type_byte(protocol), &message.rest);
         !self.has_new.swap(true, Ordering::AcqRel)
     }
 
@@ -332,13 +363,20 @@ pub struct PendingWakes {
     clients: Vec<Arc<ClientHandle>>,
     /// An empty buffer, kept to reuse its memory.
     buffer: MessageBuffer,
+    is_background: bool,
 }
 
 impl PendingWakes {
+    /// Returns an empty list that sends background messages.
+    pub fn for_background() -> PendingWakes {
+        PendingWakes { clients: Vec::new(), buffer: MessageBuffer::default(), is_background: true }
+    }
+
     /// Puts a message into the mailbox of a client. The client is woken later, if needed.
     #[inline]
     pub fn send(&mut self, client: &Arc<ClientHandle>, message: &Message) {
-        if client.enqueue(message) {
+        let must_wake = if self.is_background { client.enqueue_background(message) } else { client.enqueue(message) };
+        if must_wake {
             self.clients.push(client.clone());
         }
     }
@@ -450,6 +488,25 @@ mod tests {
         assert_eq!(mailbox.deliver(&mut buffer), 0, "the reply goes first");
         mailbox.unshare_socket();
         assert_eq!(Arc::strong_count(&socket), 1);
+    }
+
+    #[test]
+    fn background_messages_count_only_if_the_socket_refuses_them() {
+        let (mailbox, socket, mut buffer) =
+            (Mailbox::default(), Arc::new(LimitedSocket::default()), MessageBuffer::default());
+        let uncounted_bytes = |buffer: &MessageBuffer| buffer.uncounted.as_ref().map_or(0, Gauge::bytes);
+        let enqueue = || mailbox.enqueue_background(&Message::raw("x".repeat(5000)), Protocol::Resp3);
+        let before = memory::thread_bytes();
+        assert!(enqueue() && !enqueue());
+        mailbox.receive(&mut buffer);
+        assert_eq!((buffer.len(), uncounted_bytes(&buffer) as i64), (10_000, memory::thread_bytes() - before));
+        buffer.clear();
+        assert_eq!((uncounted_bytes(&buffer), memory::thread_bytes()), (0, before));
+        enqueue();
+        mailbox.share_socket(socket);
+        assert_eq!((mailbox.deliver(&mut buffer), uncounted_bytes(&buffer)), (0, 0));
+        mailbox.receive(&mut buffer);
+        assert_eq!((buffer.len(), uncounted_bytes(&buffer)), (5000, 0));
     }
 
     #[test]

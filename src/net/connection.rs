@@ -216,8 +216,11 @@ impl Connection {
         } else if requests.retry_blocked {
             self.retry_blocked(shared);
         }
-        for chunk in shared.messages.chunks() {
-            self.send_bytes(cx, chunk, &shared.executor);
+        if !shared.messages.is_empty() {
+            for chunk in shared.messages.chunks() {
+                self.send_bytes(cx, chunk, &shared.executor);
+            }
+            shared.messages.clear();
         }
         if requests.check_shard_channels {
             self.leave_lost_shard_channels(&shared.executor.worker.engine);

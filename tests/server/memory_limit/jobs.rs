@@ -32,7 +32,7 @@ fn wait_for_used_bytes(client: &mut Client, expected: u64, after: &str) {
     });
 }
 
-fn settled_bytes(client: &mut Client) -> u64 {
+pub(super) fn settled_bytes(client: &mut Client) -> u64 {
     wait_until("all garbage is freed", || client.info("memory", "lazyfree_pending_objects") == "0");
     used_bytes(client)
 }

@@ -59,3 +59,31 @@ fn tracked_keys_evict_no_data() {
     assert!(invalidations > 500, "{invalidations}");
     assert_eq!(client.info("stats", "evicted_keys"), "0");
 }
+
+/// With one worker, the receivers cannot run before the pipeline ends. So their messages wait during all its commands.
+#[test]
+fn messages_about_evicted_keys_evict_no_more_keys() {
+    const KEYS: usize = 300;
+    let options = ["--io-threads", "1", "--maxmemory-policy", "allkeys-lru", "--notify-keyspace-events", "Ee"];
+    let read_all = "EVAL \"for _, key in ipairs(redis.call('KEYS', '*')) do redis.call('GET', key) end\" 0";
+    let cases: [&[&str]; 3] =
+        [&["CLIENT TRACKING on", read_all], &["CLIENT TRACKING on BCAST"], &["SUBSCRIBE __keyevent@0__:evicted"]];
+    for commands in cases {
+        let server = Server::start_with(&options);
+        let mut client = server.client();
+        check(&mut client, &format!("DEBUG POPULATE {KEYS} {} 1000 => +OK", "k".repeat(900)));
+        let mut receivers: Vec<Client> = (0..20).map(|_| server.client()).collect();
+        for receiver in &mut receivers {
+            receiver.hello(Protocol::Resp3);
+            commands.iter().for_each(|command| assert!(!receiver.run(command).is_error()));
+        }
+        let limit = super::jobs::settled_bytes(&mut client) - 100_000;
+        let mut pipeline = encode_command(&["CONFIG", "SET", "maxmemory", &limit.to_string()]);
+        (0..50).for_each(|_| pipeline.extend(encode_command(&["DBSIZE"])));
+        client.send(&pipeline);
+        (0..=50).for_each(|_| assert!(!client.reply().is_error()));
+        receivers.iter_mut().for_each(|receiver| assert!(matches!(receiver.reply(), Reply::Push(_))));
+        let evicted: usize = client.info("stats", "evicted_keys").parse().unwrap();
+        assert!((1..KEYS / 2).contains(&evicted), "{evicted} keys are evicted after {commands:?}");
+    }
+}
