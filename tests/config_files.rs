@@ -287,8 +287,10 @@ fn config_rewrite_writes_the_same_file_as_redis_server() {
     let theirs = fs::read_to_string(&oracle.file).unwrap();
     let users: Vec<String> = oracle.call(&["ACL", "LIST"]).unwrap();
     let users: Vec<Vec<u8>> = users.iter().map(|user| user.trim_start_matches("user ").into()).collect();
-    let options = RewriteOptions { users: Some(&users), include_defaults: false };
-    let ours = String::from_utf8(config::rewrite_content(&before, &live.load(), options)).unwrap();
+    let users = config::CurrentUsers { descriptions: &users, describe_line: |_, line| Some(line.join(&b' ')) };
+    let options = RewriteOptions { users: Some(users), include_defaults: false };
+    let file = load_file(&oracle.file).file.unwrap();
+    let ours = String::from_utf8(config::rewrite_content(&file, &before, &live.load(), options).unwrap()).unwrap();
 
     // The appended directives are sorted here, because redis-server writes them in the order of a hash table.
     let split = |content: &str| -> (String, Vec<String>) {

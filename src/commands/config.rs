@@ -2,8 +2,9 @@
 
 use super::command::write_help;
 use crate::base::key_slot::SlotId;
-use crate::config::{self, ConfigSetContext, ConfigSetError, RewriteOptions};
+use crate::config::{self, ConfigSetContext, ConfigSetError, CurrentUsers, RewriteOptions};
 use crate::engine::eviction;
+use crate::execution::acl_check::describe_user_line;
 use crate::execution::context::{CommandResult, Cx};
 use crate::metrics::WorkerStats;
 use crate::resp::ReplyError;
@@ -64,7 +65,8 @@ pub fn rewrite(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 pub fn rewrite_file(cx: &mut Cx<'_>, everything: bool) -> CommandResult {
     let users = cx.engine().users.all();
     let users: Vec<Vec<u8>> = users.iter().map(|user| user.describe()).collect();
-    let options = RewriteOptions { users: Some(&users), include_defaults: everything };
+    let users = CurrentUsers { descriptions: &users, describe_line: describe_user_line };
+    let options = RewriteOptions { users: Some(users), include_defaults: everything };
     cx.engine().config.rewrite(options).map_err(|error| {
         tracing::warn!("CONFIG REWRITE failed: {error}");
         ReplyError::Text(format!("ERR {error}").into())

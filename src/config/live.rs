@@ -13,13 +13,14 @@
 //! sees a new generation, `load` returns a configuration that is at least as new.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
 use super::directive::{Directive, FILE_ONLY, HIDDEN, MULTI_ARG, NOT_WHILE_LOADING, PROTECTED, ParseState, REAPPLY};
+use super::load::ConfigFile;
 use super::rewrite::{RewriteError, RewriteOptions, rewrite_file};
 use super::table::{Config, DIRECTIVES, find_directive};
 use crate::base::glob;
@@ -29,7 +30,7 @@ pub struct LiveConfig {
     current: RwLock<Arc<Config>>,
     generation: AtomicU64,
     change_lock: Mutex<()>,
-    file: Option<PathBuf>,
+    file: Option<ConfigFile>,
 }
 
 /// Facts about a CONFIG SET request.
@@ -76,7 +77,7 @@ impl fmt::Display for ConfigSetError {
 impl std::error::Error for ConfigSetError {}
 
 impl LiveConfig {
-    pub fn new(config: Config, file: Option<PathBuf>) -> LiveConfig {
+    pub fn new(config: Config, file: Option<ConfigFile>) -> LiveConfig {
         LiveConfig {
             current: RwLock::new(Arc::new(config)),
             generation: AtomicU64::new(1),
@@ -97,7 +98,7 @@ impl LiveConfig {
 
     /// Returns the configuration file that the server was started with.
     pub fn file(&self) -> Option<&Path> {
-        self.file.as_deref()
+        self.file.as_ref().map(|file| file.path.as_path())
     }
 
     /// CONFIG SET: changes all directives in `pairs` or none. Returns the directives that changed.
@@ -143,7 +144,7 @@ impl LiveConfig {
     /// CONFIG REWRITE: writes the current configuration to its file.
     pub fn rewrite(&self, options: RewriteOptions<'_>) -> Result<(), RewriteError> {
         let _changing = self.change_lock.lock();
-        let file = self.file().ok_or(RewriteError::NoFile)?;
+        let file = self.file.as_ref().ok_or(RewriteError::NoFile)?;
         rewrite_file(file, &self.load(), options)
     }
 

@@ -4,6 +4,7 @@
 //! Loading only reads files. The `dir` directive does not change the working directory here, but later relative
 //! `include` paths refer to it.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -24,10 +25,19 @@ const UNBALANCED_QUOTES: &str = "Unbalanced quotes in configuration line";
 #[derive(Debug, Clone)]
 pub struct LoadedConfig {
     pub config: Config,
-    /// Absolute path of the configuration file. CONFIG REWRITE writes to it.
-    pub file: Option<PathBuf>,
+    /// The file that CONFIG REWRITE writes to.
+    pub file: Option<ConfigFile>,
     /// Warnings to log as soon as logging has started.
     pub warnings: Vec<String>,
+}
+
+/// The configuration file of a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConfigFile {
+    /// Absolute path of the file.
+    pub path: PathBuf,
+    /// Working directory at the start. Relative paths before the first `dir` line refer to it.
+    pub start_directory: PathBuf,
 }
 
 /// The origin of a line.
@@ -75,10 +85,13 @@ impl std::error::Error for LoadError {}
 /// Parses all sources that the command line names.
 pub fn load(arguments: &CommandLine, stdin: &mut dyn Read) -> Result<LoadedConfig, LoadError> {
     let directory = std::env::current_dir().map_err(|error| LoadError::general(text::os_error_text(&error)))?;
-    let file = arguments.file.as_ref().map(|file| directory.join(file));
+    let file = arguments
+        .file
+        .as_ref()
+        .map(|file| ConfigFile { path: directory.join(file), start_directory: directory.clone() });
     let mut loader = ConfigLoader::new(directory);
     if let Some(file) = &file {
-        loader.read_file(file, 0)?;
+        loader.read_file(&file.path, 0)?;
     }
     if arguments.from_stdin {
         let mut content = Vec::new();
@@ -120,8 +133,13 @@ impl Config {
     }
 }
 
-struct ConfigLoader {
-    config: Config,
+pub(super) struct ConfigLoader {
+    /// The values of the lines that were read so far.
+    pub(super) config: Config,
+    /// The included files, in the order in which they were read.
+    pub(super) included_files: Vec<PathBuf>,
+    /// Names of the users that included files define.
+    pub(super) included_users: HashSet<Vec<u8>>,
     parse_state: ParseState,
     /// Error for the first directive of the form `module.option`. It is reported only if there is no `loadmodule` line.
     module_directive: Option<LoadError>,
@@ -131,7 +149,20 @@ impl ConfigLoader {
     fn new(directory: PathBuf) -> ConfigLoader {
         let config = Config { dir: directory.clone(), ..Config::default() };
         let parse_state = ParseState { from_file: true, has_save_line: false, base_directory: directory };
-        ConfigLoader { config, parse_state, module_directive: None }
+        ConfigLoader {
+            config,
+            included_files: Vec::new(),
+            included_users: HashSet::new(),
+            parse_state,
+            module_directive: None,
+        }
+    }
+
+    /// Reads `content` and its included files, as a start would read them from `file`.
+    pub(super) fn read_as(file: &ConfigFile, content: &[u8]) -> Result<ConfigLoader, LoadError> {
+        let mut loader = ConfigLoader::new(file.start_directory.clone());
+        loader.read_text(&ConfigSource::File(file.path.clone()), content, 0)?;
+        Ok(loader)
     }
 
     fn read_file(&mut self, path: &Path, depth: usize) -> Result<(), LoadError> {
@@ -174,6 +205,9 @@ impl ConfigLoader {
                 });
             } else {
                 self.apply_directive(&name, arguments).map_err(fault)?;
+                if name == "user" && depth > 0 {
+                    self.included_users.extend(arguments.first().cloned());
+                }
             }
         }
         Ok(())
@@ -185,6 +219,7 @@ impl ConfigLoader {
         }
         for path in include::expand(Path::new(name), &self.parse_state.base_directory) {
             self.read_file(&path, depth + 1).map_err(IncludeError::File)?;
+            self.included_files.push(path);
         }
         self.config.include.push(vec![name.to_string()]);
         Ok(())
@@ -216,7 +251,7 @@ impl ConfigLoader {
     }
 
     /// Checks rules that concern several lines, and returns the configuration with warnings.
-    fn finish(mut self) -> Result<(Config, Vec<String>), LoadError> {
+    pub(super) fn finish(mut self) -> Result<(Config, Vec<String>), LoadError> {
         if let Some(fault) = self.module_directive
             && self.config.loadmodule.is_empty()
         {
@@ -388,7 +423,7 @@ mod tests {
             |file: &Path| load(&CommandLine { file: Some(file.into()), ..CommandLine::default() }, &mut &b""[..]);
         let loaded = read(&main).unwrap();
         assert_eq!((loaded.config.port, loaded.config.hz), (2, 20));
-        assert_eq!(loaded.file, Some(main.clone()));
+        assert_eq!(loaded.file.as_ref().map(|file| &file.path), Some(&main));
 
         let bad = directory.write("outer.conf", &format!("dir {}\ninclude bad.conf", directory.path().display()));
         let (source, line, _) = read(&bad).unwrap_err().location.unwrap();

@@ -174,7 +174,11 @@ pub fn render_directives_page() -> String {
          CONFIG REWRITE differs in four ways. It quotes names, patterns and addresses where that is needed to read them \
          again. The file keeps its permissions. If the file is a symbolic link, the \
          link stays and its target changes. `save` and `latency-tracking-info-percentiles` are added only if they \
-         differ from their defaults.\n",
+         differ from their defaults.\n\n\
+         CONFIG REWRITE never changes included files. If they would change a value, it writes this value at the end \
+         of the main file. Users of included files get no line. If such a user was changed or deleted, the command \
+         fails until the included file has the same change. It also fails if the server could not start with the new \
+         file. After an error, the file is unchanged.\n",
     );
     out
 }

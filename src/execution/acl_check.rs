@@ -250,6 +250,14 @@ pub fn set_user_error_text(error: &SetUserError) -> Vec<u8> {
     }
 }
 
+/// Returns the description of the user that a `user` line with these arguments creates at the start. Returns `None` if
+/// the rules are invalid.
+pub fn describe_user_line(config: &Config, line: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let (name, words) = line.split_first()?;
+    let (words, rules): (Vec<&[u8]>, _) = (words.iter().map(Vec::as_slice).collect(), rule_context(config));
+    User::new(name, 0, rules).with_rules(&words, rules).ok().map(|user| user.describe())
+}
+
 /// Loads the users from the ACL file if there is one, otherwise from the configuration. The error text is for the
 /// operator.
 pub fn load_users(engine: &Engine) -> Result<(), String> {

@@ -103,7 +103,7 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
     }
     tracing::info!("The data directory is {}", config.dir.display());
     // SAFETY: no thread has started yet. The runtime and all other threads start below.
-    let title = unsafe { Title::new(config, loaded.file.as_deref()) };
+    let title = unsafe { Title::new(config, loaded.file.as_ref().map(|file| file.path.as_path())) };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -1,5 +1,6 @@
 //! Users' text stays text: it never becomes a line, a word or a field, and never prevents the next start.
 
+mod includes;
 mod round_trips;
 
 use std::collections::BTreeSet;

@@ -7,8 +7,8 @@ use cairn::acl::{self, RuleContext, User};
 use cairn::base::quoting::split_arguments;
 use cairn::cluster::node::flag;
 use cairn::cluster::{ClusterState, Settings};
-use cairn::config::{self, CommandLine, Config, LoadError, RewriteOptions};
-use cairn::execution::acl_check::rule_context;
+use cairn::config::{self, CommandLine, Config, ConfigFile, CurrentUsers, LoadError, RewriteOptions};
+use cairn::execution::acl_check::{describe_user_line, rule_context};
 
 pub const CONFIGURATION: &str = "\
     # comment\nbind 127.0.0.1 -::1\nreplicaof host 6379\nrequirepass \"a b\"\nsave 1 2\nsave \"3 4\"\nmaxmemory 1gb\n\
@@ -27,6 +27,12 @@ fn load_configuration(mut text: &[u8]) -> Result<Config, LoadError> {
     config::load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text).map(|loaded| loaded.config)
 }
 
+fn rewrite(old: &[u8], config: &Config, options: RewriteOptions<'_>) -> Vec<u8> {
+    let file = ConfigFile { path: "/test.conf".into(), start_directory: "/".into() };
+    config::rewrite_content(&file, old, config, options)
+        .unwrap_or_else(|error| panic!("{}: {error}", old.escape_ascii()))
+}
+
 /// After CONFIG REWRITE, each directive has the same value.
 pub fn configuration(text: &[u8]) -> bool {
     // `include` would read any file of this machine.
@@ -35,7 +41,7 @@ pub fn configuration(text: &[u8]) -> bool {
         return false;
     }
     let Ok(config) = load_configuration(text) else { return false };
-    let written = config::rewrite_content(text, &config, RewriteOptions::default());
+    let written = rewrite(text, &config, RewriteOptions::default());
     let read = load_configuration(&written).unwrap_or_else(|error| panic!("{}{error}", written.escape_ascii()));
     for directive in config::DIRECTIVES {
         assert_eq!(directive.value_text(&read), directive.value_text(&config), "{}", written.escape_ascii());
@@ -64,8 +70,10 @@ fn assert_users_survive(users: &[User]) {
     assert_eq!(saved.map(|users| shown(&users)), Ok(shown(users)));
 
     let descriptions: Vec<Vec<u8>> = users.iter().map(User::describe).collect();
-    let options = RewriteOptions { users: Some(&descriptions), include_defaults: false };
-    let config = load_configuration(&config::rewrite_content(b"", &Config::default(), options)).expect("a valid file");
+    let current = CurrentUsers { descriptions: &descriptions, describe_line: describe_user_line };
+    let options = RewriteOptions { users: Some(current), include_defaults: false };
+    let config = load_configuration(&rewrite(b"", &Config { dir: "/".into(), ..Config::default() }, options))
+        .expect("a valid file");
     let read_user = |line: &Vec<Vec<u8>>| {
         let rules: Vec<&[u8]> = line[1..].iter().map(Vec::as_slice).collect();
         User::new(&line[0], 1, context()).with_rules(&rules, context()).expect("valid rules")
