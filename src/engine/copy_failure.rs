@@ -30,6 +30,8 @@ pub enum FailureCause {
     ServerState,
     /// The command itself, for example an option that this server does not know.
     Command,
+    /// The command needs a database that this server does not have.
+    MissingDatabase,
 }
 
 /// The reason why a replica does not receive the changes of its primary.

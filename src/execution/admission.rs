@@ -191,6 +191,7 @@ impl Admission<'_> {
         if command.has(NOSCRIPT) && !engine.debug.disable_deny_scripts.load(Ordering::Relaxed) {
             return Err(ReplyError::new("ERR This Redis command is not allowed from script"));
         }
+        copy_check::check_database(session, command)?;
         if session.is_restricted()
             && let Some(user) = session.user()
         {

@@ -17,6 +17,13 @@ use crate::resp::ReplyError;
 const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
 /// Codes of errors that depend only on the data. If a script catches one here, it has also caught it on the source.
 const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
+/// Errors of commands that need a database that this server does not have.
+const DATABASE_ERRORS: [&str; 4] = [
+    "ERR DB index is out of range",
+    "ERR SELECT is not allowed in cluster mode",
+    "ERR MOVE is not allowed in cluster mode",
+    "ERR Copying to another database is not allowed in cluster mode",
+];
 /// Maximum number of bytes of a command name or an error in the text of a failure.
 const QUOTED_BYTES_MAX: usize = 200;
 
@@ -33,8 +40,13 @@ pub fn note_failure(
     if !session.must_obey() || session.in_script && DATA_CODES.contains(&error.code()) {
         return;
     }
-    let cause =
-        if SERVER_STATE_CODES.contains(&error.code()) { FailureCause::ServerState } else { FailureCause::Command };
+    let cause = if SERVER_STATE_CODES.contains(&error.code()) {
+        FailureCause::ServerState
+    } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
+        FailureCause::MissingDatabase
+    } else {
+        FailureCause::Command
+    };
     let name = match command {
         Some(command) => command.full_name.to_ascii_uppercase(),
         None => quote(args.first().copied().unwrap_or_default()),
@@ -46,7 +58,7 @@ pub fn note_failure(
     if cause == FailureCause::Command && command.is_some_and(|one| one.has(ADMIN | PUBSUB) && !one.has(WRITE)) {
         return tracing::warn!("No data is affected, but {text}");
     }
-    if cause == FailureCause::Command && name == "SELECT" && !session.in_script {
+    if cause != FailureCause::ServerState && name == "SELECT" {
         session.lacks_database = true;
     }
     session.failures.push(CommandFailure { text, cause, may_have_changed: has_changed || session.in_script });

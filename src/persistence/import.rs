@@ -388,7 +388,12 @@ impl<R: Read> Read for CountingReader<'_, R> {
 fn database_index(number: u64, config: &Config) -> Result<DbIndex, String> {
     let databases = DbIndex::try_from(config.databases).unwrap_or(DbIndex::MAX);
     let db = DbIndex::try_from(number).ok().filter(|db| *db < databases);
-    db.ok_or_else(|| format!("it has a database {number}, but there are only {databases}: raise \"databases\""))
+    db.ok_or_else(|| format!("it has a database {number}, but there are only {databases}: {}", database_advice(config)))
+}
+
+/// Returns what the user must do if the data set has more databases than the server.
+fn database_advice(config: &Config) -> &'static str {
+    if config.cluster_enabled { "raise \"cluster-databases\"" } else { "raise \"databases\"" }
 }
 
 /// Reads a snapshot to its end, and checks that it is intact and that the server has its databases. Changes nothing.
@@ -584,16 +589,27 @@ impl<'e> Importer<'e> {
 
     /// Counts a failed command of the file `place` as skipped, if the user has allowed this. Otherwise fails.
     fn skip_or_fail(&mut self, failure: &CommandFailure, place: &str) -> Result<(), String> {
-        let text = format!("{place}: {} (command {} of the import)", failure.text, self.stats.commands);
+        let mut text = format!("{place}: {} (command {} of the import)", failure.text, self.stats.commands);
+        // No directive helps if the server already has all possible databases, as the offline tool does.
+        let needs_databases =
+            failure.cause == FailureCause::MissingDatabase && self.config.databases < u32::from(DbIndex::MAX);
+        if needs_databases {
+            text += &format!(
+                ". The number of databases is only {}: {}",
+                self.config.databases,
+                database_advice(&self.config)
+            );
+        }
         match failure.cause {
             FailureCause::ServerState => Err(text),
-            FailureCause::Command if !self.config.aof_load_skip_errors => Err(format!(
+            _ if needs_databases && !self.config.aof_load_skip_errors => Err(text),
+            FailureCause::Command | FailureCause::MissingDatabase if !self.config.aof_load_skip_errors => Err(format!(
                 "{text}. To import the data without such commands, start the server with \"aof-load-skip-errors yes\", \
                  or use \"cairn import --skip-errors\"."
             )),
-            FailureCause::Command => {
+            FailureCause::Command | FailureCause::MissingDatabase => {
                 if self.stats.skipped < LOGGED_SKIPPED_MAX {
-                    tracing::warn!("{text}. It is left out.");
+                    tracing::warn!("{text}. The command is left out.");
                 }
                 self.stats.skipped += 1;
                 self.engine.statistics.totals.unexpected_error_replies.add(1);

@@ -86,7 +86,7 @@ pub fn run_script(
     check_declared_flags(cx, flags_of(runnable))?;
     let engine = script_engine(cx)?;
     let (command, in_exec, db, protocol) = (cx.command, cx.in_exec, cx.keyspace.db, cx.reply.protocol);
-    let changes_before = cx.keyspace.changes;
+    let (changes_before, lacks_database) = (cx.keyspace.changes, cx.session.lacks_database);
     cx.in_exec = true;
     cx.session.in_script = true;
     let mut context = ScriptContext::new(cx, runnable, flags_of(runnable), args, keys, !in_exec);
@@ -96,6 +96,7 @@ pub fn run_script(
     if cx.session.db != db {
         cx.session.select(db);
     }
+    cx.session.lacks_database = lacks_database;
     (cx.command, cx.in_exec, cx.keyspace.db, cx.reply.protocol) = (command, in_exec, db, protocol);
     // The changes and effects of the commands are already recorded. The call itself has none of its own.
     cx.keyspace.effect = Effect::default();

@@ -149,7 +149,6 @@ const FAILING: &[(&str, &str)] = &[
     ("MULTI\nINCR n\nNEWCOMMAND a\nEXEC", "NEWCOMMAND cannot be run: ERR unknown command"),
     ("EVAL \"redis.pcall('NEWCOMMAND')\" 0", "unknown command"),
     ("EVAL \"redis.pcall('SET','k','v','NEWOPTION')\" 0", "SET cannot be run"),
-    ("SELECT 99\nSET other 1\nSELECT 0", "DB index is out of range"),
 ];
 
 #[test]
@@ -164,8 +163,36 @@ fn a_server_does_not_start_with_a_part_of_an_append_only_file() {
 }
 
 #[test]
+fn an_import_with_too_few_databases_names_the_directive() {
+    let bus_port = crate::support::free_port().to_string();
+    let cluster = ["--cluster-enabled", "yes", "--cluster-port", &bus_port];
+    for (lines, arguments, advice) in [
+        ("SELECT 16", &[][..], "only 16: raise \"databases\""),
+        ("SET a 1\nMOVE a 16", &[], "only 16: raise \"databases\""),
+        ("MULTI\nSWAPDB 0 16\nEXEC", &[], "only 16: raise \"databases\""),
+        ("SELECT 1", &cluster, "only 1: raise \"cluster-databases\""),
+    ] {
+        let mut server = Server::spawn_on(&with_append_only_file(lines), arguments);
+        assert_eq!(server.wait_exit(), Some(1), "{lines}");
+        let log = server.log();
+        assert!(log.contains(advice) && !log.contains("skip-errors"), "{log}");
+    }
+}
+
+#[test]
+fn writes_after_a_skipped_select_reach_no_other_database() {
+    let lines = "SET a 1\nSELECT 99\nSET wrong1 1\nFLUSHDB\nMOVE a 1\nEVAL \"redis.call('SET','wrong2',1)\" 0\n\
+                 MULTI\nSET wrong3 1\nSELECT 0\nSET b 1\nSELECT 99\nSET wrong4 1\nEXEC\nSET wrong5 1\nSELECT 0\n\
+                 EVAL \"redis.pcall('SELECT',99) redis.pcall('SET','wrong6',1)\" 0\nSET c 1";
+    let server = Server::start_on(&with_append_only_file(lines), &["--aof-load-skip-errors", "yes"]);
+    check(&mut server.client(), "EXISTS a b c => :3\nDBSIZE => :3");
+    assert!(server.log().contains("raise \"databases\""), "{}", server.log());
+}
+
+#[test]
 fn an_import_skips_errors_only_on_request() {
-    let lines: Vec<&str> = FAILING.iter().map(|(lines, _)| *lines).chain(["SET last 1"]).collect();
+    let lines: Vec<&str> =
+        FAILING.iter().map(|(lines, _)| *lines).chain(["SELECT 99\nSET other 1\nSELECT 0\nSET last 1"]).collect();
     let directory = with_append_only_file(&lines.join("\n"));
     let import = |options: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
