@@ -43,6 +43,12 @@ impl Reserve {
         Reserve { workers: workers as u64 }
     }
 
+    /// Returns the default number of workers if open files are scarce. The workers need at most a third of `limit`.
+    pub fn workers_within(limit: u64, cores: usize) -> usize {
+        let files_of = |workers| Reserve::for_workers(workers).files() - Reserve::for_workers(0).files();
+        (1..=cores).rfind(|workers| files_of(*workers) <= limit / 3).unwrap_or(1)
+    }
+
     /// Returns the number of files.
     pub fn files(self) -> u64 {
         let permanent = PERMANENT_FILES + self.workers * RUNTIME_FILES + self.lanes() * LANE_FILES;

@@ -335,8 +335,7 @@ fn worker_count(config: &Config) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = u64::from(config.maxclients) + Reserve::for_workers(cores).files();
     let Some(limit) = open_files::raise_limit(wanted).ok().filter(|limit| *limit < wanted) else { return cores };
-    let files_of = |workers| Reserve::for_workers(workers).files() - Reserve::for_workers(0).files();
-    let workers = (1..=cores).rfind(|workers| files_of(*workers) <= limit / 3).unwrap_or(1);
+    let workers = Reserve::workers_within(limit, cores);
     if workers < cores {
         tracing::warn!("The limit of {limit} open files allows workers on only {workers} of {cores} cores.");
     }

@@ -305,3 +305,21 @@ fn finish_moves_works_after_a_failover_of_the_peer_of_redis() {
         assert_eq!(nodes[target].run("EXISTS {bar}1 {bar}2"), Reply::Integer(2));
     }
 }
+
+#[test]
+fn up_reports_a_low_limit_of_open_files() {
+    let cluster = new_cluster(1);
+    let up = |limit: u32| {
+        let mut command = Command::new("prlimit");
+        command.arg(format!("--nofile={limit}")).arg(env!("CARGO_BIN_EXE_cairn"));
+        command.args(["cluster", "up", "--dir", &cluster.dir(), "--port", &cluster.port.to_string()]);
+        command.args(["--primaries", "1", "--replicas", "0"]).output().expect("start the tool")
+    };
+    let refused = up(64);
+    assert!(!refused.status.success() && !Path::new(&cluster.dir()).exists());
+    assert!(text(&refused).contains("the limit of 64 open files is too low"), "{}", text(&refused));
+    let started = up(256);
+    assert!(started.status.success(), "{}", text(&started));
+    let maxclients = cluster.client(0).info("clients", "maxclients");
+    assert!(text(&started).contains(&format!("maxclients of each node to {maxclients}.")), "{}", text(&started));
+}

@@ -18,6 +18,8 @@ use super::view;
 use super::{NO_CREDENTIALS, UpArguments};
 use crate::base::directory;
 use crate::base::key_slot::SLOT_COUNT;
+use crate::base::open_files::{self, Reserve};
+use crate::config::Config;
 use crate::tool::ToolStatus;
 
 const HOST: &str = "127.0.0.1";
@@ -52,6 +54,36 @@ impl Plan {
 
 fn address(port: u16) -> String {
     format!("{HOST}:{port}")
+}
+
+/// Returns a command line that runs `cairn cluster` for this directory in a shell.
+fn hint(subcommand: &str, dir: &Path) -> String {
+    // A name that begins with `-` would be read as an option.
+    let dir = if dir.to_string_lossy().starts_with('-') { Path::new(".").join(dir) } else { dir.to_path_buf() };
+    let dir = dir.to_string_lossy();
+    let is_plain = dir.chars().all(|character| character.is_alphanumeric() || "/._-+,:@".contains(character));
+    let word = if is_plain { dir.into_owned() } else { format!("'{}'", dir.replace('\'', r"'\''")) };
+    format!("cairn cluster {subcommand} --dir {word}")
+}
+
+/// Fails if the limit of open files is too low for a cluster of `nodes` nodes. Warns if it reduces `maxclients`. The
+/// nodes inherit the limit of this process.
+fn check_open_files(nodes: usize) -> Result<(), String> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let wanted = u64::from(Config::default().maxclients) + Reserve::for_workers(cores).files();
+    let Some(limit) = open_files::raise_limit(wanted).ok().filter(|limit| *limit < wanted) else { return Ok(()) };
+    let connections = limit.saturating_sub(Reserve::for_workers(Reserve::workers_within(limit, cores)).files());
+    // A node has two links to each other node, a replica, and the connection of this tool.
+    if connections < 2 * nodes as u64 {
+        return Err(format!(
+            "the limit of {limit} open files is too low for {nodes} nodes. Raise 'ulimit -n' to {wanted}"
+        ));
+    }
+    eprintln!(
+        "Warning: the limit of {limit} open files reduces maxclients of each node to {connections}. For more clients, \
+         raise 'ulimit -n' to {wanted}."
+    );
+    Ok(())
 }
 
 /// Returns the ports of the nodes in a directory.
@@ -122,6 +154,9 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
             missing.push(*port);
         }
     }
+    if !missing.is_empty() {
+        check_open_files(ports.len())?;
+    }
     let start = |port: &u16| start_node(&server, *port, &dir.join(port.to_string()));
     let Some(plan) = &plan else {
         missing.iter().try_for_each(start)?;
@@ -136,10 +171,8 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     let started = missing.iter().try_for_each(|port| interrupt.check().and_then(|()| start(port)));
     started.and_then(|()| create(plan, &interrupt)).map_err(|reason| {
         stop_all(dir, ports);
-        let dir = dir.display();
-        format!(
-            "{reason}\nThe nodes were stopped. `cairn cluster up --dir {dir}` continues. To begin again, remove {dir}."
-        )
+        let (up, dir) = (hint("up", dir), dir.display());
+        format!("{reason}\nThe nodes were stopped. `{up}` continues. To begin again, remove {dir}.")
     })?;
     fs::remove_file(dir.join(PLAN_FILE)).map_err(failed)?;
     wait_for_nodes(dir, ports, || interrupt.check())
@@ -147,6 +180,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
 
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
 fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), String>) -> Result<ToolStatus, String> {
+    let down = hint("down", dir);
     let mut members = Vec::new();
     for port in ports {
         let mut node = Client::connect(&address(*port), NO_CREDENTIALS)?;
@@ -157,23 +191,23 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
         members.push(*port);
         let what = format!("waiting for the node on port {port}");
         let waited = wait(&what, || Ok(check().is_err() || accepts_commands(&mut node)));
-        check().map_err(|reason| format!("{reason}. The nodes keep running: `cairn cluster down` stops them"))?;
+        check().map_err(|reason| format!("{reason}. The nodes keep running: `{down}` stops them"))?;
         waited.map_err(|reason| {
             format!(
                 "{reason}\n`cairn cluster check {}` shows why. To begin again without any data, stop the nodes with \
-                 `cairn cluster down`, and remove the directory {}.",
+                 `{down}`, and remove the directory {}.",
                 address(*port),
                 dir.display()
             )
         })?;
     }
     let dir = dir.display();
-    let first = members.first().ok_or(format!("there is no cluster. Run `cairn cluster down`, and remove {dir}"))?;
+    let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
          redis-cli -c -p {first}                    use it\n\
          cairn cluster status 127.0.0.1:{first}     show the nodes\n\
-         cairn cluster down --dir {dir}        stop it",
+         {down}        stop it",
         members.len(),
         members[members.len() - 1],
     );
@@ -242,7 +276,7 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
         return Err(format!("{} has no nodes", dir.display()));
     }
     let count = stop_all(dir, &ports);
-    println!("{count} nodes were stopped. `cairn cluster up --dir {}` starts them again.", dir.display());
+    println!("{count} nodes were stopped. `{}` starts them again.", hint("up", dir));
     match ports.iter().find(|port| Client::connect(&address(**port), NO_CREDENTIALS).is_ok()) {
         Some(port) => Err(format!("the port {port} is still in use: by another program, or by a node with a password")),
         None => Ok(ToolStatus::Intact),
@@ -260,4 +294,26 @@ fn stop_all(dir: &Path, ports: &[u16]) -> usize {
         let _ = client.run(&["SHUTDOWN", "NOW"]);
     }
     clients.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_reads_the_directory_of_a_hint_as_one_word() {
+        assert_eq!(hint("down", Path::new("a/cluster")), "cairn cluster down --dir a/cluster");
+        assert_eq!(hint("up", Path::new("-a")), "cairn cluster up --dir ./-a");
+        for dir in ["my cluster", "o'brien", "$HOME", "~", "a\"b\\c*", "é;\n"] {
+            let script = format!("printf '[%s]' {}", hint("up", Path::new(dir)));
+            let words = Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
+            assert_eq!(String::from_utf8(words).unwrap(), format!("[cairn][cluster][up][--dir][{dir}]"));
+        }
+    }
+
+    #[test]
+    fn the_hint_for_a_missing_cluster_names_the_directory() {
+        let error = wait_for_nodes(Path::new("a b"), &[], || Ok(())).err().unwrap();
+        assert!(error.contains("`cairn cluster down --dir 'a b'`"), "{error}");
+    }
 }
