@@ -19,7 +19,9 @@ use smallvec::SmallVec;
 use super::hash::LargeHash;
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
-use super::stream::{GroupPart, GroupReader, PendingChange, Stream, StreamBlock, StreamEntries, StreamId};
+use super::stream::{
+    GroupPart, GroupReader, PendingChange, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
+};
 use super::zset::LargeZset;
 use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
 use crate::base::memory::Gauge;
@@ -516,24 +518,26 @@ impl Readers {
     pub(super) fn after_pending_changes(&mut self, group: &[u8], changes: &[PendingChange]) {
         self.retain(|reading| {
             if let Reading { groups: Some(groups), debt_bytes, memory, .. } = &mut *reading.lock() {
-                *debt_bytes += memory.measure(|| groups.keep(group, changes)) * DEBT_PER_MARK_BYTES;
+                *debt_bytes += memory.measure(|| groups.keep(group, changes.iter().copied())) * DEBT_PER_MARK_BYTES;
             }
             true
         });
     }
 
-    /// Makes each reader that still needs `group` read the rest of this group.
-    #[cold]
-    pub(super) fn finish_group(mut self, stream: &Stream, group: &[u8]) -> Readers {
+    /// Must be called before a group or a consumer is dropped. `removed` returns its pending entries.
+    ///
+    /// The readers keep these entries. This adds no debt, because the entries only move from the stream to the reader.
+    /// With a debt, the next writer would read a large part of the stream.
+    pub(super) fn before_pending_removal<I>(&mut self, group: &[u8], removed: impl Fn() -> I)
+    where
+        I: Iterator<Item = (StreamId, PendingEntry)>,
+    {
         self.retain(|reading| {
-            let mut reading = reading.lock();
-            let memory = reading.memory.clone();
-            while reading.groups.as_ref().is_some_and(|groups| groups.needs(group)) {
-                memory.measure(|| reading.read_next_of_stream(stream));
+            if let Reading { groups: Some(groups), memory, .. } = &mut *reading.lock() {
+                memory.measure(|| groups.keep(group, removed().map(|(id, pending)| (id, Some(pending)))));
             }
             true
         });
-        self
     }
 
     /// Must be called before the block with this id is added, changed or removed.

@@ -303,7 +303,28 @@ fn many_pending_entries_are_read_in_steps_and_not_copied() {
         assert!(read_bytes() < 40 << 10, "{} bytes", read_bytes());
         assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
         server.run(removal);
-        assert!(read_bytes() > 20_000 * 40, "{removal} moves the entries to the spool");
+        assert!(reader.memory.bytes() < 20_000 * 200, "{removal} keeps {} bytes", reader.memory.bytes());
+        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+        assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
+    }
+}
+
+#[test]
+fn the_removal_of_many_pending_entries_does_not_read_the_stream() {
+    for removal in ["XGROUP DESTROY {t}stream g0", "XGROUP DELCONSUMER {t}stream g0 c0"] {
+        let mut server = TestServer::new();
+        let engine = server.engine.clone();
+        for number in 1..=ITEMS {
+            server.run(&format!("XADD {{t}}stream {number} field {}", item(number)));
+        }
+        server.run("XGROUP CREATE {t}stream g0 0");
+        server.run("XREADGROUP GROUP g0 c0 STREAMS {t}stream >");
+        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        for line in [removal, "XGROUP CREATE {t}stream g0 0", "XREADGROUP GROUP g0 c1 COUNT 2 STREAMS {t}stream >"] {
+            server.run(line);
+            assert_eq!(reader.large_values.lock()[0].output.items.lock().total_bytes(), 0, "{removal}, then {line}");
+        }
         assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
     }
 }

@@ -80,16 +80,11 @@ impl GroupReader {
         self.groups.is_empty() && !matches!(self.next, Step::Start)
     }
 
-    /// Returns true if the reader still needs pending entries of this group.
-    pub fn needs(&self, group: &[u8]) -> bool {
-        self.groups.contains_key(group)
-    }
-
     /// Saves the old state of changed pending entries. Returns the number of newly saved entries.
-    pub fn keep(&mut self, group: &[u8], changes: &[PendingChange]) -> usize {
+    pub fn keep(&mut self, group: &[u8], changes: impl Iterator<Item = PendingChange>) -> usize {
         let Some(UnreadGroup { last_id, old, old_by_consumer, .. }) = self.groups.get_mut(group) else { return 0 };
         let count_before = old.len();
-        for &(id, pending) in changes.iter().filter(|(id, _)| *id <= *last_id) {
+        for (id, pending) in changes.filter(|(id, _)| *id <= *last_id) {
             old.entry(id).or_insert_with(|| {
                 old_by_consumer.extend(pending.map(|pending| (pending.consumer, id)));
                 pending

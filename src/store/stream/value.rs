@@ -12,9 +12,6 @@ use crate::store::{LargeCollection, ValueType};
 
 /// Groups of at least this size are freed in the background.
 const LARGE_GROUP_BYTES: usize = 64 << 10;
-/// Maximum number of pending entries that readers save for one removal. Before a larger removal, the readers read the
-/// rest of the group. So they do not keep the removed entries in memory.
-const KEPT_PENDING_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
@@ -110,25 +107,17 @@ impl Stream {
     /// Removes a consumer and its pending entries. Returns the number of these entries, or `None` if there is no such
     /// consumer.
     pub fn remove_consumer(&mut self, group_name: &[u8], name: &[u8]) -> Option<usize> {
-        let group = self.group(group_name)?;
-        let pending_count = group.consumer(group.find_consumer(name)?)?.pending_count();
-        self.before_pending_removal(group_name, pending_count);
-        self.update_group(group_name, |_, group| group.remove_consumer(name))?
-    }
-
-    fn before_pending_removal(&mut self, group: &[u8], count: usize) {
-        if count > KEPT_PENDING_MAX && self.entries.readers.exist() {
-            self.entries.readers = std::mem::take(&mut self.entries.readers).finish_group(self, group);
-        }
+        let group = self.groups.get_mut(group_name)?;
+        let (consumer, before) = (group.find_consumer(name)?, group.memory_bytes());
+        self.entries.readers.before_pending_removal(group_name, || group.consumer_pending_range(consumer, ..));
+        let pending_count = group.remove_consumer(name);
+        self.groups_bytes -= before - group.memory_bytes();
+        pending_count
     }
 
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
-        self.before_pending_removal(name, self.group(name).map_or(0, ConsumerGroup::pending_count));
         let Some(group) = self.groups.remove(name) else { return false };
-        if group.pending_count() <= KEPT_PENDING_MAX && self.entries.readers.exist() {
-            let changes: Vec<_> = group.pending_range(..).map(|(id, pending)| (id, Some(pending))).collect();
-            self.entries.readers.after_pending_changes(name, &changes);
-        }
+        self.entries.readers.before_pending_removal(name, || group.pending_range(..));
         self.groups_bytes -= group.memory_bytes() + name.len();
         if group.memory_bytes() >= LARGE_GROUP_BYTES {
             LAZYFREE_QUEUE.push(Box::new(group));
@@ -191,6 +180,8 @@ mod tests {
         let with_group = stream.memory_bytes();
         stream.update_group(b"g", |_, group| group.find_or_add_consumer(b"bob", 1));
         assert!(stream.memory_bytes() > with_group && with_group > empty);
+        assert_eq!(stream.remove_consumer(b"g", b"bob"), Some(0));
+        assert_eq!(stream.memory_bytes(), with_group);
         assert!(stream.remove_group(b"g") && !stream.remove_group(b"g"));
         assert_eq!(stream.memory_bytes(), empty);
         assert_eq!(stream.update_group(b"g", |_, _| ()), None);
