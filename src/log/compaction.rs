@@ -58,6 +58,11 @@ pub trait HistoryRebuilder: Send {
 /// is `None` if the number is unknown.
 pub trait LiveKeyCounter: Send + Sync {
     fn live_keys(&self, slot: SlotId) -> Option<u64>;
+
+    /// Returns the memory of the keys of a slot, in bytes. Visits each key, so it is only for slots with few keys.
+    fn live_memory_bytes(&self, _slot: SlotId) -> Option<u64> {
+        None
+    }
 }
 
 /// Maximum number of records of one key that compaction copies unchanged. Rebuilding so few records saves little space.

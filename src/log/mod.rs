@@ -20,6 +20,7 @@ mod journal_crash_test;
 pub mod journal_health;
 pub mod journal_recovery;
 mod lane;
+mod live_size;
 #[cfg(test)]
 mod log_crash_test;
 pub mod manifest;

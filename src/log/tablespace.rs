@@ -27,6 +27,7 @@ use parking_lot::RwLock;
 
 use super::compaction::LiveKeyCounter;
 use super::extents::{Extent, FILE_UNITS_MAX, FreeSpace, UNIT_BYTES};
+use super::live_size::LiveSizes;
 use super::manifest::{self, JournalBounds, Manifest, ManifestError, SlotLog};
 use super::slot_log_reader::{SlotFault, SlotFaultCause};
 use super::storage::{Storage, StorageFile};
@@ -221,6 +222,7 @@ pub struct Tablespace {
     pub(super) storage: Arc<dyn Storage>,
     pub(super) current: RwLock<Arc<TablespaceVersion>>,
     pub(super) writer: OrderedMutex<TablespaceWriter>,
+    live_sizes: LiveSizes,
 }
 
 /// Result of [`Tablespace::open`].
@@ -313,7 +315,8 @@ impl Tablespace {
             positions_memory,
         };
         let writer = OrderedMutex::new(LockRank::TablespaceWriter, writer);
-        let tablespace = Tablespace { storage, current: RwLock::new(Arc::new(version)), writer };
+        let tablespace =
+            Tablespace { storage, current: RwLock::new(Arc::new(version)), writer, live_sizes: LiveSizes::default() };
         Ok(OpenedTablespace { tablespace, journal_bounds, is_new })
     }
 
@@ -332,9 +335,7 @@ impl Tablespace {
             space.log_bytes += log.bytes;
             space.compacted_bytes += log.compacted_bytes;
             space.extent_bytes += log.capacity_bytes();
-            let live =
-                key_counter.and_then(|key_counter| key_counter.live_keys(slot)).unwrap_or(log.records).min(log.records);
-            space.live_bytes += (u128::from(log.bytes) * u128::from(live) / u128::from(log.records.max(1))) as u64;
+            space.live_bytes += key_counter.map_or(log.bytes, |counter| self.live_sizes.estimate(slot, log, counter));
         }
         for state in version.files.values() {
             space.files += 1;

@@ -31,6 +31,7 @@ use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_batch::SlotLogChange;
 use crate::log::tablespace::{Tablespace, TablespaceUsage, TablespaceVersion};
 use crate::store::Db;
+use crate::store::entry_table::CURSOR_END;
 
 /// Options for opening a log.
 pub struct LogOptions {
@@ -97,6 +98,17 @@ struct KeyspaceKeyCounter(Arc<Engine>);
 impl LiveKeyCounter for KeyspaceKeyCounter {
     fn live_keys(&self, slot: SlotId) -> Option<u64> {
         Some(self.0.keyspace.lock(slot).dbs().map(|(_, db)| Db::len(db) as u64).sum())
+    }
+
+    fn live_memory_bytes(&self, slot: SlotId) -> Option<u64> {
+        let (keyspace, mut bytes) = (&self.0.keyspace, 0);
+        for (_, db) in keyspace.lock(slot).dbs().filter(|(_, db)| !db.is_empty()) {
+            let mut cursor = 0;
+            while cursor < CURSOR_END {
+                cursor = db.table().scan(cursor as u32, keyspace.hasher(), |entry| bytes += entry.memory_bytes());
+            }
+        }
+        Some(bytes as u64)
     }
 }
 
