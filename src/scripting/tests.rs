@@ -277,7 +277,7 @@ fn busy_scripts_can_be_killed() {
     });
     let reply =
         eval(&mut server, "while true do pcall(function() while true do redis.call('ping') end end) end", &[], &[]);
-    assert!(reply.starts_with("-ERR Error running script: Script killed by user with SCRIPT KILL..."), "{reply}");
+    assert!(reply.starts_with("-ERR Script killed by user with SCRIPT KILL... script: "), "{reply}");
     assert_eq!(killer.join().unwrap(), Ok(()));
     assert!(!server.engine.scripting.busy.is_busy());
     server.expect(&[("SCRIPT KILL", "-NOTBUSY No scripts in execution right now.\r\n"), ("PING", "+PONG\r\n")]);

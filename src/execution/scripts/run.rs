@@ -117,9 +117,8 @@ pub fn run_script(
             };
             tracing::warn!("Script {name} was ended by {what} KILL.");
             let location = if what == "SCRIPT" { "@user_script" } else { "@user_function" };
-            let text = format!(
-                "ERR Error running script: Script killed by user with {what} KILL... script: {name}, on {location}."
-            );
+            // Redis names SCRIPT KILL for functions, too.
+            let text = format!("ERR Script killed by user with SCRIPT KILL... script: {name}, on {location}.");
             Err(ReplyError::Text(text.into()))
         }
     }
