@@ -226,11 +226,14 @@ fn emit_pending_entries(
 ) {
     // The pending entries of `group` itself are restored with it.
     let entries = &entries[entries.partition_point(|(id, _)| group.pending(*id).is_some())..];
-    for alike in entries.chunk_by(|one, other| one.1 == other.1) {
+    for (id, _) in entries {
+        emit(&[b"XADD", key, id.to_text().as_bytes(), b"", b""]);
+    }
+    // Consumers take turns, so the entries that can share a command often do not follow each other.
+    let mut sorted = entries.to_vec();
+    sorted.sort_by_key(|(_, pending)| (pending.consumer, pending.delivery_time_ms, pending.delivery_count));
+    for alike in sorted.chunk_by(|one, other| one.1 == other.1) {
         let ids: Vec<StreamIdText> = alike.iter().map(|(id, _)| id.to_text()).collect();
-        for id in &ids {
-            emit(&[b"XADD", key, id.as_bytes(), b"", b""]);
-        }
         let PendingEntry { consumer, delivery_time_ms, delivery_count } = alike[0].1;
         let (time, count) = (DecimalText::new(delivery_time_ms as i64), DecimalText::new(delivery_count as i64));
         let mut command = vec![&b"XCLAIM"[..], key, group_name, group.consumer_name(consumer), b"0"];
@@ -301,7 +304,24 @@ pub fn prepare_rebuild_effect(
 
 #[cfg(test)]
 mod tests {
+    use super::*;
     use crate::execution::testing::TestServer;
+
+    #[test]
+    fn consumers_that_take_turns_need_one_claim_each() {
+        let mut group = ConsumerGroup::default();
+        let consumers = [b"a", b"b"].map(|name| group.find_or_add_consumer(name, 1).0);
+        let pending =
+            |ms| PendingEntry { consumer: consumers[ms as usize % 2], delivery_time_ms: 7, delivery_count: 1 };
+        let entries: Vec<_> = (1..=5).map(|ms| (StreamId::new(ms, 0), pending(ms))).collect();
+        let mut commands = Vec::new();
+        emit_pending_entries(b"s", b"g", &group, &entries, &mut |command| {
+            commands.push(String::from_utf8(command.join(&b' ')).unwrap());
+        });
+        commands.retain(|command| command.starts_with("XCLAIM"));
+        let expected = ["a 0 2-0 4-0", "b 0 1-0 3-0 5-0"];
+        assert_eq!(commands, expected.map(|claim| format!("XCLAIM s g {claim} TIME 7 RETRYCOUNT 1 FORCE JUSTID")));
+    }
 
     #[test]
     fn a_rebuilt_large_sorted_set_keeps_the_score_negative_zero() {
