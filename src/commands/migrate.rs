@@ -1,9 +1,8 @@
 //! MIGRATE: moves keys to another server.
 //!
-//! While MIGRATE waits for the other server, only its client and clients that use the same slots are delayed; see
+//! While MIGRATE waits for the other server, only its client and clients that could use the same slots are delayed; see
 //! [`crate::engine::migration`]. In a transaction or a script, the worker thread waits and keeps the slots locked.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use smallvec::{SmallVec, smallvec};
@@ -12,7 +11,6 @@ use super::arguments::parse_integer;
 use super::generic::delete_key;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::cluster::topology::SlotOwner;
 use crate::engine::effect::del_effect_bytes;
 use crate::engine::migration::{Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigratedKey};
 use crate::engine::rdb_convert::to_rdb_value;
@@ -26,7 +24,6 @@ use crate::execution::registry::{self, CommandId};
 use crate::execution::{Executor, statistics};
 use crate::rdb::{RdbDialect, payload};
 use crate::resp::{ReplyError, ReplyWriter};
-use crate::store::SlotState;
 
 /// Timeout for calls whose timeout argument is 0 or negative.
 const DEFAULT_TIMEOUT_MS: u64 = 1000;
@@ -108,12 +105,6 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // The transport is missing if the program has no network layer.
     let transport = cx.engine().migrate_transport.get().ok_or(CONNECTION_ERROR)?;
     if cx.denies_blocking() {
-        // Another MIGRATE may be moving an undeclared key of a script, and the script does not wait for it. If the
-        // script also moved this key, the other MIGRATE would find the key deleted and remove it from the target.
-        let mut slots = request.keys.iter().map(|migrated| SlotId::of_key(&migrated.key));
-        if !options.is_copy && slots.any(|id| cx.keyspace.slots.slot(id).state().has(SlotState::MIGRATING)) {
-            return Err(ReplyError::new("TRYAGAIN Another MIGRATE is moving keys of the same slot"));
-        }
         let result = transport.send_blocking(&request);
         if !options.is_copy {
             for migrated in transferred_keys(&request.keys, &result) {
@@ -128,25 +119,16 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             Some(text) => Err(ReplyError::Text(text.into())),
         };
     }
-    let migrating_slots = (!options.is_copy).then(|| {
-        for migrated_key in &request.keys {
-            let db = cx.keyspace.db;
-            cx.keyspace.slots.slot(SlotId::of_key(&migrated_key.key)).watch(
-                db,
-                &migrated_key.key,
-                &migrated_key.changed,
-            );
-        }
-        let slots = request.keys.iter().map(|migrated_key| SlotId::of_key(&migrated_key.key)).collect();
-        MigratingSlots::begin(&cx.worker.engine, slots, |id, state| cx.keyspace.slots.slot(id).set_state(state, true))
-    });
+    assert!(cx.keyspace.slots.has_serial_lock(), "no script with undeclared keys runs when a migration begins");
+    let slots = request.keys.iter().map(|migrated_key| SlotId::of_key(&migrated_key.key)).collect();
+    let migrating_slots =
+        MigratingSlots::begin(&cx.worker.engine, slots, |id, state| cx.keyspace.slots.slot(id).set_state(state, true));
     let no_reply = matches!(cx.session.reply_mode, ReplyMode::Off | ReplyMode::Skip);
     cx.session.blocked_on = Some(BlockedOn::Migrate { no_reply });
     transport.send_in_background(MigrateJob {
         request,
         is_copy: options.is_copy,
         error: None,
-        changed_keys: Vec::new(),
         db: cx.keyspace.db,
         client: cx.session.handle.clone(),
         protocol: cx.session.protocol,
@@ -164,7 +146,7 @@ fn serialize_key(cx: &mut Cx<'_>, key: &[u8], dialect: RdbDialect) -> Option<Mig
     let compressing = cx.config().rdbcompression;
     let entry = cx.keyspace.read(key)?;
     let (payload, expiry_ms) = (payload::encode_for(dialect, to_rdb_value(entry), compressing), entry.expiry_ms());
-    Some(MigratedKey { key: key.to_vec(), payload, expiry_ms, is_deleted: false, changed: Default::default() })
+    Some(MigratedKey { key: key.to_vec(), payload, expiry_ms })
 }
 
 /// Returns the keys that the target server has accepted.
@@ -175,108 +157,52 @@ fn transferred_keys<'a>(keys: &'a [MigratedKey], result: &'a MigrateResult) -> i
 /// Ends a migration: deletes the keys that the target server has accepted, one by one, and replies to the client.
 pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result: MigrateResult) -> MigrateProgress {
     let engine = executor.worker.engine.clone();
-    let Some(_shared) = executor.lock_shared(&engine) else { return MigrateProgress::FinishLater(job, result) };
-    if engine.pause.is_by_server() {
-        return MigrateProgress::FinishLater(job, result);
+    let shared_guard = executor.lock_shared(&engine);
+    if shared_guard.is_none() || engine.pause.is_by_server() {
+        return MigrateProgress::FinishLater(Box::new(job), result);
     }
     if engine.cluster.is_enabled() && engine.is_replica() && !job.is_copy {
         // This node became a replica before it deleted the keys. So its new primary still has the keys.
         result.accepted.clear();
         job.error.get_or_insert_with(|| "ERR This node became a replica, so it keeps the keys".into());
     }
-    let (worker, lookup, dialect) = (&executor.worker, executor.lookup(), job.request.dialect);
+    let (worker, lookup) = (&executor.worker, executor.lookup());
     job.error = job.error.take().or(result.error.take());
-    let migrated_keys = std::mem::take(&mut job.request.keys);
-    if !job.is_copy {
-        let transferred = std::mem::take(&mut result.accepted).into_iter().chain(std::iter::repeat(false));
-        let mut unserved_keys = Vec::new();
-        let mut rest = migrated_keys.into_iter().zip(transferred);
-        while let Some((migrated, is_transferred)) = rest.next() {
-            let mut slots: SmallVec<[SlotId; 16]> = smallvec![SlotId::of_key(&migrated.key)];
-            let mut migrated_key = Some(migrated);
-            let finished = blocking::with_locked_slots(worker, lookup, &mut slots, |cx| {
-                cx.keyspace.db = job.db;
-                let finished = migrated_key
-                    .take()
-                    .map_or(Ok(None), |migrated_key| finish_key(cx, migrated_key, dialect, is_transferred));
-                if cx.keyspace.notifications.has_ready_keys() {
-                    unserved_keys.extend(blocking::serve_blocked_clients(cx));
-                }
-                finished
-            });
-            match finished {
-                Ok(Ok(migrated_key)) => job.changed_keys.extend(migrated_key),
-                Ok(Err(error)) => job.error = job.error.take().or(Some(error.text().into_owned())),
-                Err(_) => {
-                    let left = migrated_key.map(|migrated_key| (migrated_key, is_transferred)).into_iter().chain(rest);
-                    (job.request.keys, result.accepted) = left.unzip();
-                    blocking::serve_after_unlock(worker, lookup, unserved_keys);
-                    return MigrateProgress::FinishLater(job, result);
-                }
+    for (migrated, must_delete) in job.request.keys.iter().zip(&mut result.accepted) {
+        if job.is_copy || !*must_delete {
+            continue;
+        }
+        let mut slots: SmallVec<[SlotId; 16]> = smallvec![SlotId::of_key(&migrated.key)];
+        let locked = blocking::with_locked_slots(worker, lookup, &mut slots, |cx| {
+            cx.keyspace.db = job.db;
+            let deleted = delete_migrated_key(cx, &migrated.key);
+            for ready_key in cx.keyspace.notifications.take_ready_keys() {
+                engine.slots.serve_after_migration(&ready_key);
             }
-        }
-        if !unserved_keys.is_empty() {
-            blocking::serve_after_unlock(worker, lookup, unserved_keys);
-        }
-        if !job.changed_keys.is_empty() {
-            job.request.keys = std::mem::take(&mut job.changed_keys);
-            // The target server already has older values of these keys, so it must replace them.
-            job.request.replace = true;
-            return MigrateProgress::SendAgain(job);
+            deleted
+        });
+        let Ok(deleted) = locked else { return MigrateProgress::FinishLater(Box::new(job), result) };
+        *must_delete = false;
+        if let Err(error) = deleted {
+            job.error.get_or_insert_with(|| error.text().into_owned());
         }
     }
+    blocking::serve_after_unlock(worker, lookup, job.migrating_slots.end());
     reply_to_client(worker, job);
     MigrateProgress::Done
 }
 
-/// Ends the migration of one key. The caller must hold the lock of the slot.
-///
-/// Deletes the key if the target server has accepted it and it is unchanged. If an accepted key has changed meanwhile,
-/// keeps it and returns its new value, which must be sent again. If it is gone, returns it with `is_deleted`.
-fn finish_key(
-    cx: &mut Cx<'_>,
-    migrated: MigratedKey,
-    dialect: RdbDialect,
-    is_transferred: bool,
-) -> Result<Option<MigratedKey>, ReplyError> {
+/// Deletes a key that the target server has accepted, if it still exists. The caller must hold the lock of the slot.
+fn delete_migrated_key(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let db = cx.keyspace.db;
-    let has_changed = migrated.changed.load(Ordering::Relaxed);
-    cx.keyspace.slots.slot(SlotId::of_key(&migrated.key)).unwatch(db, &migrated.key, &migrated.changed);
-    if !is_transferred {
-        return Ok(None);
-    }
-    if has_changed {
-        let changed_key = serialize_key(cx, &migrated.key, dialect).or_else(|| {
-            // The key may also be gone because this server has lost the slot or become a replica. In these cases, the
-            // target must keep the key.
-            let must_remove = !migrated.is_deleted && is_primary_of(cx, SlotId::of_key(&migrated.key));
-            must_remove.then(|| MigratedKey { is_deleted: true, changed: Default::default(), ..migrated })
-        });
-        if let Some(again) = &changed_key {
-            cx.keyspace.slots.slot(SlotId::of_key(&again.key)).watch(db, &again.key, &again.changed);
-        }
-        return Ok(changed_key);
-    }
-    if migrated.is_deleted {
-        return Ok(None);
-    }
-    cx.keyspace
-        .pending_effects
-        .reserve_log_space(del_effect_bytes(&migrated.key))
-        .map_err(|_| effects::log_stopped_error(cx))?;
+    cx.keyspace.pending_effects.reserve_log_space(del_effect_bytes(key)).map_err(|_| effects::log_stopped_error(cx))?;
     let changes_before = cx.keyspace.changes;
-    delete_key(cx, &migrated.key);
+    delete_key(cx, key);
     let changes = cx.keyspace.changes - changes_before;
     if changes > 0 || !cx.keyspace.pending_effects.is_empty() {
         effects::propagate_effect(cx, db, &[], changes)?;
     }
-    Ok(None)
-}
-
-fn is_primary_of(cx: &Cx<'_>, slot: SlotId) -> bool {
-    let engine = cx.engine();
-    let is_owner = || engine.cluster.topology().is_some_and(|topology| topology.owner(slot) == SlotOwner::Myself);
-    !engine.is_replica() && (!engine.cluster.is_enabled() || is_owner())
+    Ok(())
 }
 
 fn reply_to_client(worker: &Worker, job: MigrateJob) {
@@ -388,39 +314,8 @@ mod tests {
         assert_eq!(server.blocked_reply(0).unwrap(), "-IOERR gone\r\n");
         assert_eq!(server.effects(), ["DEL a"]);
         server.expect(&[("EXISTS a", ":0\r\n"), ("EXISTS b c", ":2\r\n")]);
-        // No key is watched, and no slot is marked as migrating.
         assert_eq!(server.engine.persistence.restrictions(), 0);
-        assert!(SlotId::all().all(|id| server.engine.keyspace.lock(id).watched_keys().next().is_none()));
-    }
-
-    #[test]
-    fn changed_keys_are_sent_again() {
-        let (mut server, fake) = server();
-        server.run("MSET a 1 b 2 c 3");
-        server.run("MIGRATE h 1 \"\" 0 0 KEYS a b c");
-        let job = fake.0.lock().pop().unwrap();
-        // Changes a key without waiting for the migration, like a script that uses undeclared keys.
-        let change = |server: &mut TestServer, key: &str, value: Option<&str>| {
-            let slot = server.engine.keyspace.lock(SlotId::of_key(key.as_bytes()));
-            let _ = slot.touch_watched_key(0, key.as_bytes());
-            drop(slot);
-            if value.is_none() {
-                server.insert_expired(0, key);
-            }
-        };
-        change(&mut server, "b", Some("changed"));
-        change(&mut server, "c", None);
-        let MigrateProgress::SendAgain(again) = finish_migration(&mut server.executor, job, result_of(&[true; 3]))
-        else {
-            panic!()
-        };
-        assert!(again.request.replace);
-        let keys: Vec<_> = again.request.keys.iter().map(|again| (&again.key[..], again.is_deleted)).collect();
-        assert_eq!(keys, [(&b"b"[..], false), (b"c", true)]);
-        assert!(server.blocked_reply(0).is_none());
-        assert!(matches!(finish_migration(&mut server.executor, again, result_of(&[true; 2])), MigrateProgress::Done));
-        assert_eq!(server.blocked_reply(0).unwrap(), "+OK\r\n");
-        server.expect(&[("EXISTS a b c", ":0\r\n")]);
+        assert!(SlotId::all().all(|id| server.engine.keyspace.lock(id).state().is_served()));
     }
 
     #[test]
@@ -441,6 +336,9 @@ mod tests {
             ("GET a", true),
             ("MGET b a", true),
             ("FLUSHALL", true),
+            ("FLUSHDB", true),
+            ("SWAPDB 0 1", true),
+            ("MIGRATE h 1 b 0 0", true),
             ("MIGRATE h 1 a 0 0", true),
             ("GET b", false),
             ("GET", false),
@@ -452,10 +350,10 @@ mod tests {
         let job = fake.0.lock().pop().unwrap();
         finish_migration(&mut server.executor, job, result_of(&[true]));
         assert!(!is_delayed(&mut server, "GET a"));
-        // MIGRATE COPY delays no commands.
+        // MIGRATE COPY delays the same commands.
         server.blocked_reply(0);
         server.run("MIGRATE h 1 b 0 0 COPY");
-        assert!(!is_delayed(&mut server, "GET b"));
+        assert!(is_delayed(&mut server, "DEL b"));
         let job = fake.0.lock().pop().unwrap();
         finish_migration(&mut server.executor, job, result_of(&[true]));
         assert_eq!(server.blocked_reply(0).unwrap(), "+OK\r\n");

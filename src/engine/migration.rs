@@ -3,16 +3,24 @@
 //! A client must always find a key on one of the two servers, and never on both. So MIGRATE works in three steps:
 //!
 //! ```text
-//! lock the slots -> copy the values, watch the keys, mark the slots as migrating -> unlock
+//! lock the slots -> copy the values, mark the slots as migrating -> unlock
 //! send the values -> wait for the replies
-//! lock the slots -> delete each accepted key, or copy it again if it has changed -> unlock
+//! delete each accepted key, unless the option is COPY -> remove the marks -> reply
 //! ```
-//! During the second step, the slots are marked but not locked. A client whose command needs a marked slot waits, and
-//! all other clients continue.
+//! While the slots are marked, no client can change a key in them or is redirected for one. So each key is sent once,
+//! and nothing is ever removed from the other server.
 //!
-//! A key can still change during the second step. It can expire, a script can use it without declaring it, or a blocked
-//! BLMOVE can push to it. Each such change sets the flag [`MigratedKey::changed`], as for WATCH. Then the key is sent
-//! again instead of being deleted. If the key is gone, it is removed from the other server, too.
+//! | what could change a key | what happens | where |
+//! |---|---|---|
+//! | a command, transaction or script that names it | waits | `check_slots` |
+//! | a command for all slots, such as FLUSHALL or SWAPDB | waits | `check_slots` |
+//! | a script that may use undeclared keys, or another MIGRATE | waits, because it holds the serial lock | `check_slots` |
+//! | a client that is redirected before it has locked the slot | waits | `check_unlocked` |
+//! | a blocked client, such as BLMOVE | is served afterwards | `serve_key` |
+//! | expiry, eviction, loss of the slot | removes the key only here, as if this happened after MIGRATE | |
+//!
+//! A script cannot wait after it has begun. So MIGRATE takes the serial lock for its first step: then no script that
+//! could reach a marked slot is running.
 //!
 //! The marks are described in `engine/slots.rs`.
 
@@ -24,7 +32,7 @@ use super::slots::MigratingSlots;
 use crate::base::clock::Ticks;
 use crate::rdb::RdbDialect;
 use crate::resp::Protocol;
-use crate::store::{DbIndex, WatchFlag};
+use crate::store::DbIndex;
 
 /// A key with the value that is sent.
 pub struct MigratedKey {
@@ -32,10 +40,6 @@ pub struct MigratedKey {
     /// The value in the format of DUMP.
     pub payload: Vec<u8>,
     pub expiry_ms: Option<u64>,
-    /// True if the key was deleted here after the other server got `payload`. The other server must remove the key.
-    pub is_deleted: bool,
-    /// Set if the key changes on this server. Not used with the option COPY.
-    pub changed: WatchFlag,
 }
 
 /// User and password for the other server.
@@ -79,8 +83,6 @@ pub struct MigrateJob {
     pub is_copy: bool,
     /// The first error so far.
     pub error: Option<String>,
-    /// Keys that changed while they were being sent. They must be sent again.
-    pub changed_keys: Vec<MigratedKey>,
     pub db: DbIndex,
     pub client: Arc<ClientHandle>,
     pub protocol: Protocol,
@@ -91,17 +93,15 @@ pub struct MigrateJob {
     /// Id of the command in the command table.
     pub command: u16,
     pub started: Ticks,
-    /// The slots of the keys. `None` with the option COPY.
-    pub migrating_slots: Option<MigratingSlots>,
+    /// The slots of the keys.
+    pub migrating_slots: MigratingSlots,
 }
 
 /// What must happen next for a MIGRATE command.
 pub enum MigrateProgress {
     Done,
-    /// Some keys have changed and must be sent again.
-    SendAgain(MigrateJob),
     /// A long command holds a slot, so the keys must be deleted a little later.
-    FinishLater(MigrateJob, MigrateResult),
+    FinishLater(Box<MigrateJob>, MigrateResult),
 }
 
 /// Sends keys to other servers. Implemented by the layer `net`, which has the sockets.

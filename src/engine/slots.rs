@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use super::clients::ClientHandle;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
+use crate::store::blocked_clients::ReadyKey;
 use crate::store::{Keyspace, SlotData, SlotState};
 
 #[derive(Default)]
@@ -28,10 +29,12 @@ pub struct Slots {
 
 #[derive(Default)]
 struct Migrating {
-    /// One entry for each migrated key, so a slot may be in the list more than once.
+    /// The slots of the running migration, sorted. Empty if there is none.
     slots: Vec<SlotId>,
-    /// Clients to wake when a migration ends.
+    /// Clients to wake when the migration ends.
     waiting_clients: Vec<Arc<ClientHandle>>,
+    /// Changed keys whose blocked clients are served when the migration ends.
+    ready_keys: Vec<ReadyKey>,
 }
 
 impl Slots {
@@ -81,6 +84,20 @@ impl Slots {
         Some(self.migration_generation.load(Ordering::Acquire))
     }
 
+    /// Returns true if the running migration has keys in this slot. The caller does not have to hold the slot.
+    pub fn is_migrating(&self, id: SlotId) -> bool {
+        self.migrating.lock().slots.binary_search(&id).is_ok()
+    }
+
+    /// Stores a changed key for [`MigratingSlots::end`]. The caller must hold a migrating slot.
+    pub fn serve_after_migration(&self, ready_key: &ReadyKey) {
+        let mut migrating = self.migrating.lock();
+        assert!(!migrating.slots.is_empty(), "a slot is marked only while its migration runs");
+        if !migrating.ready_keys.contains(ready_key) {
+            migrating.ready_keys.push(ready_key.clone());
+        }
+    }
+
     /// Returns true if a migration has ended since the client got this generation.
     pub fn is_migration_over(&self, generation: u64) -> bool {
         self.migration_generation.load(Ordering::Acquire) != generation
@@ -95,35 +112,44 @@ pub struct MigratingSlots {
 }
 
 impl MigratingSlots {
-    /// Marks the slots as migrating, so that clients wait for them. The caller must have locked the slots. `set_state`
-    /// must set the given state flag of the given slot.
-    pub fn begin(engine: &Arc<Engine>, slots: Vec<SlotId>, mut set_state: impl FnMut(SlotId, SlotState)) -> Self {
+    /// Marks the slots as migrating, so that clients wait for them. The caller must hold the serial lock and the slots.
+    /// `set_state` must set the given state flag of the given slot.
+    pub fn begin(engine: &Arc<Engine>, mut slots: Vec<SlotId>, mut set_state: impl FnMut(SlotId, SlotState)) -> Self {
+        slots.sort_unstable();
+        slots.dedup();
+        let mut migrating = engine.slots.migrating.lock();
+        assert!(migrating.slots.is_empty(), "one migration runs at a time");
+        migrating.slots.clone_from(&slots);
+        drop(migrating);
         slots.iter().for_each(|id| set_state(*id, SlotState::MIGRATING));
-        engine.slots.migrating.lock().slots.extend_from_slice(&slots);
         MigratingSlots { engine: engine.clone(), slots }
+    }
+
+    /// Serves the slots again and wakes the waiting clients. Returns the keys whose blocked clients the caller must
+    /// serve. The caller must not hold a slot.
+    #[must_use]
+    pub fn end(&mut self) -> Vec<ReadyKey> {
+        if self.slots.is_empty() {
+            return Vec::new();
+        }
+        // Clients and keys join the lists while their thread holds a marked slot. So the marks are removed first, and
+        // nothing is missed.
+        for id in self.slots.drain(..) {
+            self.engine.keyspace.lock(id).set_state(SlotState::MIGRATING, false);
+        }
+        let slots = &self.engine.slots;
+        let mut migrating = slots.migrating.lock();
+        slots.migration_generation.fetch_add(1, Ordering::AcqRel);
+        let ended = std::mem::take(&mut *migrating);
+        drop(migrating);
+        ended.waiting_clients.iter().for_each(|client| client.wake());
+        ended.ready_keys
     }
 }
 
 impl Drop for MigratingSlots {
     fn drop(&mut self) {
-        let slots = &self.engine.slots;
-        for id in &self.slots {
-            // Clients join `waiting_clients` while they hold the slot. So locking the slot here ensures that no client
-            // misses the wake-up below.
-            let mut slot = self.engine.keyspace.lock(*id);
-            let mut migrating = slots.migrating.lock();
-            if let Some(at) = migrating.slots.iter().position(|other| other == id) {
-                migrating.slots.swap_remove(at);
-            }
-            if !migrating.slots.contains(id) {
-                slot.set_state(SlotState::MIGRATING, false);
-            }
-        }
-        let mut migrating = slots.migrating.lock();
-        slots.migration_generation.fetch_add(1, Ordering::AcqRel);
-        let waiting_clients = std::mem::take(&mut migrating.waiting_clients);
-        drop(migrating);
-        waiting_clients.iter().for_each(|client| client.wake());
+        let _ = self.end();
     }
 }
 

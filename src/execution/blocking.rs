@@ -152,7 +152,12 @@ pub fn serve_blocked_clients(cx: &mut Cx<'_>) -> Vec<ReadyKey> {
 
 /// Serves the clients blocked on one key, in queue order. `after` is the ticket (queue position) of the last handled
 /// client, and is updated. If a client needs a slot that is not locked, stops and returns all slots of that client.
+/// If a locked slot is migrating, the clients are served when the migration has ended.
 fn serve_key(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option<SmallVec<[SlotId; 4]>> {
+    if cx.keyspace.slots.has_migrating_slot() {
+        cx.engine().slots.serve_after_migration(ready_key);
+        return None;
+    }
     loop {
         let mut seen = *after;
         let blocked = next_client(cx, ready_key, &mut seen)?;

@@ -23,8 +23,8 @@ pub enum DelayReason {
     Pause { deadline_ms: u64 },
     /// Checkpoints are behind and the request writes, or the cluster bus is behind and the request publishes.
     Throttle { delay_ms: u64 },
-    /// The request needs a key that is migrating to another server. It waits until the migration with this generation
-    /// ends.
+    /// The request could use a key that is migrating to another server. It waits until the migration with this
+    /// generation ends.
     Migration { generation: u64 },
     /// A long command holds a slot that the request needs. The client tries again after `retry_ms` milliseconds. `None`
     /// means that other clients have waited longer for the slot. Then the client is woken when its turn comes.
@@ -122,9 +122,17 @@ impl BatchRunner<'_> {
         Some(self.engine.persistence.write_delay_ms()).filter(|delay_ms| *delay_ms > 0)
     }
 
+    /// Returns a delay until the running migration ends, or `None` if no migration runs.
+    pub fn wait_for_migration(self, session: &Session) -> Option<DelayReason> {
+        self.engine.slots.wait_for_migration(&session.handle).map(|generation| DelayReason::Migration { generation })
+    }
+
     /// Delays a request if the cause of its error will end soon. Otherwise rejects the request.
     #[cold]
     pub fn delay_or_reject(self, session: &Session, error: ReplyError) -> NotRun {
+        if error == redirect::KEYS_IN_FLIGHT {
+            return NotRun::Delayed(self.wait_for_migration(session).unwrap_or(SLOTS_BUSY));
+        }
         if self.is_temporary(&error, session) { NotRun::Delayed(SLOTS_BUSY) } else { NotRun::Rejected(error) }
     }
 

@@ -29,6 +29,8 @@ const TRY_AGAIN: ReplyError = ReplyError::new("TRYAGAIN Multiple keys request du
 const DOWN: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down");
 const DOWN_FOR_WRITES: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down and only accepts read commands");
 const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served");
+/// The request must wait for MIGRATE, and is then checked again. No client gets this error.
+pub(super) const KEYS_IN_FLIGHT: ReplyError = ReplyError::new("TRYAGAIN MIGRATE is sending keys of the slot");
 
 /// Returns true for the errors of this file. The client handles them by asking again or by asking another node.
 pub fn is_redirect(error: &ReplyError) -> bool {
@@ -138,7 +140,19 @@ pub fn check(
     session: &Session,
     command: &Command,
     args: &[&[u8]],
+    exists: impl FnMut(DbIndex, &[u8]) -> bool,
+) -> Result<Option<SlotId>, ReplyError> {
+    check_request(worker, session, command, args, exists, |_| false)
+}
+
+/// Like [`check`]. If `is_in_flight` returns true for the slot, an error about it becomes [`KEYS_IN_FLIGHT`].
+fn check_request(
+    worker: &Worker,
+    session: &Session,
+    command: &Command,
+    args: &[&[u8]],
     mut exists: impl FnMut(DbIndex, &[u8]) -> bool,
+    is_in_flight: impl FnOnce(SlotId) -> bool,
 ) -> Result<Option<SlotId>, ReplyError> {
     let engine = &worker.engine;
     let Some(topology) = engine.cluster.topology() else { return Ok(None) };
@@ -159,7 +173,8 @@ pub fn check(
     }
     let slot = common_slot(&routed.keys)?.or_else(|| named_slot(command, args));
     if let Some(slot) = slot {
-        check_slot(engine, &topology, session, command, &routed, slot, &mut exists)?;
+        check_slot(engine, &topology, session, command, &routed, slot, &mut exists)
+            .map_err(|error| if is_in_flight(slot) { KEYS_IN_FLIGHT } else { error })?;
     }
     Ok(slot)
 }
@@ -230,15 +245,16 @@ fn check_health(engine: &Engine, config: &Config, routed: &RoutedKeys<'_>) -> Re
     }
 }
 
-/// Like [`check`], for a request that has no slots locked.
+/// Like [`check`], for a request that has no slots locked, and so has not waited for MIGRATE. May return
+/// [`KEYS_IN_FLIGHT`].
 pub fn check_unlocked(worker: &Worker, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
     let engine = &worker.engine;
-    check(worker, session, command, args, |db, key| {
+    let exists = |db, key: &[u8]| {
         let (hash, now_ms) = (engine.keyspace.hasher().hash(key), clock::unix_ms());
         let slot = engine.keyspace.lock(SlotId::of_key(key));
         slot.db(db).is_some_and(|db| db.find(hash, key).is_some_and(|at| !db.entry(at).is_expired(now_ms)))
-    })
-    .map(drop)
+    };
+    check_request(worker, session, command, args, exists, |slot| engine.slots.is_migrating(slot)).map(drop)
 }
 
 /// Returns the error for a client that was blocked on these keys. This node no longer serves the slot of the keys.

@@ -7,7 +7,7 @@ use super::prefetch::Prefetcher;
 use super::registry::{self, Command, CommandId};
 use super::request::Request;
 use super::scripts::{self, ScriptRef};
-use super::spec::{RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
 use crate::engine::script::{Isolation, Runnable};
@@ -23,7 +23,7 @@ pub(super) enum RequiredSlots {
     One(KeyLocation),
     /// Only these slots. Also contains the locations of the keys, if they are already computed.
     Several(SmallVec<[SlotId; 16]>, KnownKeys),
-    /// These slots and the serial lock, for a script that may lock more slots while it runs.
+    /// These slots and the serial lock, for a script that may lock more slots while it runs, and for MIGRATE.
     Serial(SmallVec<[SlotId; 16]>),
     All,
 }
@@ -72,6 +72,7 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
         KeyPositions::None if changes_data_outside_slots(command) => RequiredSlots::All,
         KeyPositions::None => RequiredSlots::None,
         KeyPositions::Range(_) => locate_keys(&worker.engine, command, args),
+        _ if command.has(MIGRATES) => slots_with_serial_lock(command, args),
         _ => slots_of_keys(command, args),
     }
 }
@@ -89,12 +90,14 @@ fn slots_of_script(script: Option<&Runnable>, command: &Command, args: &[&[u8]])
         Some(Isolation::Exclusive) => RequiredSlots::All,
         // The script is unknown. Only EVAL contains the code, so the other commands fail and run nothing.
         None if scripts::script_ref(command) != ScriptRef::Body => slots_of_keys(command, args),
-        Some(Isolation::Serial | Isolation::Stateful) | None => {
-            let mut slots = SmallVec::new();
-            keys::add_slots(command, args, &mut slots);
-            RequiredSlots::Serial(slots)
-        }
+        Some(Isolation::Serial | Isolation::Stateful) | None => slots_with_serial_lock(command, args),
     }
+}
+
+fn slots_with_serial_lock(command: &Command, args: &[&[u8]]) -> RequiredSlots {
+    let mut slots = SmallVec::new();
+    keys::add_slots(command, args, &mut slots);
+    RequiredSlots::Serial(slots)
 }
 
 /// Returns the slots of the keys in the arguments.

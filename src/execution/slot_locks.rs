@@ -6,10 +6,9 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::context::Cx;
-use super::delays::{DelayReason, SLOTS_BUSY};
 use super::dispatch::{BatchRunner, NotRun};
 use super::registry::{self, CommandId};
-use super::spec::{ALL_SLOTS, RUNS_QUEUE, WRITE};
+use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use super::{keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
@@ -18,7 +17,6 @@ use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
 use crate::resp::ReplyError;
-use crate::store::SlotState;
 
 impl<'e> BatchRunner<'e> {
     /// Locks the global lock shared. Returns `None` if a busy script holds it.
@@ -73,7 +71,7 @@ impl<'e> BatchRunner<'e> {
         slots: SmallVec<[SlotId; 16]>,
         lock_timeout: &mut LockTimeout<'e>,
     ) -> bool {
-        if cx.script.is_none() && !cx.command.has(RUNS_QUEUE) {
+        if cx.script.is_none() && cx.command.has(RUNS_SCRIPT) {
             // If the script does not compile, the handler tries again and returns the error.
             cx.script = scripts::compile_script(cx, args[1]).ok().map(Runnable::Script);
         }
@@ -132,11 +130,20 @@ impl<'e> BatchRunner<'e> {
     /// before the command ends.
     #[inline]
     pub fn check_slots(self, cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
+        let slots = &cx.keyspace.slots;
+        let unserved_slot = slots.unserved_slot();
+        // This wait comes before any redirection: the other node may not have the key yet.
+        let may_use_any_slot = slots.has_all_locked() || slots.has_serial_lock();
+        if (may_use_any_slot || unserved_slot.is_some() && slots.has_migrating_slot())
+            && let Some(reason) = self.wait_for_migration(cx.session)
+        {
+            return Err(NotRun::Delayed(reason));
+        }
         if self.engine.cluster.is_enabled() {
             self.check_cluster(cx, args)?;
         }
-        match cx.keyspace.slots.unserved_slot() {
-            Some((slot, state)) => Err(self.reason_not_served(cx, slot, state)),
+        match unserved_slot {
+            Some(slot) => Err(self.reject_refused(slot)),
             None if cx.keyspace.slots.has_all_locked() => self.check_all_slots(cx, args),
             None => Ok(()),
         }
@@ -164,23 +171,15 @@ impl<'e> BatchRunner<'e> {
     }
 
     #[cold]
-    fn reason_not_served(self, cx: &Cx<'_>, slot: SlotId, state: SlotState) -> NotRun {
-        if state.has(SlotState::REFUSED) {
-            return NotRun::Rejected(refusal_error(self.engine, slot).unwrap_or(ReplyError::new("MISCONF")));
-        }
-        let generation = self.engine.slots.wait_for_migration(&cx.session.handle);
-        NotRun::Delayed(generation.map_or(SLOTS_BUSY, |generation| DelayReason::Migration { generation }))
+    fn reject_refused(self, slot: SlotId) -> NotRun {
+        NotRun::Rejected(refusal_error(self.engine, slot).unwrap_or(ReplyError::new("MISCONF")))
     }
 
-    /// Like [`BatchRunner::check_slots`], for a command that has locked all slots. Delays the command while any slot is
-    /// migrating. Rejects it if it names a key in a refused (damaged) slot. If any slot is refused, also rejects
-    /// commands that change all slots, such as FLUSHALL.
+    /// Like [`BatchRunner::check_slots`], for a command that has locked all slots. Rejects it if it names a key in a
+    /// refused (damaged) slot. If any slot is refused, also rejects commands that change all slots, such as FLUSHALL.
     #[cold]
     fn check_all_slots(self, cx: &Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
         let slots = &self.engine.slots;
-        if let Some(generation) = slots.wait_for_migration(&cx.session.handle) {
-            return Err(NotRun::Delayed(DelayReason::Migration { generation }));
-        }
         if !slots.has_refused() {
             return Ok(());
         }

@@ -60,6 +60,8 @@ pub const ALLOWED_IN_PUBSUB: Flags = 1 << 37;
 
 /// Only in Cairn: the command is ASKING.
 pub const ASKS: Flags = 1 << 41;
+/// Only in Cairn: the command is MIGRATE. It also needs the serial lock of scripts.
+pub const MIGRATES: Flags = 1 << 42;
 
 /// Only in Cairn: the arguments after the key are ranks. Used to prefetch elements.
 pub const BY_RANK: Flags = 1 << 38;

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use crate::support::{Client, DataDirectory, Reply, Server, check, free_port, wait_until};
+use crate::support::{Client, DataDirectory, Reply, Server, check, free_port, start_cluster, wait_until};
 
 /// Writes a key of every type.
 fn fill(client: &mut Client) {
@@ -262,56 +262,184 @@ fn the_connection_is_reused_and_replaced_after_it_was_closed() {
 }
 
 #[test]
-fn a_key_that_changes_during_its_migration_is_sent_again() {
-    let source = Server::start();
-    let target = FakeTarget::start();
-    let (mut migrating, mut here, mut blocked) = (source.client(), source.client(), source.client());
-    here.run("RPUSH moving a");
-    // New commands must wait until the key is migrated. A blocked call that continues can still change it.
-    blocked.send_line("BLMOVE feed moving LEFT RIGHT 0");
-    wait_until("the client is blocked", || here.info("clients", "blocked_clients") == "1");
-    migrating.send_line(&format!("MIGRATE 127.0.0.1 {} moving 0 10000", target.port()));
-    let mut connection = target.accept();
-    read_request(&mut connection);
-    send(&mut connection, "+OK\r\n");
-    let first = read_request(&mut connection);
-    assert_eq!(first.len(), 4);
-    here.run("RPUSH feed b");
-    assert_eq!(blocked.reply(), Reply::bulk("b"));
-    send(&mut connection, "+OK\r\n");
-    let second = read_request(&mut connection);
-    assert_eq!((&second[1], &second[4]), (&b"moving".to_vec(), &b"REPLACE".to_vec()));
-    assert_ne!(first[3], second[3]);
-    here.run("SET other 1");
-    send(&mut connection, "+OK\r\n");
-    assert_eq!(migrating.reply(), Reply::ok());
-    check(&mut here, "EXISTS moving => :0");
+fn a_key_that_is_named_twice_is_handled_as_in_redis() {
+    let target = Server::start();
+    let (mut there, port) = (target.client(), target.port());
+    let busy = "-ERR Target instance replied with error: BUSYKEY Target key name already exists.";
+    for source in [Server::start(), Server::start_redis(&[])] {
+        let mut here = source.client();
+        for (options, reply, left) in
+            [("", busy, 0), ("REPLACE", "+OK", 0), ("COPY", busy, 2), ("COPY REPLACE", "+OK", 2)]
+        {
+            check(
+                &mut here,
+                &format!(
+                    "MSET a 1 b 2
+                     MIGRATE 127.0.0.1 {port} \"\" 0 5000 {options} KEYS a b a => {reply}
+                     EXISTS a b => :{left}"
+                ),
+            );
+            check(&mut there, "MGET a b => [\"1\" \"2\"]\nDEL a b => :2");
+        }
+    }
+}
+
+/// A MIGRATE of one key whose RESTORE has no reply yet.
+struct Transfer {
+    client: Client,
+    connection: BufReader<TcpStream>,
+}
+
+impl Transfer {
+    fn begin(source: &Server, key: &str, options: &str) -> Transfer {
+        let (target, mut client) = (FakeTarget::start(), source.client());
+        client.send_line(&format!("MIGRATE 127.0.0.1 {} {key} 0 60000 {options}", target.port()));
+        let mut connection = target.accept();
+        read_request(&mut connection);
+        send(&mut connection, "+OK\r\n");
+        assert_eq!(read_request(&mut connection)[1], key.as_bytes());
+        Transfer { client, connection }
+    }
+
+    /// Accepts the key. MIGRATE must end without a further request to the target.
+    fn end(mut self) {
+        send(&mut self.connection, "+OK\r\n");
+        assert_eq!(self.client.reply(), Reply::ok());
+        self.connection.get_ref().set_nonblocking(true).expect("a socket");
+        assert!(self.connection.fill_buf().is_err(), "the target got another request");
+    }
+}
+
+/// Runs the lines on a new connection. The last line must wait. Returns the client, which has not read its reply.
+fn send_and_wait(server: &Server, lines: &[&str]) -> Client {
+    let (mut client, mut observer) = (server.client(), server.client());
+    let before = observer.info("clients", "blocked_clients");
+    let (last, first) = lines.split_last().expect("a line");
+    first.iter().for_each(|line| assert!(!client.run(line).is_error(), "{line}"));
+    client.send_line(last);
+    wait_until("the client waits", || {
+        assert!(!client.has_received(), "{last} did not wait");
+        observer.info("clients", "blocked_clients") != before
+    });
+    client
 }
 
 #[test]
-fn a_key_that_is_deleted_during_its_migration_is_removed_from_the_target() {
+fn all_commands_that_could_change_a_key_in_flight_wait() {
     let source = Server::start();
-    for target in [Server::start(), Server::start_redis(&[])] {
-        let (mut migrating, mut here, mut there) = (source.client(), source.client(), target.client());
-        let relay = FakeTarget::start();
+    let mut here = source.client();
+    let library = "#!lua name=l\nredis.register_function('pop', function(_, a) return redis.call('LPOP', a[1]) end)";
+    assert_eq!(here.command(&["FUNCTION", "LOAD", library]), Reply::bulk("l"));
+    let pop = "EVAL \"return redis.call('LPOP', ARGV[1])\" 0 moving";
+    let migrate = "EVAL \"return redis.call('MIGRATE', '127.0.0.1', 0, ARGV[1], 0, 5000).ok\" 0 moving";
+    for (lines, expected) in [
+        (&["LPOP moving"][..], Reply::Null),
+        (&[pop], Reply::Null),
+        (&["FCALL pop 0 moving"], Reply::Null),
+        (&["MULTI", pop, "EXEC"], Reply::Array(vec![Reply::Null])),
+        (&[migrate], Reply::bulk("NOKEY")),
+        (&["EVAL \"return redis.call(ARGV[1])\" 0 FLUSHALL"], Reply::ok()),
+        (&["FLUSHALL"], Reply::ok()),
+        (&["SWAPDB 0 1"], Reply::ok()),
+    ] {
         here.run("RPUSH moving a");
-        migrating.send_line(&format!("MIGRATE 127.0.0.1 {} moving 0 10000", relay.port()));
-        let mut connection = relay.accept();
-        read_request(&mut connection);
-        send(&mut connection, "+OK\r\n");
-        let mut forward = |connection: &mut BufReader<TcpStream>| {
-            let request = read_request(connection);
-            assert_eq!(there.command(&request.iter().map(Vec::as_slice).collect::<Vec<_>>()), Reply::ok());
-            there.run("EXISTS moving").integer()
-        };
-        assert_eq!(forward(&mut connection), 1);
-        let script = "return redis.call('MIGRATE', '127.0.0.1', ARGV[1], 'moving', 0, 5000, 'REPLACE')";
-        assert!(here.command(&["EVAL", script, "0", &target.port().to_string()]).error().contains("TRYAGAIN"));
-        assert_eq!(here.command(&["EVAL", "return redis.call('LPOP', ARGV[1])", "0", "moving"]), Reply::bulk("a"));
-        send(&mut connection, "+OK\r\n");
-        assert_eq!(forward(&mut connection), 0);
-        send(&mut connection, "+OK\r\n");
+        let transfer = Transfer::begin(&source, "moving", "");
+        let mut waiting = send_and_wait(&source, lines);
+        transfer.end();
+        assert_eq!(waiting.reply(), expected, "{lines:?}");
+        check(&mut here, "SELECT 1\nDBSIZE => :0\nSELECT 0\nDBSIZE => :0");
+    }
+    here.run("RPUSH moving a");
+    let transfer = Transfer::begin(&source, "moving", "COPY");
+    let mut waiting = send_and_wait(&source, &["LPOP moving"]);
+    transfer.end();
+    assert_eq!(waiting.reply(), Reply::bulk("a"));
+}
+
+#[test]
+fn blocked_clients_are_served_when_the_migration_has_ended() {
+    let source = Server::start();
+    let mut here = source.client();
+    check(&mut here, "RPUSH moving a => :1\nXGROUP CREATE stream group $ MKSTREAM => +OK");
+    let mut mover = send_and_wait(&source, &["BLMOVE feed moving LEFT RIGHT 0"]);
+    let mut second = send_and_wait(&source, &["BLMOVE feed other LEFT RIGHT 0"]);
+    let transfer = Transfer::begin(&source, "moving", "");
+    check(&mut here, "RPUSH feed b c => :2\nLLEN feed => :2");
+    transfer.end();
+    assert_eq!((mover.reply(), second.reply()), (Reply::bulk("b"), Reply::bulk("c")));
+    check(&mut here, "LRANGE moving 0 -1 => [\"b\"]");
+
+    let mut reader = send_and_wait(&source, &["XREADGROUP GROUP group me BLOCK 0 STREAMS stream >"]);
+    Transfer::begin(&source, "stream", "").end();
+    assert!(reader.reply().error().starts_with("NOGROUP"));
+}
+
+/// Makes the server evict all its keys.
+fn evict_all(client: &mut Client) {
+    check(client, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1 => +OK");
+    client.wait_for("DBSIZE", &Reply::Integer(0));
+}
+
+#[test]
+fn expiry_and_eviction_remove_nothing_from_the_target() {
+    let source = Server::start();
+    let mut here = source.client();
+    // The key must not expire before MIGRATE begins. So both commands are sent together, and the test tries again if
+    // the machine is too slow.
+    let target = FakeTarget::start();
+    let mut migrating = source.client();
+    wait_until("MIGRATE has found the key", || {
+        migrating.send(format!("SET a 1 PX 50\r\nMIGRATE 127.0.0.1 {} a 0 60000\r\n", target.port()).as_bytes());
         assert_eq!(migrating.reply(), Reply::ok());
-        check(&mut here, "EXISTS moving => :0");
+        wait_until("MIGRATE has begun", || here.info("clients", "blocked_clients") == "1" || migrating.has_received());
+        !migrating.has_received() || migrating.reply().text() != "NOKEY"
+    });
+    let mut connection = target.accept();
+    read_request(&mut connection);
+    send(&mut connection, "+OK\r\n");
+    assert_eq!(read_request(&mut connection)[1], b"a");
+    here.wait_for("DBSIZE", &Reply::Integer(0));
+    Transfer { client: migrating, connection }.end();
+
+    here.run("SET b 1");
+    let transfer = Transfer::begin(&source, "b", "");
+    evict_all(&mut here);
+    transfer.end();
+}
+
+#[test]
+fn no_client_is_redirected_for_a_key_in_flight() {
+    let nodes = start_cluster("cc", 2);
+    let (source, target) = (&nodes[0], &nodes[1]);
+    let mut here = source.server.client();
+    check(&mut here, "SET bar old => +OK");
+    assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 IMPORTING {}", source.id())), Reply::ok());
+    assert_eq!(source.run(&format!("CLUSTER SETSLOT 5061 MIGRATING {}", target.id())), Reply::ok());
+    let mut early = source.server.client();
+    check(&mut early, "MULTI\nDEL bar => +QUEUED\nDBSIZE => +QUEUED");
+    let transfer = Transfer::begin(&source.server, "bar", "");
+    evict_all(&mut here);
+    // This request is checked without a lock, because the memory is full.
+    let mut waiting = vec![send_and_wait(&source.server, &["SET bar new"])];
+    check(&mut here, "CONFIG SET maxmemory 0 => +OK");
+    waiting.push(send_and_wait(&source.server, &["SET bar new"]));
+    waiting.push(send_and_wait(&source.server, &["MULTI", "SET bar new"]));
+    early.send_line("EXEC");
+    wait_until("the transaction waits", || here.info("clients", "blocked_clients") == "5");
+    waiting.push(early);
+    transfer.end();
+    for mut client in waiting {
+        assert_eq!(client.reply().error(), format!("ASK 5061 {}", target.address()));
+    }
+
+    // The source loses the slot during the transfer.
+    check(&mut here, "CLUSTER SETSLOT 5061 STABLE => +OK\nSET bar old => +OK");
+    let transfer = Transfer::begin(&source.server, "bar", "");
+    assert_eq!(target.run(&format!("CLUSTER SETSLOT 5061 NODE {}", target.id())), Reply::ok());
+    here.wait_for("DBSIZE", &Reply::Integer(0));
+    let waiting = [&["SET bar new"][..], &["MULTI", "SET bar new"]].map(|lines| send_and_wait(&source.server, lines));
+    transfer.end();
+    for mut client in waiting {
+        assert_eq!(client.reply().error(), format!("MOVED 5061 {}", target.address()));
     }
 }

@@ -104,7 +104,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Lists the keys whose names match a pattern.", "O(N), N: keys in the database")
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .args(&[pattern("pattern")]),
-    row("migrate", -6, WRITE, KEYSPACE | DANGEROUS, migrate::migrate)
+    row("migrate", -6, WRITE | MIGRATES, KEYSPACE | DANGEROUS, migrate::migrate)
         .doc(
             "2.6.0",
             "Moves keys to another server.",

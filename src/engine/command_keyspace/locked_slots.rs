@@ -159,13 +159,22 @@ impl<'a> LockedSlots<'a> {
     /// Returns the first locked slot that is migrating or refused (damaged). Always returns `None` if the command has
     /// locked all slots.
     #[inline(always)]
-    pub fn unserved_slot(&self) -> Option<(SlotId, SlotState)> {
+    pub fn unserved_slot(&self) -> Option<SlotId> {
         let is_blocked = |slot: &SlotGuard<'_>| slot.state().has(SlotState::MIGRATING | SlotState::REFUSED);
-        let find = |id: SlotId, slot: &SlotGuard<'_>| is_blocked(slot).then(|| (id, slot.state()));
+        let find = |id: SlotId, slot: &SlotGuard<'_>| is_blocked(slot).then_some(id);
         match &self.guards {
             SlotGuards::One(id, slot) => find(*id, slot),
             SlotGuards::Several(slots) => slots.iter().find_map(|(id, slot)| find(*id, slot)),
             SlotGuards::Nothing | SlotGuards::All(_) => None,
+        }
+    }
+
+    /// Returns true if a locked slot is migrating. Always returns false if the command has locked all slots.
+    pub fn has_migrating_slot(&self) -> bool {
+        match &self.guards {
+            SlotGuards::One(_, slot) => slot.state().has(SlotState::MIGRATING),
+            SlotGuards::Several(slots) => slots.iter().any(|(_, slot)| slot.state().has(SlotState::MIGRATING)),
+            SlotGuards::Nothing | SlotGuards::All(_) => false,
         }
     }
 

@@ -7,6 +7,8 @@
 //! - A call takes this lock before its first slot. So a call that waits for this lock holds no slot.
 //! - Parallel scripts and other commands lock all their slots before they run. If they wait too long for a slot, they
 //!   release the others.
+//!
+//! MIGRATE also takes this lock when it begins; see `engine/migration.rs`.
 
 use parking_lot::{Mutex, MutexGuard};
 

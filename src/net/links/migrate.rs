@@ -90,13 +90,9 @@ impl MigrateTransport for MigrateClient {
             while let Some(progress) = with_executor(|executor| finish_migration(executor, job, result)) {
                 match progress {
                     MigrateProgress::Done => break,
-                    MigrateProgress::SendAgain(next_job) => {
-                        result = client.migrate(&next_job.request).await;
-                        job = next_job;
-                    }
                     MigrateProgress::FinishLater(same_job, same_result) => {
                         tokio::time::sleep(Duration::from_millis(lock_timeout::RETRY_DELAY_MS)).await;
-                        (job, result) = (same_job, same_result);
+                        (job, result) = (*same_job, same_result);
                     }
                 }
             }
@@ -265,10 +261,6 @@ impl TargetConnection {
 
 fn push_restore(output: &mut Vec<u8>, migrated_key: &MigratedKey, request: &MigrateRequest) {
     let name: &[u8] = if request.is_importing { b"RESTORE-ASKING" } else { b"RESTORE" };
-    if migrated_key.is_deleted {
-        // An expiry time in the past removes the key. Unlike DEL, this needs no ASKING and no further permission.
-        return write_command(output, &[name, &migrated_key.key, b"1", &migrated_key.payload, b"REPLACE", b"ABSTTL"]);
-    }
     // Send the remaining time, because the clocks of the two servers may differ. Send at least 1: 0 means no expiry.
     let left_ms = migrated_key.expiry_ms.map_or(0, |expiry_ms| expiry_ms.saturating_sub(clock::unix_ms()).max(1));
     let left = DecimalText::new(left_ms as i64);
