@@ -1,54 +1,71 @@
-//! Writes the data set to a new log when the log is turned on while clients are connected. Each slot is written before
-//! its first change, by the thread that changes it. A background thread writes the other slots.
+//! Writes the data set to a new log when the log is turned on while clients are connected.
+//!
+//! From one moment on, the journal gets all changes. A [`LiveReader`] reads the state of this moment in short steps, and
+//! this state becomes the base of each slot log.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::live_reader::LiveReader;
+use super::live_slots::RecordEncoder;
+use super::log_store::LogStore;
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::Engine;
-use crate::engine::effect::EffectSink;
-use crate::execution::rebuild_commands::emit_rebuild_commands;
-use crate::log::transaction::SlotChange;
-use crate::store::SlotGuard;
-use crate::store::entry_table::CURSOR_END;
-use crate::store::keyspace::{Change, SlotObserver};
+use crate::log::checkpoint::{JournalSource, Pacer};
+use crate::log::record;
+use crate::log::slot_log_batch::GrowingLog;
+use crate::log::slot_log_reader::raw_records;
+use crate::store::Keyspace;
 
-/// Copies each slot to a new log before the slot first changes. The keys are written as commands that rebuild them.
-pub struct InitialLogWriter {
-    engine: Arc<Engine>,
-    sink: Arc<dyn EffectSink>,
-    /// True for the slots that are in the new log. Each flag is guarded by the lock of its slot.
-    is_written: Box<[AtomicBool]>,
-}
-
-impl InitialLogWriter {
-    pub fn new(engine: &Arc<Engine>, sink: &Arc<dyn EffectSink>) -> InitialLogWriter {
-        let is_written = (0..SLOT_COUNT).map(|_| AtomicBool::new(false)).collect();
-        InitialLogWriter { engine: engine.clone(), sink: sink.clone(), is_written }
-    }
-}
-
-impl SlotObserver for InitialLogWriter {
-    /// Writes the whole slot, because the effect of the change may read other keys of the slot.
-    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, _change: &Change) {
-        if self.is_written[id.index()].swap(true, Ordering::Relaxed) {
-            return;
-        }
-        let (lane, time_ms, mut sequence) = (self.engine.background_lane(), clock::unix_ms(), slot.sequence());
-        for (database, db) in slot.dbs() {
-            let mut cursor = 0;
-            while !db.is_empty() && cursor < CURSOR_END {
-                cursor = db.table().scan(cursor as u32, self.engine.keyspace.hasher(), |entry| {
-                    emit_rebuild_commands(entry, entry.key(), |arguments| {
-                        sequence += 1;
-                        // If this fails, the new log has failed. The thread that turns the log on will notice that.
-                        let _ =
-                            self.sink.append(lane, &SlotChange { slot: id, database, sequence, time_ms, arguments });
-                    });
-                });
+/// Sends all changes to the empty `log` from now on, and writes the current keys to its slot logs.
+pub(super) fn attach_and_fill(engine: &Engine, log: &LogStore, pacer: &mut dyn Pacer) -> io::Result<()> {
+    let keyspace = &engine.keyspace;
+    let (reader, observer, sequences, time_ms) = engine.change_feeds(|feeds| {
+        feeds.set_log(Some(log.journal.clone()));
+        let (sequences, time_ms) = (number_bases(keyspace), clock::unix_ms());
+        let encoder = RecordEncoder { first_slot: 0, sequences: sequences.clone(), time_ms };
+        let reader = Arc::new(LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(encoder)));
+        (reader.clone(), feeds.add_observer(reader), sequences, time_ms)
+    });
+    // If the journal accepts no changes, clients cannot write. So the work must end.
+    let check_journal = || log.stop_reason().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
+    let mut batch = log.tablespace.start_batch();
+    let mut bases: BTreeMap<SlotId, Box<GrowingLog>> = BTreeMap::new();
+    // Keys that clients change are read early, so the slots come in any order. Only the current base has a buffer.
+    let mut current = None;
+    reader.read(keyspace, pacer, &mut |records, _| {
+        check_journal()?;
+        for raw in raw_records(records) {
+            let slot = record::read_trusted(raw).0.header.slot.expect("an effect has a slot");
+            let previous = current.replace(slot).filter(|previous| *previous != slot);
+            if let Some(base) = previous.and_then(|previous| bases.get_mut(&previous)) {
+                batch.release_buffer(base)?;
             }
+            let base = bases.entry(slot).or_insert_with(|| Box::new(GrowingLog::replacing(slot)));
+            batch.add_records(base, raw, &mut || ())?;
         }
-        slot.set_sequence(sequence);
+        Ok(())
+    })?;
+    drop((observer, reader));
+    // An empty slot needs its number, too. Otherwise recovery would report its earlier records as missing.
+    for (slot, sequence) in SlotId::all().zip(sequences).filter(|(_, sequence)| *sequence > 0) {
+        let base = bases.remove(&slot).map_or_else(|| GrowingLog::replacing(slot), |base| *base);
+        batch.commit(base, sequence, time_ms)?;
+        pacer.pause();
     }
+    batch.publish(log.journal.journal_bounds(&[]), &mut || pacer.pause())?;
+    drop(batch);
+    log.update_largest_slot();
+    check_journal()
+}
+
+/// Returns the sequence number for the base of each slot. A slot with keys gets a new number, so it never has 0.
+fn number_bases(keyspace: &Keyspace) -> Vec<u64> {
+    let number = |id| {
+        let mut slot = keyspace.lock(id);
+        if slot.dbs().all(|(_, db)| db.is_empty()) { slot.sequence() } else { slot.increment_sequence() }
+    };
+    SlotId::all().map(number).collect()
 }

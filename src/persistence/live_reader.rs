@@ -1,5 +1,5 @@
-//! Reads slots of the live data set as they were at one moment, while commands change them. Snapshots, full syncs and
-//! the compaction of large slots use this.
+//! Reads slots of the live data set as they were at one moment, while commands change them. Snapshots, full syncs, the
+//! compaction of large slots and the start of a new log use this.
 //!
 //! ```text
 //! the job's thread: scans the slots in short steps --+

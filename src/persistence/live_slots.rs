@@ -58,7 +58,11 @@ impl LiveSlots for EngineSlots {
             // This thread holds the slot lock, so every earlier change of the slot is in the journal.
             let slot = keyspace.lock(id);
             let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
-            let encoder = Box::new(RecordEncoder { slot: id, moment });
+            let encoder = Box::new(RecordEncoder {
+                first_slot: id.index(),
+                sequences: vec![moment.sequence],
+                time_ms: moment.time_ms,
+            });
             let reader = Arc::new(LiveReader::new(keyspace, id.index()..id.index() + 1, encoder));
             let observer = keyspace.add_observer(reader.clone());
             // A command with the exclusive lock looks for observers once, before it locks this slot.
@@ -80,24 +84,21 @@ impl LiveSlots for EngineSlots {
     }
 }
 
-/// Encodes keys as the records of a base.
-struct RecordEncoder {
-    slot: SlotId,
-    moment: BaseMoment,
+/// Encodes the keys of a range of slots as the records of their bases.
+pub(super) struct RecordEncoder {
+    pub first_slot: usize,
+    /// Sequence number of each base, beginning with `first_slot`.
+    pub sequences: Vec<u64>,
+    pub time_ms: u64,
 }
 
 impl RecordEncoder {
-    /// Returns a function that appends a command to `out`.
-    fn appender<'a>(&self, database: DbIndex, out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
-        let BaseMoment { sequence, time_ms } = self.moment;
-        let header = RecordHeader {
-            kind: RecordKind::Effect,
-            slot: Some(self.slot),
-            database,
-            sequence,
-            time_ms,
-            parts_after: 0,
-        };
+    /// Returns a function that appends a command for `key` to `out`.
+    fn appender<'a>(&self, database: DbIndex, key: &[u8], out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
+        let slot = SlotId::of_key(key);
+        let (sequence, time_ms) = (self.sequences[slot.index() - self.first_slot], self.time_ms);
+        let header =
+            RecordHeader { kind: RecordKind::Effect, slot: Some(slot), database, sequence, time_ms, parts_after: 0 };
         move |arguments| {
             let (at, effect_bytes) = (out.len(), record::effect_bytes(arguments));
             out.resize(at + record::record_bytes(effect_bytes), 0);
@@ -108,8 +109,9 @@ impl RecordEncoder {
 
 impl KeyEncoder for RecordEncoder {
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
-        let mut append = self.appender(db, out);
-        entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
+        for entry in entries {
+            emit_rebuild_commands(*entry, entry.key(), self.appender(db, entry.key(), out));
+        }
     }
 
     fn stream_order(&self) -> StreamOrder {
@@ -117,14 +119,14 @@ impl KeyEncoder for RecordEncoder {
     }
 
     fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
-        emit_start(key, &mut self.appender(key.db, out));
+        emit_start(key, &mut self.appender(key.db, &key.key, out));
     }
 
     fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
-        emit_items(&key.key, items, &mut self.appender(key.db, out));
+        emit_items(&key.key, items, &mut self.appender(key.db, &key.key, out));
     }
 
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
-        emit_end(key, &mut self.appender(key.db, out));
+        emit_end(key, &mut self.appender(key.db, &key.key, out));
     }
 }

@@ -285,7 +285,7 @@ impl LogStore {
     }
 
     /// Tells the journal the size of the largest slot log. The journal keeps enough disk space free to compact it.
-    fn update_largest_slot(&self) {
+    pub(super) fn update_largest_slot(&self) {
         let largest_bytes = self.tablespace.current().slot_logs().map(|(_, log)| log.bytes).max();
         self.journal.set_largest_slot_bytes(largest_bytes.unwrap_or(0));
     }

@@ -90,8 +90,18 @@ impl SlotLogBatch<'_> {
         Ok(())
     }
 
+    /// Writes the buffer of `growing` and frees it. More records can follow.
+    pub fn release_buffer(&mut self, growing: &mut GrowingLog) -> io::Result<()> {
+        self.write_buffer(growing)?;
+        growing.buffer = Vec::new();
+        Ok(())
+    }
+
     fn write_buffer(&mut self, growing: &mut GrowingLog) -> io::Result<()> {
         let GrowingLog { log, buffer, .. } = growing;
+        if buffer.is_empty() {
+            return Ok(());
+        }
         if !self.has_space_for(buffer.len() as u64)? {
             return Err(io::ErrorKind::StorageFull.into());
         }

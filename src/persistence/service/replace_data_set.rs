@@ -7,19 +7,15 @@ use std::sync::Arc;
 
 use super::{PersistenceService, SNAPSHOT_PERCENT, log_options};
 use crate::base::clock;
-use crate::base::key_slot::SlotId;
 use crate::engine::effect::EffectSink;
 use crate::engine::persistence_state::JobKind;
-use crate::log::checkpoint::Pacer;
 use crate::log::segment::Segment;
-use crate::persistence::initial_log_writer::InitialLogWriter;
 use crate::persistence::load_progress::LoadProgressLogger;
 use crate::persistence::log_directory::{LockedDirectory, LogDirectory};
 use crate::persistence::log_store::{LogOptions, LogStore};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
-use crate::persistence::{discarded_writes, functions, import, slot_loader};
+use crate::persistence::{discarded_writes, functions, import, initial_log_writer, slot_loader};
 use crate::store::DbIndex;
-use crate::store::keyspace::{Change, SlotObserver};
 
 impl PersistenceService {
     /// Replaces the data set by the snapshot of a primary. Returns the database that is selected in the replication
@@ -211,26 +207,11 @@ impl PersistenceService {
         let new = directory.create_new(directory.lock()?)?;
         functions::set_storage(engine, Some(&new.locked.storage))?;
         let log = Arc::new(LogStore::open(&new.locked, engine, &log_options(engine, &engine.config.load()))?);
-        let sink: Arc<dyn EffectSink> = log.journal.clone();
-        let initial_log_writer = Arc::new(InitialLogWriter::new(engine, &sink));
-        let (observer, first_sequences) = engine.change_feeds(|feeds| {
-            feeds.set_log(Some(sink));
-            (feeds.add_observer(initial_log_writer.clone()), engine.keyspace.sequences())
-        });
         let mut pacer = CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT));
-        for id in SlotId::all() {
-            // If the new log accepts no changes, clients cannot write. So this attempt ends, and the log is off again.
-            if let Some(reason) = log.stop_reason() {
-                return Err(reason);
-            }
-            initial_log_writer.before_change(id, &mut engine.keyspace.lock(id), &Change::Slot);
-            pacer.pause();
-        }
-        drop(observer);
-        log.set_first_sequences(&first_sequences)?;
+        initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;
         log.activate(new)?;
-        // Forget the recorded replication positions. In the new log, all existing keys look like new changes, so it
-        // cannot show what has changed since such a position.
+        // Forget the recorded replication positions. The new log has no earlier changes, so it cannot
+        // show what has changed since such a position.
         engine.replication.stream_positions.clear();
         *self.log.lock() = Some(log);
         Ok(())
@@ -245,6 +226,7 @@ mod tests {
 
     use super::*;
     use crate::base::hash::KeyHasher;
+    use crate::base::key_slot::SlotId;
     use crate::config::{Config, LiveConfig};
     use crate::engine::Engine;
     use crate::engine::shutdown::ShutdownKind;

@@ -84,3 +84,33 @@ fn a_large_slot_is_compacted_when_its_history_is_old_enough() {
     wait_until("the base replaces the older records", || log_bytes(&mut client) < 7_000_000);
     check(&mut server.kill_and_restart(&directory, &[]).client(), "GET {t}counter => \"3\"\nSTRLEN {t}key => :100000");
 }
+
+#[test]
+fn large_slots_accept_writes_while_the_log_is_turned_on() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, &["--appendonly", "no", "--save", ""]);
+    let mut client = server.client();
+    fill(&mut client);
+    check(&mut client, "DEBUG POPULATE 100 => +OK\nCONFIG SET appendonly yes => +OK");
+    let mut round = 0;
+    write_during(&mut client, "the log is on", |client| {
+        // These changes must not run twice. Their slots come before and after the large slot.
+        round += 1;
+        client.run("MULTI");
+        for key in ["{t}count".into(), format!("new:{}", round % 100)] {
+            client.command(&["INCR", &key]);
+        }
+        client.run(&format!("APPEND key:{} x", round % 100));
+        assert!(!client.run("EXEC").is_error());
+        client.info("persistence", "aof_enabled") == "0" || client.info("persistence", "aof_rewrite_in_progress") == "1"
+    });
+    // A slot that is written to the journal as a whole is locked all that time.
+    let slot_log_bytes: usize = client.info("everything", "log_slot_log_bytes").parse().unwrap();
+    assert!(slot_log_bytes > 3 * VALUE_BYTES, "the slot logs have {slot_log_bytes} bytes");
+    add_item(&mut client, 0);
+    let digest = client.run("DEBUG DIGEST");
+    let server = server.kill_and_restart(&directory, &[]);
+    let mut client = server.client();
+    assert_eq!(client.run("DEBUG DIGEST"), digest);
+    check(&mut client, &format!("GET {{t}}count => \"{round}\""));
+}
