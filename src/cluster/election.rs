@@ -204,12 +204,10 @@ impl ClusterState {
             return Err("this node has already voted in this epoch");
         }
         let primary = node.primary.filter(|_| node.is_replica()).ok_or("it is no replica of a known primary")?;
-        // Valkey also sets FORCE_VOTE in automatic failovers. So ignore the flag while the primary is unreachable but
-        // may still accept writes. From Valkey, also ignore it if the primary has failed.
+        // Not even an operator can replace a primary that is unreachable but may still accept writes.
         let is_lost = self.node(primary).has(flag::FAILED | flag::SUSPECTED);
-        let may_be_automatic =
-            is_lost && self.may_accept_writes(primary) || node.is_valkey() && self.node(primary).is_failed();
-        let is_forced = header.message_flags & message_flag::FORCE_VOTE != 0 && !may_be_automatic;
+        let is_forced =
+            self.is_manual_request(sender, primary, header) && !(is_lost && self.may_accept_writes(primary));
         if !is_forced && (!self.node(primary).is_failed() || self.may_accept_writes(primary)) {
             return Err("its primary works");
         }
@@ -299,6 +297,9 @@ mod tests {
     fn gets_vote(voter: &mut ClusterState, id: &str, body: Body, now_ms: u64) -> bool {
         let mut header = state_of(id).header();
         header.message_flags |= message_flag::FORCE_VOTE;
+        if voter.node(voter.find(&header.sender).unwrap()).is_valkey() {
+            header.node_flags |= flag::PRIMARY_FAILED;
+        }
         header.current_epoch = voter.current_epoch + 1;
         let link = LinkId { number: now_ms, is_inbound: true };
         let message = Box::new(Message { header, body });

@@ -139,8 +139,8 @@ impl ClusterState {
         (self.changes.config, self.changes.health, self.changes.topology) = (true, true, true);
     }
 
-    /// Marks a node as failed, because another node reports a majority. Does nothing if the node sent data in the last
-    /// second.
+    /// Marks a node as failed, because another node reports a majority. If the node sent data in the last second,
+    /// only records the time, because other nodes may believe the message.
     pub(super) fn on_fail_message(&mut self, id: NodeId) {
         let now_ms = self.environment.now_ms;
         // An open connection does not prove that the node works. Its process may have ended, and another node may now
@@ -149,8 +149,10 @@ impl ClusterState {
             node.is_connected && now_ms.saturating_sub(node.data_received_ms) < RECENT_MS && !has_ended(node, now_ms)
         };
         let key = self.find(&id).filter(|key| !self.node(*key).has(flag::FAILED | flag::MYSELF));
-        if let Some(key) = key.filter(|key| !works(self.node(*key))) {
-            self.set_failed(key);
+        match key {
+            Some(key) if works(self.node(key)) => self.node_mut(key).failed_ms = now_ms,
+            Some(key) => self.set_failed(key),
+            None => {}
         }
     }
 

@@ -246,6 +246,7 @@ impl ClusterState {
         }
         self.resolve_epoch_collision(sender);
         self.read_gossip(sender, gossip);
+        self.read_view_of_primary(sender, header, gossip);
         self.forget_as_told(extensions);
     }
 

@@ -17,6 +17,7 @@ pub mod current_replicas;
 mod election;
 mod epochs;
 mod failure;
+mod forced_votes;
 mod gossip;
 mod handshake;
 mod health;

@@ -33,6 +33,8 @@ pub mod flag {
     /// The node accepts a short header for published messages. Cairn sets this flag only in messages to Valkey, so a
     /// node with this flag is Valkey.
     pub const SHORT_HEADER: u16 = 2048;
+    /// Only in the header of a message of Valkey 9.1 or later: the sender has marked its primary as failed.
+    pub const PRIMARY_FAILED: u16 = 8192;
 }
 
 /// Identifies a node in this process. Unlike the id, the key is known from the beginning and never changes.
@@ -99,7 +101,10 @@ pub struct Node {
     pub unanswered_pings: VecDeque<u64>,
     /// Time of the last ping that was answered, or 0.
     pub answered_ping_ms: u64,
+    /// Time when the node was last marked as failed, or a FAIL message about it was ignored. 0 if neither has happened.
     pub failed_ms: u64,
+    /// Set if the flag PRIMARY_FAILED of the node is left from a failure at this time or earlier. See `forced_votes`.
+    pub old_failure_ms: Option<u64>,
     /// Time when this server last voted for a replica of the node.
     pub voted_ms: u64,
     /// Replication offset in the last message of the node.
@@ -153,6 +158,7 @@ impl Node {
             unanswered_pings: VecDeque::new(),
             answered_ping_ms: 0,
             failed_ms: 0,
+            old_failure_ms: None,
             voted_ms: 0,
             offset: 0,
             announcement: Announcement::default(),

@@ -395,7 +395,7 @@ impl ClusterState {
             self.node_mut(primary).set(flag::MIGRATE_TO, true);
             self.node_mut(key).shard_id = shard_id;
         }
-        self.on_replica_left(before);
+        self.on_replica_left(key, before);
         self.changes.add(Changes::visible());
     }
 
@@ -422,13 +422,15 @@ impl ClusterState {
         if before.is_some() && is_other {
             self.node_mut(key).set(flag::MIGRATE_TO, true);
         }
-        self.on_replica_left(before);
+        self.on_replica_left(key, before);
         self.changes.add(Changes::visible());
     }
 
-    fn on_replica_left(&mut self, primary: Option<NodeKey>) {
-        if let Some(key) = primary.filter(|key| self.nodes.contains_key(key) && self.replicas_of(*key).next().is_none())
-        {
+    fn on_replica_left(&mut self, replica: NodeKey, primary: Option<NodeKey>) {
+        let has_left = |key: &NodeKey| self.nodes.contains_key(key) && self.node(replica).primary != Some(*key);
+        let Some(key) = primary.filter(has_left) else { return };
+        self.note_left_primary(replica, key);
+        if self.replicas_of(key).next().is_none() {
             self.node_mut(key).set(flag::MIGRATE_TO, false);
         }
     }

@@ -16,6 +16,7 @@
 //! | `writes` | the acknowledged writes, each with an id |
 //! | `data` | restarts and replication, with lag, full syncs and partial syncs |
 //! | `stop` | SIGTERM |
+//! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
 //! | `random_failures`, `joining`, `scenarios`, `takeovers`, `slot_moves`, `single_node`, `large_clusters` | the tests |
 
@@ -31,5 +32,6 @@ mod single_node;
 mod slot_moves;
 mod stop;
 mod takeovers;
+mod valkey;
 mod world;
 mod writes;

@@ -147,6 +147,9 @@ impl World {
     pub fn send(&mut self, from: MachineId, links: &[LinkId], message: &Message) {
         let mut message = message.clone();
         message.header.is_cairn = !self.network.looks_like_redis;
+        if let Some(valkey) = &self.machines[from].valkey {
+            valkey.rewrite(&mut message);
+        }
         let is_repeated = self.network.duplicates && !matches!(message.body, Body::Heartbeat { .. });
         for link in links.iter().chain(if is_repeated { links } else { &[] }) {
             let end = (from, *link);

@@ -8,6 +8,7 @@ use super::data::{Data, FULL_SYNC_MS, Link};
 use super::network::{End, Network};
 use super::operator::SlotMove;
 use super::stop::Stop;
+use super::valkey::Valkey;
 use super::writes::Writes;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
@@ -73,6 +74,8 @@ pub struct Machine {
     pub writes_paused_until_ms: u64,
     /// True if an operator has forced this replica to become the primary.
     pub may_lose_data: bool,
+    /// Set if this machine acts as Valkey.
+    pub valkey: Option<Valkey>,
 }
 
 pub struct World {
@@ -140,6 +143,7 @@ impl World {
                 moved_slots: BTreeSet::new(),
                 writes_paused_until_ms: 0,
                 may_lose_data: false,
+                valkey: None,
             });
             world.start(id);
         }
@@ -249,6 +253,7 @@ impl World {
             self.machines[id].missed_inputs.push(input);
             return;
         }
+        self.act_as_valkey(id, &input);
         let environment = self.environment(id);
         let _span = tracing::info_span!("machine", id, at_ms = self.now_ms - START_MS).entered();
         if let Some(state) = &mut self.machines[id].state {
