@@ -52,6 +52,8 @@ const UNSAFE_FILES: &[&str] = &[
     "log/simulated_disk.rs",
     "log/storage.rs",
     "log/store_faults.rs",
+    "log/stream_file.rs",
+    "log/stream_file/writer.rs",
     "engine/global_lock.rs",
     "scripting/c_interface.rs",
     "scripting/scoped_host.rs",

@@ -135,6 +135,7 @@ fn defaults_agree_with_redis_server() {
         "log-retention",
         "log-checkpoint-bytes",
         "log-settle-bytes",
+        "repl-backlog-disk-size",
         "locale-collate",
         "cluster-announce-human-nodename",
         "cluster-databases",

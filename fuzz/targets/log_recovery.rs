@@ -1,4 +1,5 @@
-//! Fuzz target: the files of a log with arbitrary content: journal segments, the manifest and the tablespace.
+//! Fuzz target: the files of a log with arbitrary content: journal segments, the manifest, the tablespace and the stored
+//! replication stream.
 //!
 //! For every input:
 //! - Nothing panics, and no allocation is larger than [`ALLOCATION_BYTES_MAX`].
@@ -15,7 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
-use cairn::base::key_slot::SlotId;
+use cairn::base::key_slot::{SLOT_COUNT, SlotId};
 use cairn::log::extents::Extent;
 use cairn::log::journal_recovery::{ExpectedJournal, RecoveredJournal, RecoveryMode, recover_journal};
 use cairn::log::manifest::{self, JournalBounds, SlotLog};
@@ -23,7 +24,10 @@ use cairn::log::record::{self, Record, RecordHeader, RecordKind};
 use cairn::log::segment::{self, SegmentHeader};
 use cairn::log::slot_tailer::SlotTailer;
 use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
+use cairn::log::stream_file::{self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamWriter, WriteOrigin};
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
+use cairn::replication::ids::ReplicationIds;
+use cairn::replication::resume::{self, LoadedLog};
 use libfuzzer_sys::fuzz_target;
 use memmap2::{MmapOptions, MmapRaw};
 
@@ -387,7 +391,48 @@ fn slot_log_records(version: &TablespaceVersion, slot: SlotId) -> (Vec<(u64, Vec
     (read, None)
 }
 
+/// Stores a replication stream with the steps of the input in any order, overwrites some bytes, and resumes it.
+fn resume_stream(input: &mut Input<'_>) {
+    const LANES: usize = 2;
+    let (storage, mut sequences) = (MemoryStorage::default(), vec![0; SLOT_COUNT]);
+    let ids = match input.byte() % 8 {
+        0 => input.bytes(100).to_vec(),
+        _ => ReplicationIds::of_primary(&"a".repeat(40)).encode(),
+    };
+    let header = StreamHeader { blocks: 2, first_offset: input.number(), boot_id: vec![1], ids, ..Default::default() };
+    let file = Arc::new(StreamFile::create(&storage, LANES).unwrap());
+    let mut writer = StreamWriter::start(file.clone(), header, 0, &[], 0).unwrap();
+    for _ in 0..input.byte() % 32 {
+        let (lane, slot) = (usize::from(input.byte()) % LANES, input.slot());
+        match input.byte() % 8 {
+            0 => writer.write(&vec![1; usize::from(input.byte()).pow(2)]).unwrap(),
+            1 => {
+                file.lane(lane).close();
+                writer.open(lane, 0, if input.byte() < 128 { WriteOrigin::Own } else { WriteOrigin::Primary });
+            }
+            2 => writer.commit(u16::from(input.byte())),
+            3 => file.lane(lane).begin_log_write(LogWrite { slot, sequence: input.number(), records: 1 }),
+            4 => sequences[slot.index()] += 1,
+            5 => file.lane(lane).end_log_write(),
+            6 => file.lane(lane).close(),
+            _ => drop(writer.roll_back()),
+        }
+    }
+    for _ in 0..input.byte() % 3 {
+        let at = u64::from(input.byte()) * 8;
+        storage.open(stream_file::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
+    }
+    let Ok(Some(stored)) = StoredStream::read(&storage) else { return };
+    let log = LoadedLog { sequences: &sequences, has_refused_slots: false, boot_id: &[1] };
+    if let Ok(stream) = resume::resume(&stored, log) {
+        assert!(stream.first_offset <= stream.end() && stream.start == stream_file::block_start(stream.start));
+    }
+}
+
 fuzz_target!(|data: &[u8]| {
+    if let [192.., rest @ ..] = data {
+        return resume_stream(&mut Input(rest));
+    }
     let mut input = Input(data);
     let memory = Arc::new(MemoryStorage::default());
     put_manifest(&mut input, &memory);

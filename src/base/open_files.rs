@@ -16,8 +16,8 @@ use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Files that are always open: the standard streams, the listeners, the runtimes of the main thread and the bus, the
-/// link to the primary, `nodes.conf`, and the directory, lock, spare segments and slot logs of the log.
-const PERMANENT_FILES: u64 = 40;
+/// link to the primary, `nodes.conf`, and the directory, lock, spare segments, slot logs and stream files of the log.
+const PERMANENT_FILES: u64 = 42;
 /// Files of the runtime of a worker.
 const RUNTIME_FILES: u64 = 4;
 /// The current and the next segment of a lane. The journal has a lane for each worker, and one more.

@@ -155,6 +155,13 @@ pub fn system_name() -> String {
     format!("{} {} {}", kernel("ostype"), kernel("osrelease"), std::env::consts::ARCH)
 }
 
+/// Returns a text that changes at each start of the operating system. It is empty if the system does not tell it.
+pub fn boot_id() -> Vec<u8> {
+    const BYTES_MAX: usize = 64;
+    let text = fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    text.trim_ascii().iter().copied().take(BYTES_MAX).collect()
+}
+
 pub fn executable_path() -> String {
     std::env::current_exe().map_or_else(|_| String::new(), |path| path.to_string_lossy().into_owned())
 }

@@ -14,9 +14,9 @@ use crate::base::memory;
 use crate::base::number::parse_i64;
 use crate::config::text;
 use crate::engine::persistence_state::{AlreadyRunning, JobKind};
-use crate::engine::replicas::replication_ids::ReplicationIds;
 use crate::engine::session::BlockedOn;
 use crate::execution::context::{CommandResult, Cx};
+use crate::replication::ids::ReplicationIds;
 use crate::resp::{Protocol, ReplyError};
 use crate::store::list::set_plain_threshold;
 
@@ -60,7 +60,7 @@ pub fn debug(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         (b"change-repl-id", []) => {
             tracing::info!("DEBUG CHANGE-REPL-ID: changing the replication ID.");
-            *cx.engine().replication.ids.lock() = ReplicationIds::default();
+            cx.engine().change_replication_ids(|ids| *ids = ReplicationIds::default());
             cx.reply.ok();
             Ok(())
         }

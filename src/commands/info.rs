@@ -506,9 +506,10 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field(&format!("slave{number}"), line);
     }
     text.field("master_failover_state", engine.replication.failover.state_name());
-    text.field("master_replid", &engine.replication.ids.lock().current);
-    let previous = engine.replication.ids.lock().previous.clone();
-    text.field("master_replid2", previous.as_ref().map_or("0".repeat(40), |(id, _)| id.clone()));
+    let ids = engine.replication.ids.lock().clone();
+    let previous = ids.previous();
+    text.field("master_replid", ids.current());
+    text.field("master_replid2", previous.map_or("0".repeat(40), |(id, _)| id.to_owned()));
     text.field("master_repl_offset", engine.feeds.replication_stream.end());
     text.field("second_repl_offset", previous.map_or(-1, |(_, until)| until as i64 + 1));
     let backlog = engine.feeds.replication_stream.backlog_info();

@@ -44,7 +44,7 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if !engine.is_replica() {
             return Err(ReplyError::new("ERR PSYNC FAILOVER can't be sent to a master."));
         }
-        if engine.replication.ids.lock().current.as_bytes() != args[1] {
+        if engine.replication.ids.lock().current().as_bytes() != args[1] {
             return Err(ReplyError::new("ERR PSYNC FAILOVER replid must match my replid."));
         }
         // The server may have started to load a data set after it admitted this command.
@@ -208,6 +208,9 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else if engine.replication.role.status().is_some_and(|status| status.primary == primary) {
         cx.reply.raw(b"+OK Already connected to specified master\r\n");
         return Ok(());
+    } else if !cx.keyspace.pending_effects.is_empty() {
+        // The replication stream does not get the earlier changes of this transaction.
+        engine.require_full_sync();
     }
     tracing::warn!(
         "Replica of {}:{port} from now on (request from {})",

@@ -161,7 +161,8 @@ pub fn render_directives_page() -> String {
          | directive | difference |\n|---|---|\n\
          | `io-threads` | The number of workers, which run commands. 0, the default, means one per CPU core. |\n\
          | `server_cpulist` | Each worker is pinned to one CPU of the list. An invalid list is an error. |\n\
-         | `log-format`, `log-checkpoint-bytes` (alias `log-settle-bytes`), `log-retention` | Only Cairn has them. |\n\
+         | `log-format`, `log-checkpoint-bytes` (alias `log-settle-bytes`), `log-retention`, `repl-backlog-disk-size` | \
+         Only Cairn has them. |\n\
          | `cluster-databases`, `cluster-slot-stats-enabled` | As in Valkey. Redis 7.2 does not have them. |\n\
          | `notify-keyspace-events` | For `A` together with `n`, CONFIG GET shows `An`. Redis shows `A`. |\n\
          | `sentinel` | Cairn has no Sentinel mode. |\n\

@@ -72,6 +72,8 @@ pub mod flag {
     pub const REPLICA: u32 = 1 << 14;
     /// The client is the primary of this server.
     pub const PRIMARY: u32 = 1 << 15;
+    /// The client was the primary of this server before a change of the role. Set under the exclusive global lock.
+    pub const FORMER_PRIMARY: u32 = 1 << 16;
 
     const LETTERS: &[(u32, char)] = &[
         (REPLICA, 'S'),

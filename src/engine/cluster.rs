@@ -162,7 +162,7 @@ pub fn bus_port(config: &Config) -> u16 {
 impl Engine {
     fn cluster_environment(&self, state: &ClusterState) -> Environment {
         // A full sync changes the status before the position. So read the position first.
-        let replication_id = ReplicationId::parse(self.replication.ids.lock().current.as_bytes());
+        let replication_id = ReplicationId::parse(self.replication.ids.lock().current().as_bytes());
         let offset = self.feeds.replication_stream.end();
         let status = self.replication.role.status();
         let replication_age_ms = match status.as_ref().map(|status| status.last_received_ms) {

@@ -10,8 +10,8 @@
 
 use parking_lot::Mutex;
 
-use super::replicas::replication_ids::ReplicationIds;
 use super::state::Engine;
+use crate::replication::ids::ReplicationIds;
 
 /// A command that succeeded on the source of the data set, but failed here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl Engine {
 
     /// Gives the data set a new replication id. Then this server needs a full sync, and so do its replicas.
     pub fn require_full_sync(&self) {
-        *self.replication.ids.lock() = ReplicationIds::default();
+        self.change_replication_ids(|ids| *ids = ReplicationIds::default());
         self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
     }
 }

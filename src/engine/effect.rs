@@ -11,11 +11,14 @@
 //! replication stream may get different commands: a command that changes several slots is split for the log, but not
 //! for the stream.
 
+use std::io;
+use std::sync::Arc;
 use std::task::Waker;
 
 use crate::log::journal::Journal;
 use crate::log::journal_health::{JournalError, JournalState};
 use crate::log::record::{self, EffectArguments, OwnedEffect};
+use crate::log::stream_file::StreamFile;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;
 
@@ -48,6 +51,18 @@ pub trait EffectSink: Send + Sync {
     /// Overwrites the start of a small file in the directory of the log. The new content must survive if the process is
     /// killed. If the write fails, the error is ignored and the log continues. Logs without files do nothing.
     fn write_file(&self, _name: &str, _bytes: &[u8]) {}
+    /// Returns the size of the file system of the log, or `None` if the log has no files.
+    fn disk_bytes(&self) -> Option<u64> {
+        None
+    }
+    /// Returns the files of the replication stream, and creates them at the first call.
+    fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+    /// Returns the files of the replication stream, if they are open.
+    fn stream_file(&self) -> Option<&StreamFile> {
+        None
+    }
 }
 
 /// Estimates the log space for a request, from its size in bytes and its number of arguments. The estimate includes a
@@ -122,6 +137,18 @@ impl EffectSink for Journal {
         if let Err(error) = Journal::write_file(self, name, bytes) {
             tracing::debug!("The file {name} of the log cannot be written: {error}");
         }
+    }
+
+    fn disk_bytes(&self) -> Option<u64> {
+        Journal::disk_bytes(self).ok()
+    }
+
+    fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {
+        Journal::open_stream_file(self)
+    }
+
+    fn stream_file(&self) -> Option<&StreamFile> {
+        Journal::stream_file(self)
     }
 }
 

@@ -16,13 +16,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::effect::EffectSink;
-use super::replicas::replication_ids::ReplicationIds;
 use super::replicas::replication_stream::{ReplicationCursor, ReplicationStream};
 use super::script::library::LibrarySet;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::SlotChange;
+use crate::replication::ids::ReplicationIds;
 use crate::store::keyspace::{ObserverRegistration, SlotObserver};
 use crate::store::{DbIndex, SlotGuard};
 
@@ -45,6 +45,7 @@ impl<'e> FeedChanges<'e> {
     /// Sets the log that receives effects from now on. `None` means that there is no log.
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
         let feeds = &self.engine.feeds;
+        feeds.replication_stream.stop_storing();
         self.engine.keyspace.set_logged(log.is_some());
         *feeds.log.lock() = log;
         feeds.log_generation.fetch_add(1, Ordering::Release);
@@ -52,7 +53,10 @@ impl<'e> FeedChanges<'e> {
 
     /// Turns the replication stream on if it is off. Returns a cursor at its end.
     pub fn start_replication_stream(&self) -> ReplicationCursor {
-        self.engine.feeds.replication_stream.start_with_cursor(self.engine.config.load().repl_backlog_size)
+        let cursor =
+            self.engine.feeds.replication_stream.start_with_cursor(self.engine.config.load().repl_backlog_size);
+        self.engine.store_position();
+        cursor
     }
 
     /// Turns the replication stream off if nobody reads the stream. Returns true if the stream is off now.
@@ -113,7 +117,7 @@ impl Engine {
         self.change_feeds(|feeds| {
             let is_off = is_due() && feeds.stop_replication_stream();
             if is_off {
-                *self.replication.ids.lock() = ReplicationIds::default();
+                self.change_replication_ids(|ids| *ids = ReplicationIds::default());
             }
             is_off
         })
@@ -178,12 +182,13 @@ impl<'a> Propagator<'a> {
         time_ms: u64,
         arguments: &[&[u8]],
     ) {
+        let mut write = self.begin_write();
+        if self.replication_stream.accepts_effects() {
+            write.replicate(database, [arguments]);
+        }
         if let Some(sink) = self.sink {
             let sequence = slot.increment_sequence();
-            let _ = sink.append(self.lane, &SlotChange { slot: id, database, sequence, time_ms, arguments });
-        }
-        if self.replication_stream.accepts_effects() {
-            self.replication_stream.append_command(database, arguments);
+            let _ = write.log(sink, &SlotChange { slot: id, database, sequence, time_ms, arguments });
         }
     }
 
@@ -197,12 +202,13 @@ impl<'a> Propagator<'a> {
         time_ms: u64,
         keys: &[Vec<u8>],
     ) {
+        let mut write = self.begin_write();
+        if self.replication_stream.accepts_effects() && !keys.is_empty() {
+            write.replicate(database, keys.iter().map(|key| [&b"DEL"[..], key]));
+        }
         if let Some(sink) = self.sink {
             let (sequence, arguments) = (slot.increment_sequence(), &[&b"FLUSHDB"[..]]);
-            let _ = sink.append(self.lane, &SlotChange { slot: id, database, sequence, time_ms, arguments });
-        }
-        if self.replication_stream.accepts_effects() {
-            keys.iter().for_each(|key| self.replication_stream.append_command(database, &[b"DEL", key]));
+            let _ = write.log(sink, &SlotChange { slot: id, database, sequence, time_ms, arguments });
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod effect;
 pub mod eviction;
 pub mod expiry;
 pub mod failover;
+pub mod feed_write;
 pub mod feeds;
 pub mod global_lock;
 pub mod lock_timeout;

@@ -19,12 +19,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::blocking::UnblockReason;
-use super::clients::ClientHandle;
+use super::clients::{ClientHandle, flag};
 use super::persistence_state::restriction;
-use super::replicas::replication_ids::ReplicationIds;
 use super::state::Engine;
 use crate::base::clock;
 use crate::cluster::position::ShardData;
+use crate::replication::ids::ReplicationIds;
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -241,17 +241,20 @@ impl Engine {
     /// error. The caller must hold the global lock exclusively.
     pub fn become_replica_of(&self, primary: PrimaryAddress) {
         let was_replica = self.is_replica();
+        // The link thread reads the position as soon as it has a target. So the position must be final before.
+        if !was_replica {
+            self.record_last_stream_position();
+            // The stream is kept. If the new primary knows the replication id, this server can continue with a partial
+            // sync.
+            let stream = &self.feeds.replication_stream;
+            stream.begin_relay(stream.end(), self.config.load().repl_backlog_size);
+            self.change_replication_ids(|ids| ids.undo_unused_branch(stream.end()));
+        }
         self.set_link_target(Some(primary.clone()));
         self.set_replicaof(Some((primary.host, primary.port)));
         if was_replica {
             return;
         }
-        self.record_last_stream_position();
-        // The stream is kept. If the new primary knows the replication id, this server can continue with a partial
-        // sync.
-        self.feeds
-            .replication_stream
-            .begin_relay(self.feeds.replication_stream.end(), self.config.load().repl_backlog_size);
         for client in self.clients.all() {
             let blocked_client = client.blocked_on_keys.lock().clone();
             if let Some(blocked_client) = blocked_client {
@@ -268,7 +271,7 @@ impl Engine {
     pub fn become_primary(&self) {
         self.set_link_target(None);
         self.set_replicaof(None);
-        self.replication.ids.lock().replace_id(ReplicationIds::default().current, self.feeds.replication_stream.end());
+        self.change_replication_ids(|ids| ids.branch(self.feeds.replication_stream.end()));
         self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
         // The replicas reconnect and get the new id.
@@ -288,6 +291,7 @@ impl Engine {
     fn set_link_target(&self, primary: Option<PrimaryAddress>) {
         let mut state = self.replication.role.state.lock();
         if let Some(link) = state.link.take() {
+            link.set_flag(flag::FORMER_PRIMARY, true);
             link.kill();
         }
         let is_replica = primary.is_some();
@@ -316,7 +320,7 @@ impl Engine {
         state.data = ShardData::Missing;
         drop(state);
         drop(exclusive_guard);
-        *self.replication.ids.lock() = ReplicationIds::default();
+        self.change_replication_ids(|ids| *ids = ReplicationIds::default());
         self.disconnect_replicas();
         true
     }
@@ -328,30 +332,35 @@ impl Engine {
         if !self.replication.role.is_current(generation) {
             return false;
         }
-        *self.replication.ids.lock() = ReplicationIds { current: id.to_owned(), previous: None };
+        self.feeds.replication_stream.stop_storing();
+        self.change_replication_ids(|ids| *ids = ReplicationIds::of_primary(id));
         if offset != self.feeds.replication_stream.end() {
             self.disconnect_replicas();
         }
         self.feeds.replication_stream.begin_relay(offset, self.config.load().repl_backlog_size);
+        self.store_position();
         drop(exclusive_guard);
         self.replication.stream_positions.clear();
         true
     }
 
-    /// Continues the stream after a partial sync. `id` is the new replication id, if the primary sent one.
-    pub fn continue_relay(&self, id: Option<&str>) {
+    /// Continues the stream after a partial sync. `id` is the new replication id, if the primary sent one. Returns false
+    /// if there was a newer REPLICAOF.
+    pub fn continue_relay(&self, generation: u64, id: Option<&str>) -> bool {
+        let end = self.feeds.replication_stream.end();
+        // A promotion changes the generation first, and then waits for the ids.
+        let is_new_id = self.change_replication_ids(|ids| {
+            let new_id = id.filter(|id| *id != ids.current());
+            self.replication.role.is_current(generation).then(|| new_id.inspect(|id| ids.follow(id, end)).is_some())
+        });
+        let Some(is_new_id) = is_new_id else { return false };
         // The stream positions are only used to find lost writes. A partial sync proves that none were lost.
         self.replication.stream_positions.clear();
-        let mut ids = self.replication.ids.lock();
-        if let Some(id) = id.filter(|id| *id != ids.current) {
-            tracing::info!(
-                "The primary has the new replication id {id} from offset {}",
-                self.feeds.replication_stream.end()
-            );
-            ids.replace_id(id.to_owned(), self.feeds.replication_stream.end());
-            drop(ids);
+        if let Some(id) = id.filter(|_| is_new_id) {
+            tracing::info!("The primary has the new replication id {id} from offset {end}");
             self.disconnect_replicas();
         }
+        true
     }
 
     /// Stores the connection on which the primary sends its stream. Returns false if there was a newer REPLICAOF.
@@ -387,7 +396,7 @@ mod tests {
     use super::*;
     use crate::base::hash::KeyHasher;
     use crate::config::{Config, LiveConfig};
-    use crate::engine::replicas::replication_ids::ResumePoint;
+    use crate::replication::ids::ResumePoint;
 
     fn engine() -> Engine {
         Engine::new(LiveConfig::new(Config::default(), None), 1, 1, KeyHasher::from_entropy())
@@ -400,28 +409,28 @@ mod tests {
     #[test]
     fn a_new_role_changes_the_replication_id() {
         let engine = engine();
-        let first_id = engine.replication.ids.lock().current.clone();
+        let first_id = engine.replication.ids.lock().current().to_owned();
         engine.become_replica_of(primary("one"));
         let target = engine.replication.role.link_target();
         assert_eq!(target.primary, Some(primary("one")));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA | restriction::PRIMARY_DOWN);
         assert_eq!(engine.config.load().replicaof, Some(("one".into(), 7000)));
         assert!(
-            !engine.feeds.replication_stream.accepts_effects() && engine.replication.ids.lock().current == first_id
+            !engine.feeds.replication_stream.accepts_effects() && engine.replication.ids.lock().current() == first_id
         );
 
         assert!(engine.begin_sync_load(target.generation, 1) && engine.persistence.is_loading());
-        assert_ne!(engine.replication.ids.lock().current, first_id);
+        assert_ne!(engine.replication.ids.lock().current(), first_id);
         engine.persistence.end_loading();
         assert!(engine.begin_relay(target.generation, "abc", 100));
         let link = Arc::new(ClientHandle::placeholder());
         assert!(engine.attach_link(target.generation, &link));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA);
-        engine.feeds.replication_stream.relay(b"1234567890");
+        engine.feeds.replication_stream.relay(b"1234567890", 0);
         engine.detach_link(&link);
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA | restriction::PRIMARY_DOWN);
-        engine.continue_relay(Some("def"));
-        engine.feeds.replication_stream.relay(b"12345");
+        assert!(engine.continue_relay(target.generation, Some("def")));
+        engine.feeds.replication_stream.relay(b"12345", 0);
 
         engine.become_primary();
         assert_eq!((engine.persistence.restrictions(), engine.config.load().replicaof.clone()), (0, None));
@@ -431,8 +440,9 @@ mod tests {
             let available = engine.feeds.replication_stream.backlog_info().map(|extent| extent.start..=extent.end);
             ids.resume_offset(ResumePoint { replication_id: id.as_bytes(), offset: Some(offset) }, available)
         };
-        assert_eq!((resume("def", 112), resume("def", 116), resume("abc", 110)), (Some(112), None, None));
-        assert_eq!(resume(&ids.current, 115), Some(115));
+        assert_eq!((resume("def", 112), resume("def", 116), resume("abc", 110)), (Some(112), None, Some(110)));
+        assert_eq!(resume("abc", 111), None);
+        assert_eq!(resume(ids.current(), 115), Some(115));
     }
 
     #[test]
@@ -444,8 +454,9 @@ mod tests {
         let link = Arc::new(ClientHandle::placeholder());
         assert!(!engine.begin_sync_load(old_generation, 1) && !engine.persistence.is_loading());
         assert!(!engine.begin_relay(old_generation, "abc", 100) && !engine.attach_link(old_generation, &link));
+        assert!(!engine.continue_relay(old_generation, Some("abc")));
         engine.replication.role.set_link_state(old_generation, LinkState::Sync);
         assert_eq!(engine.replication.role.status().map(|status| status.link_state), Some(LinkState::Connect));
-        assert_ne!(engine.replication.ids.lock().current, "abc");
+        assert_ne!(engine.replication.ids.lock().current(), "abc");
     }
 }

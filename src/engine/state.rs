@@ -20,7 +20,6 @@ use super::pubsub::PubSub;
 use super::registration_cleanup::RegistrationCleanup;
 use super::replica_role::ReplicaRole;
 use super::replicas::Replicas;
-use super::replicas::replication_ids::ReplicationIds;
 use super::replicas::stream_positions::StreamPositions;
 use super::script::{BusyScripts, Libraries, ScriptEngine, Scripts, SerialLock};
 use super::shutdown::Shutdown;
@@ -34,6 +33,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::lock_order::{LockRank, OrderedMutex};
 use crate::base::memory;
 use crate::config::{Config, LiveConfig};
+use crate::replication::ids::ReplicationIds;
 use crate::store::Keyspace;
 
 /// A function that applies a change of the configuration before the change becomes visible. For example, it opens new
@@ -90,7 +90,7 @@ pub struct Replication {
     /// The primary of this server, if it is a replica.
     pub role: ReplicaRole,
     pub last_link_fault: LastLinkFault,
-    /// The replication ids of this data set.
+    /// The replication ids of this data set. Change them with [`Engine::change_replication_ids`].
     pub ids: Mutex<ReplicationIds>,
     pub stream_positions: StreamPositions,
     /// The command FAILOVER.

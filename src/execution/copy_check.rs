@@ -4,6 +4,7 @@
 //! that reports an error to a client also calls [`note_failure`], even inside a transaction or script. After the request,
 //! the replica or the import takes the failures from the session and decides whether to continue.
 
+use super::context::Cx;
 use super::keys::KeyPositions;
 use super::registry::Command;
 use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
@@ -64,6 +65,15 @@ pub fn note_failure(
     session.failures.push(CommandFailure { text, cause, may_have_changed: has_changed || session.in_script });
 }
 
+/// Called before the log gets the effects of a transaction or script. If one of its commands has failed, the log must
+/// not count as a copy of the stream until the failure is handled.
+#[inline]
+pub fn before_propagation(cx: &Cx<'_>) {
+    if !cx.session.failures.is_empty() {
+        cx.keyspace.pending_effects.set_position_in_doubt(true);
+    }
+}
+
 /// Returns true if a failed call of this command may have run other commands.
 pub fn runs_other_commands(command: &Command) -> bool {
     command.has(RUNS_QUEUE | RUNS_SCRIPT)
@@ -107,6 +117,8 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     let Some(CommandFailure { text, .. }) = temporary.or(failures.first()) else { return };
     if temporary.is_none() {
         engine.statistics.totals.unexpected_error_replies.add(failures.len() as u64);
+        // Whatever happens next, a restart must lead to an equal copy.
+        engine.feeds.replication_stream.forget_position("a command of the primary has failed");
     }
     let fault = match config.propagation_error_behavior {
         _ if temporary.is_some() => {

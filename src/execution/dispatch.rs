@@ -21,6 +21,7 @@ use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
 use super::redirect;
 use super::registry::Command;
+use super::relay;
 use super::request::{Request, RequestBatch};
 use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
@@ -40,8 +41,6 @@ use crate::store::blocked_clients::ReadyKey;
 pub const BATCH_REQUESTS_MAX: usize = 32;
 /// If the replies of a batch are longer than this, they are sent before the next request runs.
 const OUTPUT_BYTES_PER_RUN: usize = 256 << 10;
-/// Size to which the buffer for commands of the primary shrinks after use.
-const RELAY_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// A client that has used its worker for longer than this must let the other clients run.
 pub const CLIENT_TIME_SLICE_NS: u64 = 500_000;
 
@@ -259,25 +258,8 @@ impl<'e> BatchRunner<'e> {
     #[inline]
     fn relay_from_primary(self, session: &mut Session, bytes: &[u8]) {
         if session.relay_buffer.is_some() {
-            self.relay_to_sub_replicas(session, bytes);
+            relay::after_request(self.worker, session, bytes);
         }
-    }
-
-    #[cold]
-    fn relay_to_sub_replicas(self, session: &mut Session, bytes: &[u8]) {
-        if !session.failures.is_empty() {
-            copy_check::handle_failures_on_replica(self.worker, session);
-        }
-        let stream_db = session.stream_db();
-        let Some(relay) = &mut session.relay_buffer else { return };
-        relay.extend_from_slice(bytes);
-        if session.transaction.is_some() || session.close_mode != CloseMode::KeepOpen || relay.is_empty() {
-            return;
-        }
-        self.engine.feeds.replication_stream.relay(relay);
-        self.engine.replication.role.selected_db.store(stream_db, Ordering::Relaxed);
-        relay.clear();
-        relay.shrink_to(RELAY_BUFFER_BYTES_MAX);
     }
 
     /// Looks up the commands of the batch and prefetches their keys.
@@ -508,6 +490,12 @@ impl<'e> BatchRunner<'e> {
             if locked {
                 self.check_slots(&mut cx, args)?;
             }
+            if cx.session.relay_buffer.is_some() {
+                if relay::is_outdated(cx.session) {
+                    return Err(NotRun::Delayed(SLOTS_BUSY));
+                }
+                relay::before_request(self.worker, cx.session, command);
+            }
             let before = cx.reply.len();
             let failed = if locked { run_handler(&mut cx, args) } else { reply_busy(&mut cx) };
             if cx.keyspace.notifications.has_ready_keys() {
@@ -551,6 +539,7 @@ fn set_replica_expiry(cx: &mut Cx<'_>) {
     } else if cx.config().replica_read_only || !is_write(cx.session, cx.command) {
         cx.keyspace.keeps_expired = true;
     } else {
+        cx.engine().feeds.replication_stream.forget_position("a client writes to this replica");
         cx.keyspace.local_expiries = Some(&cx.worker.engine.replication.role.local_expiries);
     }
 }

@@ -25,6 +25,7 @@ pub mod prefetch;
 pub mod rebuild_commands;
 pub mod redirect;
 pub mod registry;
+mod relay;
 pub mod replay;
 mod request;
 pub mod required_slots;

@@ -31,6 +31,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
     }
+    copy_check::before_propagation(cx);
     cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
 }
 

@@ -40,8 +40,8 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -57,6 +57,7 @@ use super::preallocator::{self, PreallocatorSignal};
 use super::record::{self, EFFECT_BYTES_MAX};
 use super::segment::{PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, Segment};
 use super::storage::Storage;
+use super::stream_file::StreamFile;
 use super::transaction::{SlotChange, TransactionBuffer};
 use crate::base::lock_order::{LockRank, OrderedMutex};
 use crate::base::open_files;
@@ -143,6 +144,8 @@ pub struct Journal {
     rotation_lock: OrderedMutex<()>,
     /// True before the first call of [`Journal::start`].
     awaits_start: AtomicBool,
+    /// The files of the replication stream, after their first use.
+    stream_file: OnceLock<Arc<StreamFile>>,
 }
 
 impl Journal {
@@ -184,6 +187,7 @@ impl Journal {
             core,
             rotation_lock: OrderedMutex::new(LockRank::JournalRotation, ()),
             awaits_start: AtomicBool::new(true),
+            stream_file: OnceLock::new(),
         };
         if !delay_start {
             journal.start()?;
@@ -478,6 +482,25 @@ impl Journal {
     pub fn write_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         let storage = &self.core.storage;
         storage.open(name).or_else(|_| storage.create(name))?.write_at(bytes, 0)
+    }
+
+    /// Returns the size of the file system in bytes.
+    pub fn disk_bytes(&self) -> io::Result<u64> {
+        self.core.storage.total_bytes()
+    }
+
+    #[inline]
+    pub fn stream_file(&self) -> Option<&StreamFile> {
+        self.stream_file.get().map(Arc::as_ref)
+    }
+
+    /// Returns the files of the replication stream. The first call creates them. One thread at a time may call this.
+    pub fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {
+        if let Some(file) = self.stream_file.get() {
+            return Ok(file.clone());
+        }
+        let file = Arc::new(StreamFile::create(&*self.core.storage, self.core.lanes.len())?);
+        Ok(self.stream_file.get_or_init(|| file).clone())
     }
 
     /// Makes everything durable and stops the threads. The caller must not append any more.

@@ -39,6 +39,7 @@ pub mod slot_log_reader;
 pub mod slot_tailer;
 pub mod storage;
 mod store_faults;
+pub mod stream_file;
 pub mod tablespace;
 #[cfg(test)]
 mod test_commands;

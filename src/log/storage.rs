@@ -15,6 +15,7 @@ use std::any::Any;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 /// Size and free space of a file system that reports no size, such as ramfs and many FUSE file systems.
 pub const UNLIMITED_BYTES: u64 = 1 << 60;
@@ -152,6 +153,18 @@ impl Mapping {
         assert!(range.start <= range.end && range.end <= self.len, "{range:?} of {}", self.len);
         // SAFETY: the check above keeps the range within the mapping. The caller guarantees that nobody else uses it.
         unsafe { std::slice::from_raw_parts_mut(self.address.add(range.start), range.end - range.start) }
+    }
+
+    /// Returns `count` words of the mapping that begin at byte `at`. Any thread may load and store them.
+    ///
+    /// # Safety
+    /// `write_at` must have given disk space to the words. While the result lives, all access to them must be atomic.
+    #[inline]
+    pub unsafe fn words(&self, at: usize, count: usize) -> &[AtomicU64] {
+        let first = self.address.wrapping_add(at).cast::<AtomicU64>();
+        assert!(at <= self.len && count <= (self.len - at) / size_of::<u64>() && first.is_aligned());
+        // SAFETY: the check above keeps the words aligned and within the mapping. The caller guarantees atomic access.
+        unsafe { std::slice::from_raw_parts(first, count) }
     }
 
     /// Loads the pages of `range` into memory. Returns an error if the disk cannot read them. A direct access to such a

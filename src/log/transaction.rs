@@ -1,6 +1,7 @@
 //! Changes for the journal: a change of one slot, or all changes of a transaction.
 
 use super::record::{self, EncodedEffect, Record, RecordHeader, RecordKind};
+use super::stream_file::LogWrite;
 use crate::base::key_slot::SlotId;
 
 /// One effect on one slot.
@@ -54,6 +55,12 @@ impl TransactionBuffer {
 
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
+    }
+
+    /// Describes the append of this transaction, which must not be empty.
+    pub fn log_write(&self) -> LogWrite {
+        let RecordHeader { slot, sequence, .. } = self.parts[0].0;
+        LogWrite { slot: slot.expect("each change has a slot"), sequence, records: self.parts.len() as u64 }
     }
 
     /// Sets the time of all parts.

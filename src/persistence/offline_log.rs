@@ -26,6 +26,8 @@ use crate::log::record::Record;
 use crate::log::segment;
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
+use crate::log::storage::Storage;
+use crate::log::stream_file::StreamFile;
 use crate::log::tablespace::TablespaceVersion;
 
 pub struct OfflineLog {
@@ -198,6 +200,9 @@ impl OfflineLog {
     /// with [`RecoveryMode::Repair`], and its journal must be readable.
     pub fn drop_slots(&self, slots: impl Iterator<Item = SlotId>) -> Result<(), ManifestError> {
         let Some(manifest) = manifest::read(&self.disk)? else { return Ok(()) };
+        // Without these slots, the data set has no position in the replication stream.
+        StreamFile::remove(&self.disk)?;
+        self.disk.sync_directory()?;
         let mut logs: BTreeMap<SlotId, Arc<SlotLog>> = manifest.slots.into_iter().collect();
         for slot in slots {
             // The journal still has records of the slot. Set `last_sequence` high enough that recovery ignores them

@@ -219,6 +219,7 @@ impl PersistenceService {
             );
             import::check_old_aof_files(&self.directory, config)?;
             self.engine.replication.stream_positions.load(&*locked.storage, clock::unix_ms());
+            self.engine.resume_replication(&*locked.storage);
         }
         *self.log.lock() = Some(log);
         Ok(())
@@ -287,8 +288,12 @@ impl PersistenceService {
         let log = self.log.lock().take();
         // Only report the error. A failed log has acknowledged no changes since its failure, so exiting loses nothing
         // more.
-        if let Some(Err(error)) = log.map(|log| log.close()) {
-            tracing::error!("The log has failed: {error}. The next start loads the changes that are on the disk.");
+        match log.map(|log| log.close()) {
+            Some(Ok(())) => self.engine.feeds.replication_stream.sync_position(),
+            Some(Err(error)) => {
+                tracing::error!("The log has failed: {error}. The next start loads the changes that are on the disk.");
+            }
+            None => {}
         }
         Ok(())
     }
@@ -336,6 +341,9 @@ impl PersistenceService {
         let log = self.log.lock().clone();
         if let Some(log) = &log {
             log.journal.set_fsync_policy(fsync_policy(&config));
+            if log.journal.state() == JournalState::Full {
+                self.engine.feeds.replication_stream.forget_position("the log needs its disk space");
+            }
             let is_idle = self.is_idle(log);
             self.update_log_status(Some(log));
             let tuning = CheckpointTuning::of(&self.state.lock().log_status, &config, is_idle);

@@ -14,6 +14,7 @@
 
 use std::collections::VecDeque;
 
+use super::ids::is_replication_id;
 use crate::resp::write_command;
 
 /// Length of the mark that ends an RDB file.
@@ -216,10 +217,6 @@ fn parse_psync_reply(line: &[u8], shared_offset: Option<u64>) -> Result<Handshak
         }
         _ => Err(format!("Unexpected reply to PSYNC from primary: {text}")),
     }
-}
-
-fn is_replication_id(id: &str) -> bool {
-    id.len() == 40 && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 /// An RDB file that the replica is receiving.

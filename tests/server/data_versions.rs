@@ -1,5 +1,5 @@
 //! Tests with data directories of all format versions. The tool `cairn` finds no fault in them, and the server loads
-//! them. The directories in `tests/fixtures` were made with `tests/fixtures/make`.
+//! them. The directories in `tests/fixtures` were made with the scripts beside them.
 
 use std::fs;
 use std::path::Path;
@@ -8,12 +8,12 @@ use cairn::tool::ToolStatus;
 use cairn::tool::check::{CheckMode, check};
 use cairn::tool::progress::ProgressBar;
 
-use crate::support::check as check_replies;
+use crate::support::{check as check_replies, encode_command};
 use crate::tool::{Directory, cairn};
 
 /// Copies the fixture, because the server changes it.
-fn copy(version: &str, directory: &Directory) {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(version).join("cairn-log");
+fn copy(fixture: &str, directory: &Directory) {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(fixture);
     let into = directory.path("data/cairn-log");
     fs::create_dir_all(&into).unwrap();
     for entry in fs::read_dir(&from).unwrap_or_else(|error| panic!("{}: {error}", from.display())) {
@@ -58,10 +58,25 @@ fn version_2_is_read() {
     assert_read("data-v2", &format!("{VERSION_1}\nFCALL answer 0 => :42"));
 }
 
+/// The files were synced at a stop, so they count on any machine.
+#[test]
+fn version_1_of_the_stored_stream_is_read() {
+    let directory = Directory::new();
+    ["data-v2/cairn-log", "stream-v1"].into_iter().for_each(|fixture| copy(fixture, &directory));
+    let server = directory.serve("data", &[]);
+    let mut client = server.client();
+    check_replies(&mut client, VERSION_1);
+    assert_eq!(client.info("replication", "master_repl_offset"), "70063");
+    client.send_line("PSYNC 0f296db7221b011050c4769c0383c8272257b784 1");
+    assert_eq!(client.read_raw(11), b"+CONTINUE\r\n");
+    let message = encode_command(&["PUBLISH", "channel", &"x".repeat(70_000)]);
+    assert!(client.read_raw(70_063) == [encode_command(&["SELECT", "0"]), message].concat());
+}
+
 fn assert_read(version: &str, conversation: &str) {
     cairn::commands::install();
     let directory = Directory::new();
-    copy(version, &directory);
+    copy(&format!("{version}/cairn-log"), &directory);
     let report =
         check(&directory.path("data/cairn-log"), CheckMode::ReadOnly, &mut ProgressBar::new("Checking", 0)).unwrap();
     assert_eq!(report.status(), ToolStatus::Intact, "{:?}", report.problems);

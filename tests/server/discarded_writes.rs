@@ -123,6 +123,8 @@ fn nothing_is_reported_if_the_new_primary_has_everything() {
     for directory in &directories {
         let server = Server::start_on(directory, OPTIONS);
         let mut client = server.client();
+        // Otherwise the server would need no full sync.
+        check(&mut client, "DEBUG CHANGE-REPL-ID");
         follow(&mut client, &new);
         wait_for_link(&mut client);
         assert_eq!(client.run("GET received"), Reply::bulk("1"));

@@ -5,6 +5,7 @@
 
 mod copies;
 mod copy_failures;
+mod restarts;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

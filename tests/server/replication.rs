@@ -266,7 +266,14 @@ fn wait_role_info_and_min_replicas() {
 /// too small for a partial sync, so the replica needs a full sync.
 #[test]
 fn a_slow_replica_is_disconnected() {
-    let options = ["--client-output-buffer-limit", "replica 2mb 0 0", "--repl-backlog-size", "16kb"];
+    let options = [
+        "--client-output-buffer-limit",
+        "replica 2mb 0 0",
+        "--repl-backlog-size",
+        "16kb",
+        "--repl-backlog-disk-size",
+        "0",
+    ];
     let server = Server::start_with(&[OPTIONS, &options].concat());
     let mut client = server.client();
     let replica = start_redis_replica(&server);

@@ -58,12 +58,14 @@ fn has_keys(cx: &mut Cx<'_>) -> bool {
 /// Removes the keys and the function libraries of this replica, and stops the replication. The command must have locked
 /// all slots.
 fn become_empty_primary(cx: &mut Cx<'_>) -> CommandResult {
+    // The replication stream does not get the removal, so the old position must not count any more.
+    cx.engine().require_full_sync();
     discard_data_set(cx)?;
     let removed = cx.engine().scripting.libraries.update(|set| {
         *set = LibrarySet::default();
         Ok(())
     });
-    // The keys are gone, so the replication must not continue at its offset, even after an error.
+    // The keys are gone, so the replication must end, even after an error.
     cx.engine().become_primary();
     removed.map_err(|error| ReplyError::Bytes(error.into_bytes()))
 }

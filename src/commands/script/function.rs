@@ -26,7 +26,12 @@ fn change_libraries<R>(
     args: &[&[u8]],
     work: impl FnOnce(&Libraries) -> Result<R, String>,
 ) -> Result<R, ReplyError> {
-    let result = work(&cx.engine().scripting.libraries).map_err(to_reply_error)?;
+    // The file of the libraries changes before the replication stream does.
+    let was_in_doubt = cx.keyspace.pending_effects.set_position_in_doubt(true);
+    let result = work(&cx.engine().scripting.libraries).map_err(|error| {
+        cx.keyspace.pending_effects.set_position_in_doubt(was_in_doubt);
+        to_reply_error(error)
+    })?;
     script_engine(cx)?.after_removal(CodeKind::Library);
     cx.worker.stats.dirty.add(1);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);

@@ -73,6 +73,11 @@ impl<'a> PendingEffects<'a> {
         }
     }
 
+    /// See [`Propagator::set_position_in_doubt`].
+    pub fn set_position_in_doubt(&self, is_in_doubt: bool) -> bool {
+        self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt))
+    }
+
     // ---- log space ----------------------------------------------------------------------------------------------
 
     /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change
@@ -150,13 +155,14 @@ impl CommandKeyspace<'_> {
             self.add_effect(id, database, arguments);
             return self.propagate();
         }
-        if let Some(sink) = propagator.sink {
-            sink.append(propagator.lane, &self.number_change(id, database, arguments))?;
-        }
+        let mut write = propagator.begin_write();
         if self.pending_effects.are_replicated() {
-            propagator.replication_stream.append_command(database, arguments);
+            write.replicate(database, [arguments]);
         }
-        Ok(())
+        match propagator.sink {
+            Some(sink) => write.log(sink, &self.number_change(id, database, arguments)),
+            None => Ok(()),
+        }
     }
 
     /// Propagates all pending effects as one transaction.
@@ -166,19 +172,16 @@ impl CommandKeyspace<'_> {
             return Ok(());
         };
         let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
+        let mut write = propagator.begin_write();
+        write.replicate_transaction(commands);
+        commands.clear();
         let mut result = Ok(());
         if let Some(sink) = propagator.sink.filter(|_| !effects.is_empty()) {
             // Take the timestamp while all slots of the transaction are locked. Then it is at least as late as all
             // earlier changes of these slots. So a point-in-time restore includes the whole transaction or none of it.
             effects.set_time(clock::unix_ms().max(self.wall_ms));
-            result = sink.append_transaction(propagator.lane, effects);
+            result = write.log_transaction(sink, effects);
             effects.clear();
-        }
-        if !commands.is_empty() {
-            if result.is_ok() {
-                propagator.replication_stream.append(commands);
-            }
-            commands.clear();
         }
         result
     }

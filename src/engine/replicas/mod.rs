@@ -3,8 +3,8 @@
 
 pub mod full_sync;
 mod replica_list;
-pub mod replication_ids;
 pub mod replication_stream;
+mod stored_position;
 pub mod stream_positions;
 
 pub use replica_list::{Replica, ReplicaOptions, ReplicaState, Replicas};

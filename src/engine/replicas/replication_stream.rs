@@ -15,6 +15,10 @@
 //!
 //! The bytes are in blocks, which all readers share. A block is freed when it is before the backlog and before all
 //! cursors. One mutex guards the stream. It is held only to copy a limited number of bytes.
+//!
+//! With a log, the stream is also stored on the disk (`stored.rs`). A cursor before `start` reads from there.
+
+mod stored;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,6 +29,7 @@ use parking_lot::Mutex;
 
 use crate::base::number::DecimalText;
 use crate::engine::clients::ClientHandle;
+use crate::log::stream_file::{BlockRing, StreamWriter};
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -78,6 +83,12 @@ pub struct ReplicationStream {
     is_enabled: AtomicBool,
     /// Copy of `BacklogState::end`. Can be read without the mutex.
     end: AtomicU64,
+    /// True if `BacklogState::writer` is set.
+    is_stored: AtomicBool,
+    /// True if `BacklogState::staged_lane` is set.
+    has_staged: AtomicBool,
+    /// True if a cursor waits until a write is in the log.
+    is_cursor_held_back: AtomicBool,
     state: Mutex<BacklogState>,
 }
 
@@ -97,6 +108,10 @@ struct BacklogState {
     last_cursor_id: u64,
     /// An empty buffer, kept to reuse its memory.
     scratch: Vec<u8>,
+    /// Stores the stream. Its commits end at `end` whenever the mutex is free.
+    writer: Option<StreamWriter>,
+    /// The lane that runs a request of the primary, if the writer has this request already.
+    staged_lane: Option<usize>,
 }
 
 /// Position of a cursor.
@@ -109,7 +124,12 @@ struct CursorState {
 }
 
 impl BacklogState {
-    fn write(&mut self, mut bytes: &[u8]) {
+    fn write(&mut self, bytes: &[u8]) {
+        self.write_to_memory(bytes);
+        self.with_writer(|writer| writer.write(bytes));
+    }
+
+    fn write_to_memory(&mut self, mut bytes: &[u8]) {
         self.end += bytes.len() as u64;
         while !bytes.is_empty() {
             match self.blocks.back_mut().filter(|block| block.len() < BLOCK_BYTES) {
@@ -134,6 +154,10 @@ impl BacklogState {
 
     /// Drops all bytes and continues at an offset. Cursors with another offset become invalid.
     fn restart_at(&mut self, offset: u64) {
+        if let Some(writer) = self.writer.take() {
+            // The position is invalid even after an error.
+            let _ = writer.file().clear();
+        }
         self.blocks.clear();
         (self.start, self.end, self.controls) = (offset, offset, offset..offset);
         self.cursors.retain(|place| place.offset == offset);
@@ -143,12 +167,19 @@ impl BacklogState {
         if self.controls.end == self.end { self.controls.start } else { self.end }
     }
 
+    /// Returns the start of the backlog in memory.
     fn backlog_start(&self) -> u64 {
         self.start.max(self.end.saturating_sub(self.backlog_bytes))
     }
 
-    /// Wakes the clients that wait for new bytes, and frees old blocks.
-    fn finish_append(&mut self) {
+    /// Returns the start of the backlog, including its part on the disk.
+    fn first_offset(&self) -> u64 {
+        let on_disk = self.writer.as_ref().map(StreamWriter::ring_offsets).filter(|offsets| !offsets.is_empty());
+        on_disk.map_or(u64::MAX, |offsets| offsets.start).min(self.backlog_start())
+    }
+
+    /// Wakes the clients that wait for new bytes.
+    fn wake_cursors(&mut self) {
         for place in &mut self.cursors {
             if let Some(client) = &place.client
                 && std::mem::take(&mut place.wake_on_append)
@@ -156,12 +187,16 @@ impl BacklogState {
                 client.wake();
             }
         }
-        self.free_old_blocks();
     }
 
-    /// Frees the blocks that neither the backlog nor a cursor needs.
+    /// Frees the blocks that neither the backlog nor a cursor needs. Keeps the bytes that the ring does not have yet.
     fn free_old_blocks(&mut self) {
-        let needed = self.cursors.iter().map(|place| place.offset).fold(self.backlog_start(), u64::min);
+        if self.start + BLOCK_BYTES as u64 > self.backlog_start() {
+            return;
+        }
+        let in_memory = self.cursors.iter().map(|place| place.offset).filter(|offset| *offset >= self.start);
+        let ring_end = self.writer.as_ref().map(|writer| writer.ring_offsets().end);
+        let needed = in_memory.chain(ring_end).fold(self.backlog_start(), u64::min);
         while self.blocks.len() > 1 && self.start + BLOCK_BYTES as u64 <= needed {
             self.blocks.pop_front();
             self.start += BLOCK_BYTES as u64;
@@ -188,6 +223,7 @@ impl ReplicationStream {
     fn set_source(&self, state: &mut BacklogState, source: ReplicationSource) {
         state.source = source;
         state.selected_db = None;
+        self.update_is_stored(state);
         if source != ReplicationSource::Off && state.blocks.is_empty() {
             // Allocate the first block now. Otherwise the first write would allocate it after its `maxmemory` check,
             // and could exceed the limit.
@@ -213,7 +249,7 @@ impl ReplicationStream {
         let state = self.state.lock();
         let bytes = (state.blocks.len() * BLOCK_BYTES) as u64;
         (state.source != ReplicationSource::Off).then(|| BacklogInfo {
-            start: state.backlog_start(),
+            start: state.first_offset(),
             end: state.end,
             bytes,
         })
@@ -276,6 +312,7 @@ impl ReplicationStream {
 
     /// Switches the source back to the effects of this server. The caller holds the global lock exclusively.
     pub fn end_relay(&self) {
+        self.unstage();
         self.set_source(&mut self.state.lock(), ReplicationSource::Effects);
     }
 
@@ -283,7 +320,8 @@ impl ReplicationStream {
     /// off or does not contain this offset.
     pub fn cursor(self: &Arc<ReplicationStream>, offset: u64, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
         let mut state = self.state.lock();
-        let kept = state.source != ReplicationSource::Off && (state.start..=state.end).contains(&offset);
+        let first = state.start.min(state.first_offset());
+        let kept = state.source != ReplicationSource::Off && (first..=state.end).contains(&offset);
         kept.then(|| self.add_cursor(&mut state, offset, Some(client.clone())))
     }
 
@@ -304,27 +342,36 @@ impl ReplicationStream {
     fn append_with(&self, write: impl FnOnce(&mut BacklogState)) {
         let mut state = self.state.lock();
         write(&mut state);
-        state.finish_append();
+        state.wake_cursors();
+        state.free_old_blocks();
+        self.update_is_stored(&state);
         self.end.store(state.end, Ordering::Release);
     }
 
-    /// Appends one command.
-    pub fn append_command(&self, db: DbIndex, arguments: &[&[u8]]) {
+    /// Appends commands without MULTI/EXEC. If `lane` is set, the caller must call [`ReplicationStream::close_write`].
+    pub fn append_commands<'c, C: AsRef<[&'c [u8]]>>(
+        &self,
+        lane: Option<usize>,
+        db: DbIndex,
+        commands: impl IntoIterator<Item = C>,
+    ) {
         self.append_with(|state| {
             state.select(db);
             let mut scratch = std::mem::take(&mut state.scratch);
-            write_command(&mut scratch, arguments);
-            state.write(&scratch);
-            scratch.clear();
+            for command in commands {
+                write_command(&mut scratch, command.as_ref());
+                state.write(&scratch);
+                scratch.clear();
+            }
             scratch.shrink_to(BLOCK_BYTES);
             state.scratch = scratch;
+            state.commit_own(lane);
         });
     }
 
-    /// Appends the commands, and wraps them in MULTI/EXEC if there are several. Does nothing if the stream no longer
-    /// accepts effects, for example because the transaction contained REPLICAOF.
-    pub fn append(&self, commands: &ReplicationCommands) {
-        let Some((first_db, _)) = commands.command_ends.first().filter(|_| self.accepts_effects()) else { return };
+    /// Like [`ReplicationStream::append_commands`], but wraps the commands in MULTI/EXEC if there are several.
+    pub fn append(&self, lane: Option<usize>, commands: &ReplicationCommands) {
+        let Some((first_db, _)) = commands.command_ends.first() else { return };
         self.append_with(|state| {
             let is_transaction = commands.command_ends.len() > 1;
             state.select(*first_db);
@@ -340,12 +387,8 @@ impl ReplicationStream {
             if is_transaction {
                 state.write(b"*1\r\n$4\r\nEXEC\r\n");
             }
+            state.commit_own(lane);
         });
-    }
-
-    /// Appends bytes of the primary. They must end with a complete command or transaction.
-    pub fn relay(&self, bytes: &[u8]) {
-        self.append_with(|state| state.write(bytes));
     }
 
     /// Asks all replicas to send their offsets.
@@ -365,6 +408,7 @@ impl ReplicationStream {
             if state.source == ReplicationSource::Effects {
                 let start = state.written_offset();
                 state.write(&command);
+                state.commit_own(None);
                 state.controls = start..state.end;
             }
         });
@@ -395,25 +439,51 @@ impl ReplicationCursor {
         self.stream.cursor(self.offset()?, client)
     }
 
-    /// Returns the number of bytes that are not yet read.
+    /// Returns the number of bytes in memory that are not yet read.
     pub fn lag(&self) -> u64 {
-        self.with_state(|state, at| state.end - state.cursors[at].offset).unwrap_or(0)
+        self.with_state(|state, at| state.end - state.cursors[at].offset.max(state.start)).unwrap_or(0)
     }
 
     /// Appends some of the next bytes to `to`. Returns the number of these bytes. If it is 0, the client is woken when
     /// new bytes arrive. Returns `None` if the cursor is invalid.
     pub fn read(&self, to: &mut Vec<u8>) -> Option<usize> {
-        self.with_state(|state, at| {
-            let into = (state.cursors[at].offset - state.start) as usize;
-            let block = state.blocks.get(into / BLOCK_BYTES).map_or(&[][..], Vec::as_slice);
-            let bytes = block.get(into % BLOCK_BYTES..).unwrap_or_default();
-            let count = bytes.len().min(READ_BYTES_MAX);
-            to.extend_from_slice(&bytes[..count]);
-            state.cursors[at].offset += count as u64;
-            state.cursors[at].wake_on_append = count == 0;
-            count
-        })
+        match self.with_state(|state, at| self.read_memory(state, at, to))?? {
+            CursorRead::Copied(count) => Some(count),
+            CursorRead::OnDisk { ring, offset, limit } => {
+                let count = self.stream.read_ring(&ring, offset, limit, to)?;
+                self.with_state(|state, at| state.cursors[at].offset += count as u64).map(|()| count)
+            }
+        }
     }
+
+    /// Returns `None` if the next bytes are neither in memory nor on the disk.
+    fn read_memory(&self, state: &mut BacklogState, at: usize, to: &mut Vec<u8>) -> Option<CursorRead> {
+        let (offset, mut limit) = (state.cursors[at].offset, state.logged_end());
+        if limit <= offset && limit < state.end {
+            // Either the write sees the flag when it ends, or the second check sees that the write has ended.
+            self.stream.is_cursor_held_back.store(true, Ordering::SeqCst);
+            limit = state.logged_end();
+        }
+        state.cursors[at].wake_on_append = limit <= offset;
+        if limit <= offset {
+            return Some(CursorRead::Copied(0));
+        }
+        let Some(into) = offset.checked_sub(state.start).map(|into| into as usize) else {
+            return Some(CursorRead::OnDisk { ring: state.writer.as_ref()?.ring().clone(), offset, limit });
+        };
+        let bytes = &state.blocks[into / BLOCK_BYTES][into % BLOCK_BYTES..];
+        let count = bytes.len().min(READ_BYTES_MAX).min((limit - offset) as usize);
+        to.extend_from_slice(&bytes[..count]);
+        state.cursors[at].offset += count as u64;
+        Some(CursorRead::Copied(count))
+    }
+}
+
+enum CursorRead {
+    /// This many bytes were copied from memory.
+    Copied(usize),
+    /// The bytes at `offset` are in the ring. The cursor may read up to `limit`.
+    OnDisk { ring: BlockRing, offset: u64, limit: u64 },
 }
 
 impl Drop for ReplicationCursor {
@@ -432,6 +502,10 @@ mod tests {
         Arc::new(ClientHandle::placeholder())
     }
 
+    fn append(stream: &ReplicationStream, db: DbIndex, arguments: &[&[u8]]) {
+        stream.append_commands(None, db, [arguments]);
+    }
+
     fn read_all(cursor: &ReplicationCursor) -> Vec<u8> {
         let mut bytes = Vec::new();
         while cursor.read(&mut bytes).is_some_and(|count| count > 0) {}
@@ -448,15 +522,15 @@ mod tests {
     fn databases_are_selected_and_transactions_framed() {
         let stream = Arc::new(ReplicationStream::default());
         let cursor = stream.start_with_cursor(1000);
-        stream.append_command(0, &[b"SET", b"a", b"1"]);
-        stream.append_command(0, &[b"DEL", b"a"]);
+        append(&stream, 0, &[b"SET", b"a", b"1"]);
+        append(&stream, 0, &[b"DEL", b"a"]);
         let mut commands = ReplicationCommands::default();
         commands.push(3, &[b"SET", b"b", b"2"]);
         commands.push(0, &[b"SET", b"c", b""]);
-        stream.append(&commands);
+        stream.append(None, &commands);
         commands.clear();
         commands.push(0, &[b"DEL", b"c"]);
-        stream.append(&commands);
+        stream.append(None, &commands);
         stream.append_control(&[b"PING"]);
         let bytes = read_all(&cursor);
         assert_eq!(words(&bytes), "SELECT 0 SET a 1 DEL a SELECT 3 MULTI SET b 2 SELECT 0 SET c EXEC DEL c PING");
@@ -464,7 +538,7 @@ mod tests {
         assert_eq!((cursor.lag(), stream.end()), (0, bytes.len() as u64));
         assert_eq!(stream.written_offset(), stream.end() - b"*1\r\n$4\r\nPING\r\n".len() as u64);
         drop(stream.start_with_cursor(1000));
-        stream.append_command(0, &[b"DEL", b"d"]);
+        append(&stream, 0, &[b"DEL", b"d"]);
         assert_eq!(words(&read_all(&cursor)), "SELECT 0 DEL d", "a copy begins with no database selected");
     }
 
@@ -475,7 +549,7 @@ mod tests {
         let slow = stream.start_with_cursor(backlog_bytes);
         let value = vec![b'v'; 10_000];
         for _ in 0..100 {
-            stream.append_command(0, &[b"SET", b"k", &value]);
+            append(&stream, 0, &[b"SET", b"k", &value]);
         }
         let extent = stream.backlog_info().unwrap();
         assert_eq!((extent.start, extent.end), (stream.end() - backlog_bytes, stream.end()));
@@ -502,7 +576,7 @@ mod tests {
         stream.append_control(&[b"PING"]);
         let cursor = stream.start_with_cursor(1000);
         assert_eq!((cursor.offset(), stream.end()), (Some(500), 500));
-        stream.relay(b"*1\r\n$4\r\nPING\r\n");
+        stream.relay(b"*1\r\n$4\r\nPING\r\n", 0);
         assert_eq!(read_all(&cursor), b"*1\r\n$4\r\nPING\r\n");
         let extent = stream.backlog_info().unwrap();
         assert_eq!((extent.start, extent.end), (500, 514));
@@ -510,7 +584,7 @@ mod tests {
         assert!(stream.cursor(500, &client()).is_some(), "it goes on where it was");
         assert!(!stream.turn_off());
         stream.end_relay();
-        stream.append_command(3, &[b"DEL", b"a"]);
+        append(&stream, 3, &[b"DEL", b"a"]);
         assert_eq!(words(&read_all(&cursor)), "SELECT 3 DEL a");
         let (end, mut bytes) = (stream.end(), Vec::new());
         stream.begin_relay(7, 1000);

@@ -236,7 +236,7 @@ impl Engine {
             // have a timestamp, but do not count as running.
             state.next = None;
         } else {
-            let replication_id = self.replication.ids.lock().current.clone();
+            let replication_id = self.replication.ids.lock().current().to_owned();
             if state.replication_id != replication_id {
                 *state = PositionState { replication_id, ..PositionState::default() };
             } else {
@@ -266,7 +266,7 @@ impl Engine {
     /// no new write can start.
     pub fn record_last_stream_position(&self) {
         let mut state = self.replication.stream_positions.0.lock();
-        let is_same_stream = state.replication_id == self.replication.ids.lock().current;
+        let is_same_stream = state.replication_id == self.replication.ids.lock().current();
         if is_same_stream {
             state.add_final(clock::unix_ms() + 1, self.feeds.replication_stream.end());
         }

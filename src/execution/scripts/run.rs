@@ -14,7 +14,7 @@ use crate::engine::script::flags::{ALLOW_OOM, ALLOW_STALE, EVAL_COMPAT_MODE, NO_
 use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
 use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects;
+use crate::execution::{copy_check, effects};
 use crate::resp::ReplyError;
 
 pub fn script_engine<'e>(cx: &Cx<'e>) -> Result<&'e dyn ScriptEngine, ReplyError> {
@@ -104,6 +104,7 @@ pub fn run_script(
     cx.keyspace.pending_effects.skips_replicas = false;
     if !in_exec && !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
+        copy_check::before_propagation(cx);
         cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
     }
     match result {

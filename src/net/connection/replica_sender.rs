@@ -18,11 +18,11 @@ use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Engine;
 use crate::engine::clients::flag;
 use crate::engine::replicas::full_sync::FullSync;
-use crate::engine::replicas::replication_ids::{ReplicationIds, ResumePoint};
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::engine::replicas::{Replica, ReplicaState};
 use crate::engine::session::{BlockedOn, PsyncRequest, ReplyMode};
 use crate::net::worker::WorkerShared;
+use crate::replication::ids::{ReplicationIds, ResumePoint};
 use crate::replication::primary::FullSyncProgress;
 use crate::replication::primary::{LinkAction, LinkInput, ReplicaLink};
 
@@ -77,13 +77,16 @@ impl Connection {
         // This fails for a Unix socket, which does not need the option.
         let _ = self.socket.socket_ref().set_tcp_nodelay(!engine.config.load().repl_disable_tcp_nodelay);
         self.session.reply_mode = ReplyMode::Off;
-        let replication_ids = engine.replication.ids.lock().clone();
+        let replication_ids = engine.change_replication_ids(|ids| {
+            ids.share();
+            ids.clone()
+        });
         let sender = match self.try_partial_sync(&engine, &replication_ids, &request) {
             Some((cursor, offset)) => {
                 engine.statistics.totals.partial_syncs.add(1);
                 tracing::info!("Partial resynchronization request from {} accepted at {offset}.", self.peer_address());
                 let answer = match replica.options.lock().supports_psync2 {
-                    true => format!("+CONTINUE {}\r\n", replication_ids.current),
+                    true => format!("+CONTINUE {}\r\n", replication_ids.current()),
                     false => "+CONTINUE\r\n".to_owned(),
                 };
                 self.send_bytes(cx, answer.as_bytes(), &shared.executor);
@@ -199,7 +202,7 @@ impl ReplicaSender {
         }
         let was_sending = self.link.is_sending_rdb();
         let has_acked = self.replica.has_acked();
-        let id = engine.replication.ids.lock().current.clone();
+        let id = engine.replication.ids.lock().current().to_owned();
         match self.link.step(LinkInput { replication_id: &id, sync_progress, has_acked, now_ms }) {
             LinkAction::Send(bytes) => {
                 if self.link.is_sending_rdb() && !was_sending {

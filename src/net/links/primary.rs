@@ -274,7 +274,9 @@ impl ConnectAttempt<'_> {
         match self.handshake(&mut socket).await? {
             HandshakeAction::PartialSync { replication_id: id } => {
                 tracing::info!("Successful partial resynchronization with primary.");
-                self.link.engine.continue_relay(id.as_deref());
+                if !self.link.engine.continue_relay(self.generation, id.as_deref()) {
+                    return Err(OUTDATED.into());
+                }
             }
             HandshakeAction::FullSync { replication_id: id, offset, shared_offset } => {
                 tracing::info!("Full resync from primary: {id}:{offset}");
@@ -362,7 +364,7 @@ impl ConnectAttempt<'_> {
         let (config, engine) = (&self.config, &self.link.engine);
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         // This lock must be released before `stream_positions` is locked. Other threads lock them in the other order.
-        let replication_id = engine.replication.ids.lock().current.clone();
+        let replication_id = engine.replication.ids.lock().current().to_owned();
         ReplicaInfo {
             user: some(&config.masteruser),
             password: some(&config.masterauth),

@@ -213,6 +213,7 @@ impl PersistenceService {
         // Forget the recorded replication positions. The new log has no earlier changes, so it cannot
         // show what has changed since such a position.
         engine.replication.stream_positions.clear();
+        engine.change_feeds(|_| engine.store_position());
         *self.log.lock() = Some(log);
         Ok(())
     }

@@ -116,6 +116,9 @@ fn a_replica_can_be_configured_to_end() {
     let mut pair = Pair::start(&["--propagation-error-behavior", "panic"]);
     check(&mut pair.at_primary, "LPUSH list a");
     assert_eq!(pair.replica.wait_exit(), Some(1));
+    // With its position, the next start would end at the same command.
+    let position = std::fs::read(pair.replica.path("cairn-log/replication")).unwrap();
+    assert_eq!(position[..1024], [0; 1024]);
 }
 
 #[test]

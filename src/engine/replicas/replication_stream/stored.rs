@@ -1,0 +1,186 @@
+//! Keeps the stream in the files beside the log, so that it survives a restart. See `log/stream_file.rs`.
+//!
+//! An error of these files ends only the storing. The stream in memory continues, and a restart costs a full sync.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use super::{BacklogState, ReplicationSource, ReplicationStream};
+use crate::log::stream_file::{self, BlockRing, LaneEntry, StreamWriter, WriteOrigin, block_start};
+use crate::replication::resume::ResumedStream;
+use crate::store::DbIndex;
+
+impl BacklogState {
+    /// Runs `work` if the stream is stored. After an error, the stream is no longer stored.
+    #[inline]
+    pub(super) fn with_writer(&mut self, work: impl FnOnce(&mut StreamWriter) -> io::Result<()>) {
+        if let Some(Err(error)) = self.writer.as_mut().map(work) {
+            self.forget_position(&error.to_string());
+        }
+    }
+
+    #[cold]
+    fn forget_position(&mut self, reason: &str) {
+        let Some(writer) = self.writer.take() else { return };
+        tracing::warn!("The replication stream is no longer stored, so a restart costs a full sync: {reason}");
+        // The position is invalid even after an error.
+        let _ = writer.file().clear();
+        self.wake_cursors();
+    }
+
+    /// Commits the bytes that this server has appended since the last commit. `lane` must close the write.
+    #[inline]
+    pub(super) fn commit_own(&mut self, lane: Option<usize>) {
+        let Some(writer) = &mut self.writer else { return };
+        let database = self.selected_db.unwrap_or(0);
+        if let Some(lane) = lane {
+            writer.open(lane, database, WriteOrigin::Own);
+        }
+        writer.commit(database);
+    }
+
+    /// Returns the offset up to which replicas may get the stream: all earlier writes are in the log.
+    pub(super) fn logged_end(&self) -> u64 {
+        let first_open = self.writer.as_ref().and_then(|writer| writer.file().first_open_offset());
+        first_open.map_or(self.end, |offset| offset.min(self.end))
+    }
+}
+
+impl ReplicationStream {
+    /// Returns true if writes must use the entries of their lanes. It can still be true shortly after an error.
+    #[inline]
+    pub fn is_stored(&self) -> bool {
+        self.is_stored.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn update_is_stored(&self, state: &BacklogState) {
+        if state.writer.is_none() && self.is_stored() {
+            self.is_stored.store(false, Ordering::Relaxed);
+        }
+    }
+
+    /// Stores the stream from now on, if it is on. `start` gets its end. The caller holds the global lock exclusively.
+    pub fn store(&self, start: impl FnOnce(u64) -> io::Result<StreamWriter>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        assert!(state.writer.is_none(), "a file has one writer");
+        if state.source != ReplicationSource::Off {
+            state.writer = Some(start(state.end)?);
+            self.is_stored.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Continues the stream of an earlier process. The caller holds the global lock exclusively.
+    pub fn resume(&self, stream: &ResumedStream, backlog_bytes: u64) {
+        let mut state = self.state.lock();
+        let start = stream.start.max(stream.first_offset);
+        state.backlog_bytes = backlog_bytes;
+        state.restart_at(start);
+        state.write_to_memory(&stream.last_bytes[(start - stream.start) as usize..]);
+        let is_replica = state.source == ReplicationSource::Primary;
+        self.set_source(&mut state, if is_replica { ReplicationSource::Primary } else { ReplicationSource::Effects });
+        self.end.store(state.end, Ordering::Release);
+    }
+
+    /// Ends the storing. The files keep the position of their log. The caller holds the global lock exclusively.
+    pub fn stop_storing(&self) {
+        self.unstage();
+        self.change(|state| state.writer = None);
+    }
+
+    /// Ends the storing, and removes the position and the blocks from the files.
+    pub fn forget_position(&self, reason: &str) {
+        if self.is_stored() {
+            self.change(|state| state.forget_position(reason));
+        }
+    }
+
+    pub fn store_ids(&self, ids: Vec<u8>) {
+        self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
+    }
+
+    /// Makes the position durable. The log must be closed.
+    pub fn sync_position(&self) {
+        self.change(|state| state.with_writer(StreamWriter::sync));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut BacklogState)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        self.update_is_stored(&state);
+    }
+
+    /// Ends a write of this server that is in the stream and in the log. Replicas may get it now.
+    #[inline]
+    pub fn close_write(&self, lane: LaneEntry<'_>) {
+        lane.close();
+        if self.is_cursor_held_back.load(Ordering::SeqCst) {
+            let mut state = self.state.lock();
+            self.is_cursor_held_back.store(false, Ordering::Relaxed);
+            state.wake_cursors();
+        }
+    }
+
+    /// Stores a request of the primary before it runs on `lane`. `database` is selected after it. The caller must then
+    /// call [`ReplicationStream::relay`] with the same bytes, or [`ReplicationStream::unstage`].
+    pub fn stage(&self, lane: usize, bytes: &[u8], database: DbIndex) {
+        self.unstage();
+        let mut state = self.state.lock();
+        state.with_writer(|writer| writer.write(bytes).map(|()| writer.open(lane, database, WriteOrigin::Primary)));
+        state.staged_lane = Some(lane);
+        self.has_staged.store(true, Ordering::Relaxed);
+    }
+
+    /// Removes the staged request, if there is one.
+    #[inline]
+    pub fn unstage(&self) {
+        if self.has_staged.load(Ordering::Relaxed) {
+            self.change(|state| {
+                self.close_staged(state);
+                state.with_writer(StreamWriter::roll_back);
+            });
+        }
+    }
+
+    fn close_staged(&self, state: &mut BacklogState) {
+        self.has_staged.store(false, Ordering::Relaxed);
+        if let (Some(lane), Some(writer)) = (state.staged_lane.take(), &state.writer) {
+            writer.file().lane(lane).close();
+        }
+    }
+
+    /// Appends bytes of the primary. They must end with a complete command or transaction. `database` is selected after
+    /// them.
+    pub fn relay(&self, bytes: &[u8], database: DbIndex) {
+        self.append_with(|state| {
+            state.write_to_memory(bytes);
+            state.with_writer(|writer| {
+                if writer.uncommitted_bytes() != bytes.len() as u64 {
+                    writer.roll_back()?;
+                    writer.write(bytes)?;
+                }
+                writer.commit(database);
+                Ok(())
+            });
+            self.close_staged(state);
+        });
+    }
+
+    /// Appends the bytes from `offset` to the end of its block to `to`, but none after `limit`. Returns their number,
+    /// or `None` if the ring has lost the block. The caller does not hold the mutex, because the disk can be slow.
+    pub(super) fn read_ring(&self, ring: &BlockRing, offset: u64, limit: u64, to: &mut Vec<u8>) -> Option<usize> {
+        let start = block_start(offset);
+        match ring.read(start) {
+            Ok(block) => {
+                let bytes = &block[(offset - start) as usize..(limit - start).min(stream_file::BLOCK_BYTES) as usize];
+                to.extend_from_slice(bytes);
+                Some(bytes.len())
+            }
+            Err(error) => {
+                tracing::warn!("A replica needs a full sync, because the stored stream cannot be read: {error}");
+                self.change(|state| state.with_writer(|writer| writer.forget_before(start + stream_file::BLOCK_BYTES)));
+                None
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The position of the data set across restarts: begins to store it, and finds it again at the start.
+//!
+//! The position is stored while both the log and the replication stream are on. `replication::resume` decides if a
+//! stored position fits the loaded log. There are three ways to give up a position:
+//!
+//! | function | when | next sync | sync after a restart |
+//! |---|---|---|---|
+//! | `Engine::require_full_sync` | the data set changes outside of the stream | full | full |
+//! | `ReplicationStream::forget_position` | the files fail, or a replica is no exact copy | partial | full |
+//! | `ReplicationStream::stop_storing` | the log is detached | partial | partial, with this log |
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use crate::base::{clock, process};
+use crate::engine::Engine;
+use crate::engine::effect::EffectSink;
+use crate::log::storage::Storage;
+use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamWriter, block_start};
+use crate::replication::ids::ReplicationIds;
+use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
+
+/// The stored stream takes at most this part of the file system.
+const DISK_DIVISOR: u64 = 16;
+
+impl Engine {
+    /// Changes the replication ids, in memory and beside the log.
+    pub fn change_replication_ids<R>(&self, change: impl FnOnce(&mut ReplicationIds) -> R) -> R {
+        let mut ids = self.replication.ids.lock();
+        let before = ids.clone();
+        let result = change(&mut ids);
+        if *ids != before {
+            self.feeds.replication_stream.store_ids(ids.encode());
+        }
+        result
+    }
+
+    /// Begins to store the position, if it is not stored yet. The caller holds the global lock exclusively, and all
+    /// effects are propagated.
+    pub fn store_position(&self) {
+        let stream = &self.feeds.replication_stream;
+        if stream.is_stored() || stream.backlog_info().is_none() {
+            return;
+        }
+        self.store_stream(|log, mut header, end| {
+            let file = log.open_stream_file()?;
+            file.clear()?;
+            header.first_offset = end;
+            let unused_bytes = vec![0; (end - block_start(end)) as usize];
+            let database = self.replication.role.selected_db.load(Ordering::Relaxed);
+            StreamWriter::start(file, header, block_start(end), &unused_bytes, database)
+        });
+    }
+
+    /// Calls `start` with the log, a header for the data set as it is now, and the end of the stream.
+    fn store_stream(&self, start: impl FnOnce(&dyn EffectSink, StreamHeader, u64) -> io::Result<StreamWriter>) {
+        let Some(log) = self.effect_sink().filter(|_| !self.slots.has_refused()) else { return };
+        let Some(disk_bytes) = log.disk_bytes() else { return };
+        let base_records = self.keyspace.sequences().iter().sum();
+        // Keep the ids locked, so that no change of them is missing in the file.
+        let ids = self.replication.ids.lock();
+        let header = StreamHeader {
+            blocks: StreamWriter::blocks_for(self.config.load().repl_backlog_disk_size.min(disk_bytes / DISK_DIVISOR)),
+            base_records,
+            boot_id: process::boot_id(),
+            ids: ids.encode(),
+            ..StreamHeader::default()
+        };
+        if let Err(error) = self.feeds.replication_stream.store(|end| start(&*log, header, end)) {
+            tracing::warn!("The replication stream cannot be stored, so a restart costs a full sync: {error}");
+        }
+    }
+
+    /// Continues the replication stream of the earlier process. `storage` has the log that was just loaded. No command
+    /// has changed the data set since.
+    pub fn resume_replication(&self, storage: &dyn Storage) {
+        let _exclusive_guard = self.global_lock.lock_exclusive();
+        match self.find_position(storage) {
+            Ok(Some((stream, blocks))) => return self.resume_stream(stream, blocks),
+            Ok(None) => {}
+            Err(doubt) => tracing::warn!("Replication needs a full sync, because {doubt}."),
+        }
+        if let Err(error) = StreamFile::remove(storage) {
+            tracing::warn!("The stored replication stream cannot be removed: {error}");
+        }
+    }
+
+    /// Returns the stream and the number of blocks in its ring.
+    fn find_position(&self, storage: &dyn Storage) -> Result<Option<(ResumedStream, u32)>, Doubt> {
+        let Some(stored) = StoredStream::read(storage)? else { return Ok(None) };
+        let (sequences, boot_id) = (self.keyspace.sequences(), process::boot_id());
+        let log = LoadedLog { sequences: &sequences, has_refused_slots: self.slots.has_refused(), boot_id: &boot_id };
+        Ok(Some((resume::resume(&stored, log)?, stored.header.blocks)))
+    }
+
+    fn resume_stream(&self, mut stream: ResumedStream, stored_blocks: u32) {
+        tracing::info!("Replication continues at {}:{}", stream.ids.current(), stream.end());
+        if self.is_replica() {
+            stream.ids.undo_unused_branch(stream.end());
+        } else {
+            stream.ids.branch_at_start(stream.end());
+            self.replication.replicas.on_promotion(clock::steady_ms());
+        }
+        *self.replication.ids.lock() = stream.ids.clone();
+        self.replication.role.selected_db.store(stream.database, Ordering::Relaxed);
+        self.feeds.replication_stream.resume(&stream, self.config.load().repl_backlog_size);
+        self.store_stream(|log, mut header, _| {
+            // This replaces the file `replication`. A power failure must not bring back its mark of a clean stop.
+            let file = log.open_stream_file()?;
+            file.sync_header()?;
+            header.first_offset = stream.first_offset;
+            if header.blocks != stored_blocks {
+                // In a ring of another size, the blocks have other places.
+                file.clear()?;
+                header.first_offset = stream.first_offset.max(stream.start);
+            }
+            StreamWriter::start(file, header, stream.start, &stream.last_bytes, stream.database)
+        });
+    }
+}

@@ -1,0 +1,66 @@
+//! The header of the file `replication`: the values that change seldom.
+
+use bytes::{Buf, BufMut};
+
+use super::HEADER_BYTES;
+
+const MAGIC: &[u8; 8] = b"CAIRNREP";
+const VERSION: u32 = 1;
+/// Encodes `synced_records: None`.
+const NOT_SYNCED: u64 = u64::MAX;
+const CHECKSUM_AT: usize = HEADER_BYTES - 4;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamHeader {
+    /// Number of blocks in the ring.
+    pub blocks: u32,
+    /// The stream has no bytes before this offset.
+    pub first_offset: u64,
+    /// Sum of the sequence numbers of all slots when the counters of the lanes were 0.
+    pub base_records: u64,
+    /// Sum of the sequence numbers when the log and these files were synced, at the stop of the server.
+    pub synced_records: Option<u64>,
+    /// Names the run of the operating system. Empty if it is unknown.
+    pub boot_id: Vec<u8>,
+    /// The replication ids, in the encoding of the layer `replication`.
+    pub ids: Vec<u8>,
+}
+
+impl StreamHeader {
+    pub(super) fn encode(&self, lanes: usize) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        bytes.put_u32_le(VERSION);
+        bytes.put_u32_le(lanes as u32);
+        bytes.put_u64_le(self.first_offset);
+        bytes.put_u64_le(self.base_records);
+        bytes.put_u64_le(self.synced_records.unwrap_or(NOT_SYNCED));
+        bytes.put_u32_le(self.blocks);
+        for text in [&self.boot_id, &self.ids] {
+            bytes.put_u16_le(text.len() as u16);
+            bytes.put_slice(text);
+        }
+        assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
+        bytes.resize(CHECKSUM_AT, 0);
+        bytes.put_u32_le(crc32fast::hash(&bytes));
+        bytes
+    }
+
+    /// Returns the header and the number of lanes, or `None` if the bytes are invalid or have another version.
+    pub(super) fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<(StreamHeader, usize)> {
+        let (content, checksum) = bytes.split_at(CHECKSUM_AT);
+        let mut rest = content.strip_prefix(MAGIC)?;
+        if checksum != crc32fast::hash(content).to_le_bytes() || rest.get_u32_le() != VERSION {
+            return None;
+        }
+        let lanes = rest.get_u32_le() as usize;
+        let (first_offset, base_records) = (rest.get_u64_le(), rest.get_u64_le());
+        let synced_records = Some(rest.get_u64_le()).filter(|records| *records != NOT_SYNCED);
+        let blocks = Some(rest.get_u32_le()).filter(|blocks| *blocks > 0)?;
+        let mut text = || {
+            let length = usize::from(rest.try_get_u16_le().ok()?);
+            rest.split_off(..length).map(<[u8]>::to_vec)
+        };
+        let (boot_id, ids) = (text()?, text()?);
+        Some((StreamHeader { blocks, first_offset, base_records, synced_records, boot_id, ids }, lanes))
+    }
+}

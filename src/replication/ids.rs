@@ -1,0 +1,185 @@
+//! The replication ids of a data set. If two servers have the same id, their replication streams have the same bytes at
+//! the same offsets.
+//!
+//! Only one process ever adds bytes under an id. So a primary takes a new id at each start and each promotion. Its
+//! earlier ids stay valid up to the offsets where they ended.
+
+use std::ops::RangeInclusive;
+
+use crate::base::random;
+
+/// Maximum number of earlier ids. A replica can miss this many starts and promotions of its primary.
+const EARLIER_IDS_MAX: usize = 8;
+const ID_BYTES: usize = 40;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicationIds {
+    current: String,
+    /// True if this server has made the current id at its start, and no replica has got it.
+    is_provisional: bool,
+    /// Each earlier id with the offset up to which it is valid. The oldest is first.
+    earlier: Vec<(String, u64)>,
+}
+
+/// The point at which a replica wants to continue: a replication id, and the offset up to which it has the stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResumePoint<'a> {
+    pub replication_id: &'a [u8],
+    pub offset: Option<u64>,
+}
+
+pub fn is_replication_id(id: &str) -> bool {
+    id.len() == ID_BYTES && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
+impl Default for ReplicationIds {
+    /// Creates a new random id.
+    fn default() -> ReplicationIds {
+        ReplicationIds { current: random::hex_id(ID_BYTES / 2), is_provisional: false, earlier: Vec::new() }
+    }
+}
+
+impl ReplicationIds {
+    /// Returns the ids of a replica after a full sync.
+    pub fn of_primary(id: &str) -> ReplicationIds {
+        ReplicationIds { current: id.to_owned(), is_provisional: false, earlier: Vec::new() }
+    }
+
+    pub fn current(&self) -> &str {
+        &self.current
+    }
+
+    /// Returns the last earlier id, and the offset up to which it is valid.
+    pub fn previous(&self) -> Option<(&str, u64)> {
+        self.earlier.last().map(|(id, until)| (id.as_str(), *until))
+    }
+
+    fn replace(&mut self, id: String, offset: u64, is_provisional: bool) {
+        if self.earlier.len() == EARLIER_IDS_MAX {
+            self.earlier.remove(0);
+        }
+        self.earlier.push((std::mem::replace(&mut self.current, id), offset));
+        self.is_provisional = is_provisional;
+    }
+
+    /// Takes the new id of the primary, from `offset` on.
+    pub fn follow(&mut self, id: &str, offset: u64) {
+        self.replace(id.to_owned(), offset, false);
+    }
+
+    /// Takes a new random id, from `offset` on.
+    pub fn branch(&mut self, offset: u64) {
+        self.replace(ReplicationIds::default().current, offset, false);
+    }
+
+    /// Like [`ReplicationIds::branch`], for a server that starts as a primary. It may soon learn that it is a replica.
+    pub fn branch_at_start(&mut self, offset: u64) {
+        self.undo_unused_branch(offset);
+        self.replace(ReplicationIds::default().current, offset, true);
+    }
+
+    /// Returns to the id from before the start, if the new id has no bytes and no replica knows it. `end` is the end of
+    /// the stream. All changes of a primary are in its stream, so the data set is then still that of the old id.
+    pub fn undo_unused_branch(&mut self, end: u64) {
+        if let Some((id, _)) = self.earlier.pop_if(|(_, until)| self.is_provisional && *until == end) {
+            (self.current, self.is_provisional) = (id, false);
+        }
+    }
+
+    /// Records that a replica gets the current id.
+    pub fn share(&mut self) {
+        self.is_provisional = false;
+    }
+
+    /// Returns the start offset for a partial sync, or `None` if the replica needs a full sync. `available` is the
+    /// range of offsets in the backlog.
+    pub fn resume_offset(&self, requested: ResumePoint<'_>, available: Option<RangeInclusive<u64>>) -> Option<u64> {
+        let offset = requested.offset.filter(|offset| available.is_some_and(|range| range.contains(offset)))?;
+        let is_same = requested.replication_id == self.current.as_bytes();
+        let was_same = |(id, until): &(String, u64)| requested.replication_id == id.as_bytes() && offset <= *until;
+        (is_same || self.earlier.iter().any(was_same)).then_some(offset)
+    }
+
+    /// Returns the ids as text, with one line for each id. See `docs/disk-format.md`.
+    pub fn encode(&self) -> Vec<u8> {
+        let earlier = self.earlier.iter().map(|(id, until)| format!("{id} {until}\n"));
+        let current = format!("{} {}\n", self.current, u8::from(!self.is_provisional));
+        earlier.chain([current]).collect::<String>().into_bytes()
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<ReplicationIds> {
+        let parse = |line: &str| {
+            let (id, number) = line.split_once(' ').filter(|(id, _)| is_replication_id(id))?;
+            Some((id.to_owned(), number.parse::<u64>().ok()?))
+        };
+        let mut earlier: Vec<_> = str::from_utf8(bytes).ok()?.lines().map(parse).collect::<Option<_>>()?;
+        let (current, is_final) = earlier.pop()?;
+        (earlier.len() <= EARLIER_IDS_MAX).then_some(ReplicationIds { current, is_provisional: is_final == 0, earlier })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn resume_offset(ids: &ReplicationIds, id: &str, offset: u64) -> Option<u64> {
+        ids.resume_offset(ResumePoint { replication_id: id.as_bytes(), offset: Some(offset) }, Some(10..=20))
+    }
+
+    #[test]
+    fn a_replica_continues_if_the_backlog_has_the_rest() {
+        let mut ids = ReplicationIds::of_primary("abc");
+        for (id, offset, continues) in
+            [("abc", 10, true), ("abc", 20, true), ("abc", 9, false), ("abc", 21, false), ("other", 15, false)]
+        {
+            assert_eq!(resume_offset(&ids, id, offset), continues.then_some(offset), "{id} {offset}");
+        }
+        assert_eq!(ids.resume_offset(ResumePoint { replication_id: b"abc", offset: None }, Some(10..=20)), None);
+        assert_eq!(ids.resume_offset(ResumePoint { replication_id: b"abc", offset: Some(0) }, None), None);
+        ids.follow("def", 15);
+        ids.follow("ghi", 17);
+        for (id, offset, continues) in [
+            ("abc", 15, true),
+            ("abc", 16, false),
+            ("abc", 9, false),
+            ("def", 17, true),
+            ("def", 18, false),
+            ("ghi", 20, true),
+            ("ghi", 10, true),
+        ] {
+            assert_eq!(resume_offset(&ids, id, offset), continues.then_some(offset), "{id} {offset}");
+        }
+        assert_ne!(ReplicationIds::default().current, ReplicationIds::default().current);
+    }
+
+    #[test]
+    fn a_branch_is_undone_only_without_bytes_and_replicas() {
+        let original = ReplicationIds::of_primary("abc");
+        let mut ids = original.clone();
+        (0..20).for_each(|_| ids.branch_at_start(15));
+        assert_eq!(ids.previous(), Some(("abc", 15)));
+        let (mut written, mut shared) = (ids.clone(), ids.clone());
+        written.undo_unused_branch(16);
+        shared.share();
+        shared.undo_unused_branch(15);
+        assert_eq!([written.current(), shared.current()], [ids.current(); 2]);
+        ids.undo_unused_branch(15);
+        assert_eq!(ids, original);
+        ids.branch(15);
+        ids.undo_unused_branch(15);
+        assert_ne!(ids.current(), "abc", "a promotion is final");
+    }
+
+    #[test]
+    fn the_last_ids_are_stored() {
+        let mut ids = ReplicationIds::default();
+        for offset in u64::MAX - 20..u64::MAX {
+            assert_eq!(ReplicationIds::decode(&ids.encode()).as_ref(), Some(&ids));
+            ids.branch(offset);
+        }
+        assert_eq!(ids.earlier.len(), EARLIER_IDS_MAX);
+        for text in ["", "abc 1\n", &format!("{} x\n", ids.current), &format!("{} 1\n", ids.current).repeat(10)] {
+            assert_eq!(ReplicationIds::decode(text.as_bytes()), None, "{text}");
+        }
+    }
+}
