@@ -76,12 +76,13 @@ fn check_open_files(nodes: usize) -> Result<(), String> {
     // A node has two links to each other node, a replica, and the connection of this tool.
     if connections < 2 * nodes as u64 {
         return Err(format!(
-            "the limit of {limit} open files is too low for {nodes} nodes. Raise 'ulimit -n' to {wanted}"
+            "the limit of {limit} open files is too low for {nodes} nodes. \
+             Raise the hard limit ('ulimit -Hn') to {wanted}"
         ));
     }
     eprintln!(
         "Warning: the limit of {limit} open files reduces maxclients of each node to {connections}. For more clients, \
-         raise 'ulimit -n' to {wanted}."
+         raise the hard limit ('ulimit -Hn') to {wanted}."
     );
     Ok(())
 }
