@@ -95,9 +95,13 @@ impl ReplicationIds {
     /// range of offsets in the backlog.
     pub fn resume_offset(&self, requested: ResumePoint<'_>, available: Option<RangeInclusive<u64>>) -> Option<u64> {
         let offset = requested.offset.filter(|offset| available.is_some_and(|range| range.contains(offset)))?;
-        let is_same = requested.replication_id == self.current.as_bytes();
-        let was_same = |(id, until): &(String, u64)| requested.replication_id == id.as_bytes() && offset <= *until;
-        (is_same || self.earlier.iter().any(was_same)).then_some(offset)
+        (offset <= self.end_of(requested.replication_id)?).then_some(offset)
+    }
+
+    /// Returns the offset up to which an id is valid, or `None` if it is unknown. The current id has no end.
+    pub fn end_of(&self, id: &[u8]) -> Option<u64> {
+        let earlier = self.earlier.iter().rfind(|(earlier, _)| earlier.as_bytes() == id).map(|(_, until)| *until);
+        if id == self.current.as_bytes() { Some(u64::MAX) } else { earlier }
     }
 
     /// Returns the ids as text, with one line for each id. See `docs/disk-format.md`.

@@ -94,7 +94,7 @@ impl Engine {
     }
 
     fn resume_stream(&self, mut stream: ResumedStream, stored_blocks: u32) {
-        tracing::info!("Replication continues at {}:{}", stream.ids.current(), stream.end());
+        tracing::info!("The stored replication position is {}:{}", stream.ids.current(), stream.end());
         if self.is_replica() {
             stream.ids.undo_unused_branch(stream.end());
         } else {

@@ -74,7 +74,9 @@ impl LaneState {
             state.log_write = Some(LogWrite { slot, sequence: words[SEQUENCE], records });
         }
         if words[OPEN] != 0 {
-            if words[OPEN] != check_of([words[START], words[END], words[DETAILS] ^ words[RECORDS_BEFORE] << 17]) {
+            if words[OPEN]
+                != check_of([words[START], words[END], words[DETAILS] ^ words[RECORDS_BEFORE].rotate_left(17)])
+            {
                 return None;
             }
             let origin = if words[DETAILS] >> 16 == 0 { WriteOrigin::Own } else { WriteOrigin::Primary };
@@ -120,7 +122,7 @@ impl<'a> LaneEntry<'a> {
         self.set(END, write.offsets.end);
         self.set(DETAILS, details);
         self.set(RECORDS_BEFORE, self.records());
-        self.set(OPEN, check_of([write.offsets.start, write.offsets.end, details ^ self.records() << 17]));
+        self.set(OPEN, check_of([write.offsets.start, write.offsets.end, details ^ self.records().rotate_left(17)]));
     }
 
     /// Returns the first offset of the open write.

@@ -99,6 +99,14 @@ impl Connection {
                 engine.statistics.totals.full_syncs.add(1);
                 if request.wants_offset && request.replication_id != b"?" {
                     engine.statistics.totals.refused_partial_syncs.add(1);
+                    let reason = match replication_ids.end_of(&request.replication_id) {
+                        None => "its replication id is unknown",
+                        Some(end) if request.offset > Some(end.min(engine.feeds.replication_stream.end())) => {
+                            "it has changes that this server lacks"
+                        }
+                        Some(_) => "the backlog does not have its offset",
+                    };
+                    tracing::info!("Partial resynchronization not accepted for {}: {reason}", self.peer_address());
                 }
                 let wants = replica.options.lock().clone();
                 tracing::info!("Full resync requested by replica {}", self.peer_address());

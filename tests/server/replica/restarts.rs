@@ -223,6 +223,7 @@ fn a_primary_that_returns_with_older_files_gives_a_full_sync() {
     follow(&replica.server, &restored);
     wait_until_equal(&restored, &replica.server);
     assert_eq!(sync_counts(&mut restored.client()), (1, 0));
+    assert!(restored.log().contains("its replication id is unknown"));
 }
 
 #[test]
