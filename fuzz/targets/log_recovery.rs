@@ -430,7 +430,7 @@ fn resume_stream(input: &mut Input<'_>) {
 }
 
 fuzz_target!(|data: &[u8]| {
-    if let [192.., rest @ ..] = data {
+    if let [192..=255, rest @ ..] = data {
         return resume_stream(&mut Input(rest));
     }
     let mut input = Input(data);

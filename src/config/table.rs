@@ -422,8 +422,8 @@ section "Replication" {
     /// Send fewer and larger packets to replicas. This saves bandwidth but delays changes.
     repl_disable_tcp_nodelay: bool = false, "repl-disable-tcp-nodelay", Bool, [MUTABLE], Supported;
     /// Size of the part of the replication backlog that is stored beside the log. It takes at most one sixteenth of the
-    /// file system.
-    repl_backlog_disk_size: u64 = 256 << 20, "repl-backlog-disk-size", Memory(0, LONG_MAX), [], Supported;
+    /// file system. A change of the size empties this part.
+    repl_backlog_disk_size: u64 = 256 << 20, "repl-backlog-disk-size", Memory(0, LONG_MAX), [MUTABLE], Supported;
     /// Size of the replication backlog. A replica that reconnects needs no full sync if the backlog has all changes
     /// that it missed.
     repl_backlog_size: u64 = 1 << 20, "repl-backlog-size", Memory(1, LONG_MAX), [MUTABLE], Supported;

@@ -302,6 +302,9 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
         acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
+        if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
+            acceptor.engine.resize_stored_stream(new);
+        }
         if let Some(prepared) = prepared_listeners {
             listeners.switch_to(prepared, &acceptor);
         }

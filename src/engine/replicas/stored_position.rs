@@ -13,6 +13,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use crate::base::{clock, process};
+use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
 use crate::log::storage::Storage;
@@ -23,7 +24,19 @@ use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
 /// The stored stream takes at most this part of the file system.
 const DISK_DIVISOR: u64 = 16;
 
+/// Returns the number of blocks for the ring beside this log, or `None` if the log has no files.
+fn ring_blocks(log: &dyn EffectSink, config: &Config) -> Option<u32> {
+    Some(StreamWriter::blocks_for(config.repl_backlog_disk_size.min(log.disk_bytes()? / DISK_DIVISOR)))
+}
+
 impl Engine {
+    /// Applies a new value of `repl-backlog-disk-size`.
+    pub fn resize_stored_stream(&self, config: &Config) {
+        if let Some(blocks) = self.effect_sink().and_then(|log| ring_blocks(&*log, config)) {
+            self.feeds.replication_stream.resize_ring(blocks);
+        }
+    }
+
     /// Changes the replication ids, in memory and beside the log.
     pub fn change_replication_ids<R>(&self, change: impl FnOnce(&mut ReplicationIds) -> R) -> R {
         let mut ids = self.replication.ids.lock();
@@ -55,12 +68,12 @@ impl Engine {
     /// Calls `start` with the log, a header for the data set as it is now, and the end of the stream.
     fn store_stream(&self, start: impl FnOnce(&dyn EffectSink, StreamHeader, u64) -> io::Result<StreamWriter>) {
         let Some(log) = self.effect_sink().filter(|_| !self.slots.has_refused()) else { return };
-        let Some(disk_bytes) = log.disk_bytes() else { return };
+        let Some(blocks) = ring_blocks(&*log, &self.config.load()) else { return };
         let base_records = self.keyspace.sequences().iter().sum();
         // Keep the ids locked, so that no change of them is missing in the file.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
-            blocks: StreamWriter::blocks_for(self.config.load().repl_backlog_disk_size.min(disk_bytes / DISK_DIVISOR)),
+            blocks,
             base_records,
             boot_id: process::boot_id(),
             ids: ids.encode(),

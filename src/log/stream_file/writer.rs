@@ -81,6 +81,16 @@ impl StreamWriter {
         self.write_header()
     }
 
+    /// Changes the number of blocks in the ring. The ring is empty afterwards, because the blocks have other places.
+    pub fn resize(&mut self, blocks: u32) -> io::Result<()> {
+        if blocks == self.header.blocks {
+            return Ok(());
+        }
+        (self.header.blocks, self.ring.blocks) = (blocks, u64::from(blocks));
+        self.forget_before(self.committed.offset)?;
+        self.ring.file.set_len(0)
+    }
+
     /// Makes the position durable. The log must be durable. After a later record, the position is not durable again.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.backlog.sync()?;

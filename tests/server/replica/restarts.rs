@@ -180,6 +180,25 @@ fn a_replica_gets_more_than_the_backlog_in_memory_across_restarts_of_the_primary
 }
 
 #[test]
+fn the_stored_backlog_can_change_its_size() {
+    let (mut primary, mut replica) = start_pair();
+    let append = |primary: &Node| primary.server.client().command(&["APPEND", "large", &"v".repeat(2 << 20)]);
+    let file_bytes = |primary: &Node| fs::metadata(primary.directory.path("cairn-log/backlog")).unwrap().len();
+    check(&mut primary.server.client(), "CONFIG SET repl-backlog-disk-size 1mb");
+    append(&primary);
+    assert_eq!(file_bytes(&primary), 1 << 20);
+    wait_until_equal(&primary.server, &replica.server);
+    replica.stop(Stop::Kill);
+    check(&mut primary.server.client(), "CONFIG SET repl-backlog-disk-size 256mb");
+    append(&primary);
+    primary.stop(Stop::Kill);
+    primary.start_again(None);
+    replica.start_again(Some(&primary.server));
+    wait_until_equal(&primary.server, &replica.server);
+    assert_eq!(sync_counts(&mut primary.server.client()), (0, 1));
+}
+
+#[test]
 fn damage_to_the_stored_stream_costs_a_full_sync() {
     let flip = |node: &Node, name: &str, at: usize| {
         let path = node.directory.path(&format!("cairn-log/{name}"));

@@ -99,6 +99,10 @@ impl ReplicationStream {
         self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
     }
 
+    pub fn resize_ring(&self, blocks: u32) {
+        self.change(|state| state.with_writer(|writer| writer.resize(blocks)));
+    }
+
     /// Makes the position durable. The log must be closed.
     pub fn sync_position(&self) {
         self.change(|state| state.with_writer(StreamWriter::sync));
