@@ -492,7 +492,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         Some(status) => write_primary(cx, &status, text),
         None => text.field("role", "master"),
     }
-    let replicas = engine.replication.replicas.all();
+    let replicas = engine.replication.replicas.connected();
     text.field("connected_slaves", replicas.len());
     if config.min_replicas_to_write > 0 && config.min_replicas_max_lag > 0 {
         let good = engine.replication.replicas.count_good(now_ms, u64::from(config.min_replicas_max_lag));

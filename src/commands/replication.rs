@@ -302,7 +302,7 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         .engine()
         .replication
         .replicas
-        .all()
+        .connected()
         .into_iter()
         .filter(|replica| replica.state() == ReplicaState::Online)
         .collect();

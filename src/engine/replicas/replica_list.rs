@@ -182,6 +182,11 @@ impl Replicas {
         self.all.lock().clone()
     }
 
+    /// Returns the replicas that clients see. A killed one stays in the list until its task runs, but is not shown.
+    pub fn connected(&self) -> Vec<Arc<Replica>> {
+        self.all.lock().iter().filter(|replica| !replica.client.has_flag(flag::CLOSE_ASAP)).cloned().collect()
+    }
+
     /// Called when this server becomes a primary. Its replicas then have the full time `repl-backlog-ttl` to reconnect.
     pub fn on_promotion(&self, now_ms: u64) {
         self.no_replicas_since_ms.store(now_ms, Ordering::Relaxed);
@@ -279,6 +284,8 @@ mod tests {
         assert_eq!(one.address(), ("::1".to_owned(), 0));
         other.options.lock().address = Some("host".into());
         assert_eq!(other.address().0, "host");
+        one.client.kill();
+        assert_eq!(replicas.connected().iter().map(|replica| replica.client.id).collect::<Vec<_>>(), [2]);
         replicas.remove(&one.client, 7);
         assert_eq!((replicas.count(), replicas.no_replicas_since_ms()), (1, 7));
     }
