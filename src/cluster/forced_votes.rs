@@ -25,15 +25,16 @@ impl ClusterState {
             && (header.node_flags & flag::PRIMARY_FAILED == 0 || is_flag_old)
     }
 
-    /// Records the first kind of proof: `replica` has left `primary`, whose failure explains the flag.
+    /// Called when `replica` stops following `primary`. Its flag PRIMARY_FAILED can come from a failure of this old
+    /// primary, so the time of that failure is recorded.
     pub(super) fn note_left_primary(&mut self, replica: NodeKey, primary: NodeKey) {
         let failed_ms = self.node(primary).failed_ms;
         let node = self.node_mut(replica);
         node.old_failure_ms = node.old_failure_ms.max(node.is_valkey().then_some(failed_ms));
     }
 
-    /// Records the second kind of proof: `replica` has the flag, but its gossip says that its primary works. This says
-    /// nothing about a FAIL message that the replica has not read yet.
+    /// Records that the flag PRIMARY_FAILED of `replica` is old, if its gossip says that its primary works. The gossip
+    /// says nothing about a FAIL message that the replica has not read yet.
     pub(super) fn read_view_of_primary(&mut self, replica: NodeKey, header: &Header, gossip: &[GossipEntry]) {
         if header.node_flags & flag::PRIMARY_FAILED == 0 {
             // If the flag returns, it means a new failure.

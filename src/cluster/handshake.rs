@@ -9,7 +9,7 @@
 //! ```
 //! One handshake can fail while the other succeeds. So node A repeats its MEET until node B sends a second message on
 //! the connection that B has opened. B sends this message only after its handshake is complete. Afterwards, A sends no
-//! more MEET. So if B is reset later, it is never added again.
+//! more MEET. So A does not bring B back into the cluster after a reset of B.
 //!
 //! Nodes tell each other about further nodes by gossip, so one MEET is enough for a new node.
 

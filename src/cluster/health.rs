@@ -24,7 +24,7 @@ const WRITABLE_DELAY_MS: u64 = 2000;
 /// If a primary reaches the majority again, it waits for this time before it accepts writes. The time is the node
 /// timeout, limited to this range.
 const REJOIN_DELAY_MS: std::ops::RangeInclusive<u64> = 500..=5000;
-/// Maximum time that a request waits until a majority answers and so permits writes.
+/// Writes need the answers of a majority of the primaries. A request waits for these answers at most this long.
 const CONFIRMATION_MS: u64 = 1000;
 /// Safety margin for clock drift: the permission to write is shorter than the node timeout by 1/40. This is enough if
 /// the local clock is 1 % too slow and the other clocks are 1 % too fast.

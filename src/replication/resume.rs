@@ -141,7 +141,7 @@ fn remove_writes(stream: &mut ResumedStream, mut writes: Vec<&StreamWrite>) {
         stream.last_bytes.truncate((last.offsets.start - stream.start) as usize);
     }
     for write in writes.iter().rev() {
-        // The write may have selected the database of later writes.
+        // Later writes may depend on a SELECT in the removed write. So a SELECT takes its place.
         let mut select = Vec::new();
         write_command(&mut select, &["SELECT", &write.database.to_string()]);
         let [from, to] = [write.offsets.start, write.offsets.end].map(|offset| (offset - stream.start) as usize);

@@ -14,9 +14,10 @@
 //! ```
 //!
 //! The bytes are in blocks, which all readers share. A block is freed when it is before the backlog and before all
-//! cursors. One mutex guards the stream. It is held only to copy a limited number of bytes.
+//! cursors. One mutex guards the stream. A reader holds it only to copy a limited number of bytes.
 //!
-//! With a log, the stream is also stored on the disk (`stored.rs`). A cursor before `start` reads from there.
+//! With a log, the stream is also stored on the disk (`stored.rs`). An append writes each complete block to the file
+//! while it holds the mutex. A cursor before `start` reads from this file.
 
 mod stored;
 
@@ -155,7 +156,7 @@ impl BacklogState {
     /// Drops all bytes and continues at an offset. Cursors with another offset become invalid.
     fn restart_at(&mut self, offset: u64) {
         if let Some(writer) = self.writer.take() {
-            // The position is invalid even after an error.
+            // Ignore an error: `clear` makes the position invalid before it writes to the files.
             let _ = writer.file().clear();
         }
         self.blocks.clear();

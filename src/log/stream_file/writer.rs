@@ -75,7 +75,7 @@ impl StreamWriter {
         self.write_header()
     }
 
-    /// Gives up the bytes before `offset`, because the ring has lost some of them.
+    /// Moves the start of the stored stream to `offset`, because the ring no longer has all earlier blocks.
     pub fn forget_before(&mut self, offset: u64) -> io::Result<()> {
         self.header.first_offset = self.header.first_offset.max(offset.min(block_start(self.committed.offset)));
         self.write_header()

@@ -160,7 +160,7 @@ impl Server {
         if self.origin == WriteOrigin::Primary {
             assert_eq!(stream.database, self.writes[..count].last().map_or(0, |write| write.database));
         }
-        // The old id is valid exactly for the bytes that are unchanged. Replicas have got no others.
+        // The old id must be valid up to the first changed byte. No replica can have received a later byte.
         let same_end = self.first_offset + same_bytes.unwrap_or(expected.len()) as u64;
         let continues = |offset| {
             let point = ResumePoint { replication_id: self.ids.current().as_bytes(), offset: Some(offset) };

@@ -23,7 +23,7 @@ impl BacklogState {
     fn forget_position(&mut self, reason: &str) {
         let Some(writer) = self.writer.take() else { return };
         tracing::warn!("The replication stream is no longer stored, so a restart costs a full sync: {reason}");
-        // The position is invalid even after an error.
+        // Ignore an error: `clear` makes the position invalid before it writes to the files.
         let _ = writer.file().clear();
         self.wake_cursors();
     }
