@@ -29,7 +29,10 @@ def command(units):
     """Returns the command that runs these units. All units run if `units` is empty."""
     single = ["--single", "|".join(unit.removeprefix(PREFIX) for unit in units)] if units else []
     # The suite ends nodes with SIGTERM and expects that their slots fail.
-    return ["tclsh", "tests/cluster/run.tcl", "--config", "shutdown-on-sigterm", "now", *single]
+    config = ["--config", "shutdown-on-sigterm", "now"]
+    # It also expects that a small repl-backlog-size forces a full sync.
+    config += ["--config", "repl-backlog-disk-size", "0"]
+    return ["tclsh", "tests/cluster/run.tcl", *config, *single]
 
 
 def read_outcomes(lines, new_outcome, on_outcome):

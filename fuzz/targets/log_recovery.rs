@@ -24,7 +24,7 @@ use cairn::log::record::{self, Record, RecordHeader, RecordKind};
 use cairn::log::segment::{self, SegmentHeader};
 use cairn::log::slot_tailer::SlotTailer;
 use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
-use cairn::log::stream_file::{self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamWriter, WriteOrigin};
+use cairn::log::stream_file::{self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, WriteOrigin};
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
 use cairn::replication::ids::ReplicationIds;
 use cairn::replication::resume::{self, LoadedLog};
@@ -422,10 +422,13 @@ fn resume_stream(input: &mut Input<'_>) {
         let at = u64::from(input.byte()) * 8;
         storage.open(stream_file::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
     }
+    writer.add_mark(StreamMark { offset: input.number(), database: 0 }).unwrap();
+    storage.open(stream_file::MARKS_FILE_NAME).unwrap().write_at(input.bytes(40), 8).unwrap();
     let Ok(Some(stored)) = StoredStream::read(&storage) else { return };
     let log = LoadedLog { sequences: &sequences, has_refused_slots: false, boot_id: &[1] };
     if let Ok(stream) = resume::resume(&stored, log) {
         assert!(stream.first_offset <= stream.end() && stream.start == stream_file::block_start(stream.start));
+        assert!(stream.marks.iter().all(|mark| (stream.first_offset..=stream.end()).contains(&mark.offset)));
     }
 }
 

@@ -6,8 +6,13 @@
 //!   It gives an error only if the whole input gives the same error.
 //! - No request is shorter than `needed` of an incomplete part of it.
 //! - A request that is written again as an array of bulk strings has the same arguments.
+//! - The parser of the replication stream finds the same requests, however the bytes arrive.
+//! - A replication history that is accepted is written back with the same values.
 #![no_main]
 
+use cairn::log::stream_file::StreamMark;
+use cairn::replication::history::History;
+use cairn::replication::stream_parser::{InvalidStream, StreamParser};
 use cairn::resp::parser::{Parsed, PartialRequest, ProtocolError, RequestLimits, parse, resume_parse};
 use libfuzzer_sys::fuzz_target;
 
@@ -94,6 +99,28 @@ fn check_resumed(input: &[u8], step: usize, limits: RequestLimits, whole: &[Requ
     }
 }
 
+/// Parses the input as a replication stream that arrives in parts of `step` bytes.
+fn check_stream(input: &[u8], step: usize, whole: &[Request]) {
+    let (mut parser, mut requests) = (StreamParser::new(StreamMark { offset: 0, database: 0 }), whole.iter());
+    let _ = input.chunks(step).try_for_each(|bytes| {
+        parser.feed(bytes, |command| {
+            if let Some(request) = requests.next() {
+                assert_eq!((command.offset, command.bytes), (request.start as u64, &input[request.start..request.end]));
+                assert_eq!(command.arguments, request.arguments);
+            }
+            Ok::<(), InvalidStream>(())
+        })
+    });
+}
+
+/// Parses the input as the end of the reply to `REPLCONF history`. The fuzzer cannot guess the start.
+fn check_history(input: &[u8]) {
+    if let Some(history) = History::parse(&[b"HISTORY ", &[b'a'; 40][..], b" ", input].concat()) {
+        assert_eq!(history.branch_point(&history).map(|point| point.offset), Some(history.end.offset));
+        assert_eq!(History::parse(history.to_string().as_bytes()), Some(history));
+    }
+}
+
 /// Encodes arguments as an array of bulk strings.
 fn encode(arguments: &[Vec<u8>]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
@@ -117,6 +144,8 @@ fuzz_target!(|data: &[u8]| {
         check_cut(input, cut, limits, &requests, &end);
     }
     check_resumed(input, step, limits, &requests, &end);
+    check_stream(input, step, &requests);
+    check_history(input);
     let default_limits = RequestLimits { bulk_bytes_max: 512 * 1024 * 1024, authenticated: true };
     for request in requests {
         let (again, end) = parse_all(&encode(&request.arguments), default_limits);

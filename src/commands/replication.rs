@@ -79,7 +79,7 @@ fn parse_u64(text: &[u8]) -> Result<u64, ReplyError> {
     parse_i64(text).and_then(|number| u64::try_from(number).ok()).ok_or(ReplyError::NotAnInteger)
 }
 
-/// REPLCONF option value [option value ...]. ACK and GETACK have no reply.
+/// REPLCONF option value [option value ...]. ACK and GETACK have no reply. HISTORY returns the replication ids.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
         return Err(ReplyError::Syntax);
@@ -93,6 +93,11 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                     let acknowledgement = cx.engine().replconf_ack_command();
                     cx.session.push_messages.extend(acknowledgement);
                 }
+                return Ok(());
+            }
+            b"history" => {
+                let history = cx.engine().stream_history();
+                cx.reply.raw(format!("+{history}\r\n").as_bytes());
                 return Ok(());
             }
             option => set_replica_option(cx, option, value)?,

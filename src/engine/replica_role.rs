@@ -24,6 +24,7 @@ use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::clock;
 use crate::cluster::position::ShardData;
+use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
 use crate::resp::write_command;
 use crate::store::DbIndex;
@@ -243,11 +244,10 @@ impl Engine {
         let was_replica = self.is_replica();
         // The link thread reads the position as soon as it has a target. So the position must be final before.
         if !was_replica {
-            self.record_last_stream_position();
             // The stream is kept. If the new primary knows the replication id, this server can continue with a partial
             // sync.
             let stream = &self.feeds.replication_stream;
-            stream.begin_relay(stream.end(), self.config.load().repl_backlog_size);
+            stream.begin_relay(None, self.config.load().repl_backlog_size);
             self.change_replication_ids(|ids| ids.undo_unused_branch(stream.end()));
         }
         self.set_link_target(Some(primary.clone()));
@@ -274,6 +274,7 @@ impl Engine {
         self.change_replication_ids(|ids| ids.branch(self.feeds.replication_stream.end()));
         self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
+        self.begin_unshared_writes();
         // The replicas reconnect and get the new id.
         self.disconnect_replicas();
     }
@@ -337,10 +338,11 @@ impl Engine {
         if offset != self.feeds.replication_stream.end() {
             self.disconnect_replicas();
         }
-        self.feeds.replication_stream.begin_relay(offset, self.config.load().repl_backlog_size);
+        let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
+        self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
         self.store_position();
         drop(exclusive_guard);
-        self.replication.stream_positions.clear();
+        self.forget_reported_loss();
         true
     }
 
@@ -354,8 +356,8 @@ impl Engine {
             self.replication.role.is_current(generation).then(|| new_id.inspect(|id| ids.follow(id, end)).is_some())
         });
         let Some(is_new_id) = is_new_id else { return false };
-        // The stream positions are only used to find lost writes. A partial sync proves that none were lost.
-        self.replication.stream_positions.clear();
+        // A partial sync proves that no writes were lost.
+        self.end_unshared_writes();
         if let Some(id) = id.filter(|_| is_new_id) {
             tracing::info!("The primary has the new replication id {id} from offset {end}");
             self.disconnect_replicas();

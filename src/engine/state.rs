@@ -20,7 +20,7 @@ use super::pubsub::PubSub;
 use super::registration_cleanup::RegistrationCleanup;
 use super::replica_role::ReplicaRole;
 use super::replicas::Replicas;
-use super::replicas::stream_positions::StreamPositions;
+use super::replicas::unshared_writes::UnsharedWrites;
 use super::script::{BusyScripts, Libraries, ScriptEngine, Scripts, SerialLock};
 use super::shutdown::Shutdown;
 use super::slot_reservations::SlotReservations;
@@ -92,7 +92,7 @@ pub struct Replication {
     pub last_link_fault: LastLinkFault,
     /// The replication ids of this data set. Change them with [`Engine::change_replication_ids`].
     pub ids: Mutex<ReplicationIds>,
-    pub stream_positions: StreamPositions,
+    pub unshared_writes: UnsharedWrites,
     /// The command FAILOVER.
     pub failover: Failover,
 }

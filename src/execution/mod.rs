@@ -22,6 +22,7 @@ pub mod lookup;
 mod name_index;
 pub mod panic_guard;
 pub mod prefetch;
+pub mod reach;
 pub mod rebuild_commands;
 pub mod redirect;
 pub mod registry;

@@ -1,4 +1,4 @@
-//! The files that store the replication stream beside the log: `replication` and `backlog`.
+//! The files that store the replication stream beside the log: `replication`, `backlog` and `backlog-marks`.
 //!
 //! `replication` is mapped. It has the end of the stream, the last block of the stream, and one entry for each lane of
 //! the journal. `backlog` is a ring of the complete blocks. `docs/disk-format.md` describes every byte.
@@ -11,6 +11,7 @@
 
 mod header;
 mod lane_entry;
+mod marks;
 mod reader;
 mod writer;
 
@@ -22,12 +23,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::header::StreamHeader;
 pub use self::lane_entry::{LaneEntry, LaneState, LogWrite, StreamWrite, WriteOrigin};
+pub use self::marks::StreamMark;
 pub use self::reader::{StoredStream, StreamFileError};
 pub use self::writer::StreamWriter;
 use super::storage::{Mapping, Storage, StorageFile};
 
 pub const POSITION_FILE_NAME: &str = "replication";
 pub const BACKLOG_FILE_NAME: &str = "backlog";
+pub const MARKS_FILE_NAME: &str = "backlog-marks";
 
 /// Size of a block in the files. Its last four bytes are its checksum.
 const BLOCK_FILE_BYTES: usize = 64 << 10;
@@ -124,22 +127,25 @@ pub struct StreamFile {
     file: Arc<dyn StorageFile>,
     mapping: Mapping,
     backlog: Arc<dyn StorageFile>,
+    marks: Arc<dyn StorageFile>,
     lanes: usize,
 }
 
 impl StreamFile {
-    /// Creates the file `replication` without a position. Keeps the blocks in `backlog`.
+    /// Creates the file `replication` without a position, and removes the marks. Keeps the blocks in `backlog`.
     pub fn create(storage: &dyn Storage, lanes: usize) -> io::Result<StreamFile> {
         let bytes = tail_at(lanes) + BLOCK_FILE_BYTES;
         let file = storage.create(POSITION_FILE_NAME)?;
         file.write_at(&vec![0; bytes], 0)?;
         let backlog = storage.open(BACKLOG_FILE_NAME).or_else(|_| storage.create(BACKLOG_FILE_NAME))?;
-        Ok(StreamFile { mapping: file.map(bytes)?, file, backlog, lanes })
+        let marks = storage.create(MARKS_FILE_NAME)?;
+        Ok(StreamFile { mapping: file.map(bytes)?, file, backlog, marks, lanes })
     }
 
-    /// Removes both files, if they exist.
+    /// Removes the files, if they exist.
     pub fn remove(storage: &dyn Storage) -> io::Result<()> {
-        let is_ours = |name: &&String| [POSITION_FILE_NAME, BACKLOG_FILE_NAME].contains(&name.as_str());
+        let is_ours =
+            |name: &&String| [POSITION_FILE_NAME, BACKLOG_FILE_NAME, MARKS_FILE_NAME].contains(&name.as_str());
         storage.file_names()?.iter().filter(is_ours).try_for_each(|name| storage.remove(name))
     }
 
@@ -148,7 +154,7 @@ impl StreamFile {
         // Either change is enough. A disk with errors may accept only one of them.
         self.words(ENDS_AT, 1)[0].store(0, Ordering::Release);
         let cleared = self.file.write_at(&[0; HEADER_BYTES], 0);
-        self.backlog.set_len(0).and(cleared)
+        self.backlog.set_len(0).and(self.marks.set_len(0)).and(cleared)
     }
 
     /// Makes the file `replication` durable.

@@ -1,221 +1,279 @@
-//! Saves the writes that a full sync discards: changes of this server that its new primary has never received.
+//! Saves the writes that a sync discards: changes of this server that its new primary has never received.
 //!
-//! This happens to a primary that was replaced by one of its replicas. `engine::replicas::stream_positions` estimates
-//! the time of the first missed change. All changes since that time are copied from the old log to a file in the data
-//! directory, as Redis commands. The server also logs a warning. A person must decide what to do with the file, because
-//! clients may have changed the same keys on the new primary.
+//! This happens to a primary that was replaced, and to a replica that was ahead of the promoted one. The writes are
+//! copied to a file in the data directory, as Redis commands, and the server logs a warning. A person must decide what
+//! to do with the file, because clients may have changed the same keys on the new primary.
 //!
-//! The estimated time is a little too early, so the new primary already has some of these changes. A key is left out if
-//! the new data set matches its last change: the key has the same value, or it is removed in both.
-//!
-//! The file has the changes of one slot after the other. The changes of a slot are in their original order.
+//! | source | when | content |
+//! |---|---|---|
+//! | the backlog | it has the offset at which both streams branch | exactly the discarded writes, in their order |
+//! | the log | otherwise, on a former primary | all changes since it last had a replica, slot by slot |
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
-use std::fs::File;
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write as _};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::log_store::LogStore;
-use super::slot_history::read_slot_history;
+use super::slot_history::visit_slot_history;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::push_quoted;
 use crate::base::{clock, directory, timestamp};
 use crate::engine::Engine;
-use crate::engine::replicas::stream_positions::UnsharedHistory;
-use crate::execution::rebuild_commands::emit_rebuild_commands;
-use crate::execution::replay::CommandClassifier;
-use crate::log::compaction::{EffectClass, EffectClassifier};
-use crate::log::record::Record;
-use crate::log::segment::Segment;
-use crate::log::slot_index::SlotIndex;
+use crate::engine::replicas::backlog_commands::BacklogError;
+use crate::execution::CommandLookup;
+use crate::execution::keys::{KeyRefs, find_keys};
+use crate::execution::reach::reach_of;
+use crate::log::slot_log_reader::SlotFault;
+use crate::replication::history::Loss;
+use crate::replication::stream_parser::Reach;
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
+/// Limit for a file with changes from the log.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 /// Limits for the warning in the server log: the number of example keys, and the bytes shown of each key.
 const NAMED_KEYS_MAX: usize = 10;
 const KEY_NAME_BYTES_MAX: usize = 100;
 
-struct DiscardedWrites {
-    path: PathBuf,
-    /// `None` until the first change is found.
-    file: Option<BufWriter<File>>,
-    file_bytes: u64,
-    selected_db: Option<DbIndex>,
-    count: u64,
-    named_keys: BTreeSet<Vec<u8>>,
-    /// Reasons why changes are missing in the file.
-    gaps: BTreeSet<String>,
+enum Output {
+    /// No change was found yet.
+    Unopened,
+    Open(PathBuf, BufWriter<File>),
+    Failed(io::Error),
 }
 
-impl DiscardedWrites {
-    /// Adds a change. `key` is the changed key, or `None` if the change can affect several keys.
-    fn add(&mut self, record: &Record<'_>, key: Option<&[u8]>) {
-        let arguments: Vec<&[u8]> = record.effect.arguments().collect();
-        self.count += 1;
-        if let [b"FLUSHDB" | b"SWAPDB", ..] = arguments[..] {
-            // In the log, these commands only apply to one slot.
-            self.gaps.insert("FLUSHALL, FLUSHDB and SWAPDB are left out".into());
-            return;
+/// Where the next change is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    Outside,
+    /// The file has no MULTI yet, because the transaction may consist of messages only.
+    Begun,
+    Written,
+}
+
+struct DiscardedWrites<'a> {
+    directory: &'a Path,
+    lookup: CommandLookup,
+    output: Output,
+    file_bytes: u64,
+    selected_db: Option<DbIndex>,
+    transaction: Transaction,
+    count: u64,
+    named_keys: BTreeSet<Vec<u8>>,
+    /// Sentences for the warning.
+    remarks: BTreeSet<String>,
+}
+
+/// Creates a file with the current time in its name. Never replaces an existing file.
+fn create_file(directory: &Path) -> io::Result<(PathBuf, File)> {
+    let mut seconds = clock::unix_ms() / 1000;
+    loop {
+        let path = directory.join(format!("discarded-writes-{seconds}.aof"));
+        match File::create_new(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
+            created => return created.map(|file| (path, file)),
         }
-        if let Some(key) = key.filter(|_| self.named_keys.len() < NAMED_KEYS_MAX) {
+    }
+}
+
+impl DiscardedWrites<'_> {
+    fn new(directory: &Path) -> DiscardedWrites<'_> {
+        DiscardedWrites {
+            directory,
+            lookup: CommandLookup::with_default_names(),
+            output: Output::Unopened,
+            file_bytes: 0,
+            selected_db: None,
+            transaction: Transaction::Outside,
+            count: 0,
+            named_keys: BTreeSet::new(),
+            remarks: BTreeSet::new(),
+        }
+    }
+
+    fn read_backlog(&mut self, engine: &Engine, offset: u64) -> Result<(), BacklogError> {
+        let visited = engine.visit_backlog(offset, |command| match reach_of(&self.lookup, command.arguments) {
+            Reach::Nothing | Reach::Server => {}
+            Reach::Multi => self.transaction = Transaction::Begun,
+            Reach::Exec => {
+                if std::mem::replace(&mut self.transaction, Transaction::Outside) == Transaction::Written {
+                    self.write(&[b"EXEC"]);
+                }
+            }
+            Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
+            Reach::Everything => {
+                self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
+                self.add(command.database, command.arguments);
+            }
+        });
+        visited.map(drop)
+    }
+
+    fn read_log(&mut self, log: &LogStore, since_ms: u64) {
+        log.with_history(|version, index| {
+            let mut buffer = Vec::new();
+            for slot in SlotId::all() {
+                let mut has_changes = false;
+                let read = visit_slot_history(version, index, slot, &mut buffer, |record| {
+                    has_changes |= record.header.time_ms >= since_ms;
+                    if has_changes {
+                        self.add_record(record.header.database, &record.effect.arguments().collect::<Vec<_>>());
+                    }
+                    Ok::<(), SlotFault>(())
+                });
+                if let Err(fault) = read {
+                    self.add_gap(fault);
+                }
+                if has_changes && version.slot_log(slot).restorable_from_ms > since_ms {
+                    self.add_gap("a checkpoint has combined some of them, and left out removed keys");
+                }
+            }
+        });
+    }
+
+    fn add_record(&mut self, db: DbIndex, arguments: &[&[u8]]) {
+        match arguments {
+            // In the log, these commands only apply to one slot.
+            [b"FLUSHDB" | b"SWAPDB", ..] => self.add_gap("FLUSHALL, FLUSHDB and SWAPDB are left out"),
+            _ if self.file_bytes > FILE_BYTES_MAX => {
+                self.add_gap(format_args!("the file ends after {FILE_BYTES_MAX} bytes"))
+            }
+            _ => self.add(db, arguments),
+        }
+    }
+
+    fn add_gap(&mut self, reason: impl Display) {
+        self.remarks.insert(format!("Changes are missing in the file: {reason}"));
+    }
+
+    fn add(&mut self, db: DbIndex, arguments: &[&[u8]]) {
+        self.count += 1;
+        let mut keys = KeyRefs::new();
+        if self.named_keys.len() < NAMED_KEYS_MAX
+            && self.lookup.resolve(arguments).is_ok_and(|command| {
+                command.spec.accepts(arguments.len()) && find_keys(command, arguments, &mut keys).is_ok()
+            })
+            && let Some(key) = keys.first().map(|key| arguments[key.index as usize])
+        {
             self.named_keys.insert(key[..key.len().min(KEY_NAME_BYTES_MAX)].to_vec());
         }
-        if self.file_bytes > FILE_BYTES_MAX {
-            self.gaps.insert(format!("the file ends after {FILE_BYTES_MAX} bytes"));
-        } else if let Err(error) = self.write(record.header.database, &arguments) {
-            self.gaps.insert(error.to_string());
-        }
-    }
-
-    fn write(&mut self, db: DbIndex, arguments: &[&[u8]]) -> io::Result<()> {
-        let mut commands = Vec::new();
         if self.selected_db.replace(db) != Some(db) {
-            write_command(&mut commands, &["SELECT", &db.to_string()]);
+            self.write(&[b"SELECT", db.to_string().as_bytes()]);
         }
-        write_command(&mut commands, arguments);
-        self.file_bytes += commands.len() as u64;
-        let file = match &mut self.file {
-            Some(file) => file,
-            None => self.file.insert(BufWriter::new(File::create(&self.path)?)),
-        };
-        file.write_all(&commands)
+        if self.transaction == Transaction::Begun {
+            self.transaction = Transaction::Written;
+            self.write(&[b"MULTI"]);
+        }
+        self.write(arguments);
     }
 
-    /// Makes the file durable.
-    fn finish(&mut self) {
-        let Some(file) = &mut self.file else { return };
-        let synced = file.flush().and_then(|()| file.get_ref().sync_all());
-        if let Err(error) = synced.and_then(|()| directory::sync_name(&self.path)) {
-            self.gaps.insert(error.to_string());
+    fn write(&mut self, arguments: &[&[u8]]) {
+        if matches!(self.output, Output::Unopened) {
+            let open = |(path, file)| Output::Open(path, BufWriter::new(file));
+            self.output = create_file(self.directory).map_or_else(Output::Failed, open);
+        }
+        let mut command = Vec::new();
+        write_command(&mut command, arguments);
+        self.file_bytes += command.len() as u64;
+        self.with_file(|_, file| file.write_all(&command));
+    }
+
+    /// Runs `work` if the file is open. After an error, the file keeps what it has, and gets nothing more.
+    fn with_file(&mut self, work: impl FnOnce(&Path, &mut BufWriter<File>) -> io::Result<()>) {
+        if let Output::Open(path, file) = &mut self.output
+            && let Err(error) = work(path, file)
+        {
+            self.output = Output::Failed(io::Error::other(format!("{} is incomplete: {error}", path.display())));
         }
     }
 
-    fn describe(&self, since_ms: u64) -> String {
-        let mut text = format!("{} changes since {} are discarded", self.count, timestamp::format(since_ms));
+    fn remove_file(self) {
+        if let Output::Open(path, _) = self.output {
+            // If this fails, the file stays. It has only writes that are discarded.
+            let _ = fs::remove_file(path);
+        }
+    }
+
+    /// Makes the file durable. Returns the end of the warning.
+    fn finish(mut self) -> String {
+        self.with_file(|path, file| {
+            file.flush()?;
+            file.get_ref().sync_all()?;
+            directory::sync_name(path)
+        });
+        let mut text = String::new();
         for (number, key) in self.named_keys.iter().enumerate() {
             text.push_str(if number == 0 { ", for example of the keys " } else { ", " });
             push_quoted(&mut text, key);
         }
-        if self.file.is_some() {
-            // Writing to a string cannot fail.
-            let _ = write!(
+        // Writing to a string cannot fail.
+        let _ = match &self.output {
+            Output::Unopened => Ok(()),
+            Output::Open(path, _) => write!(
                 text,
                 ". {} has them as commands. Compare them with the data of the new primary before you repeat them: \
                  redis-cli -h HOST -p PORT --pipe < FILE",
-                self.path.display()
-            );
-        }
-        for gap in &self.gaps {
-            let _ = write!(text, ". Changes are missing in the file: {gap}");
-        }
-        text
+                path.display()
+            ),
+            Output::Failed(error) => write!(text, ". They cannot be saved to a file: {error}"),
+        };
+        self.remarks.iter().fold(text, |text, remark| text + ". " + remark)
     }
 }
 
-/// Returns the key if an effect changes only one.
-fn changed_key(class: EffectClass<'_>) -> Option<&[u8]> {
-    match class {
-        EffectClass::Replaces(key) | EffectClass::Removes(key) | EffectClass::Changes(key) => Some(key),
-        EffectClass::WholeSlot => None,
-    }
-}
-
-/// Returns true if the data set has the result of this change.
-fn has_result(engine: &Engine, slot: SlotId, record: &Record<'_>, class: EffectClass<'_>) -> bool {
-    let Some(key) = changed_key(class) else { return false };
-    let (hash, slot) = (engine.keyspace.hasher().hash(key), engine.keyspace.lock(slot));
-    let found = slot.db(record.header.database).and_then(|db| Some(db.entry(db.find(hash, key)?)));
-    match (class, found) {
-        (EffectClass::Removes(_), None) => true,
-        (EffectClass::Replaces(_), Some(entry)) if entry.is_string() => {
-            let mut is_same = false;
-            emit_rebuild_commands(entry, key, |command| {
-                is_same = command[1..].iter().copied().eq(record.effect.arguments().skip(1));
-            });
-            is_same
-        }
-        _ => false,
-    }
-}
-
-/// Saves the changes that the new primary may not have, and logs a warning if there are any. The engine has the data
-/// set of the new primary. `segments` is the journal of `log`, which is closed. Calls `step` for each slot, and stops
-/// if it returns an error.
-pub fn save(
-    engine: &Engine,
-    log: &LogStore,
-    segments: &[Arc<Segment>],
-    history: &UnsharedHistory,
-    directory: &Path,
-    step: &mut dyn FnMut() -> Result<(), String>,
-) -> Result<(), String> {
-    let mut found = DiscardedWrites {
-        path: directory.join(format!("discarded-writes-{}.aof", clock::unix_ms() / 1000)),
-        file: None,
-        file_bytes: 0,
-        selected_db: None,
-        count: 0,
-        named_keys: BTreeSet::new(),
-        gaps: BTreeSet::new(),
+/// Saves the writes that this server loses if it takes the data of its primary, and logs a warning if there are any.
+/// `shared_offset` is the offset at which both streams branch, if it is known. `primary_id` is the replication id in the
+/// reply to PSYNC.
+pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_offset: Option<u64>, primary_id: &str) {
+    let (history, unshared) = (engine.stream_history(), &engine.replication.unshared_writes);
+    let since_ms = unshared.since_ms();
+    let loss = history.loss(shared_offset, primary_id, since_ms.is_some());
+    let warn_inexact = |reason: &dyn Display| {
+        let details = save_from_log(log, directory, since_ms);
+        tracing::warn!("The new primary may not have received the last writes of this server. {reason}. {details}.");
     };
-    let (version, index) = (log.tablespace.current(), SlotIndex::build(segments, &mut || ()));
-    let classifier = CommandClassifier::default();
-    let mut buffer = Vec::new();
-    for slot in SlotId::all() {
-        step()?;
-        let mut changes = Vec::new();
-        let read = read_slot_history(&version, &index, slot, &mut buffer).and_then(|records| {
-            for record in records {
-                let record = record?;
-                if !changes.is_empty() || record.header.time_ms >= history.since_ms {
-                    changes.push((record, classifier.classify(record.effect)));
+    match loss {
+        Loss::Nothing => {}
+        _ if !unshared.is_new_loss(loss, history.end.offset) => {}
+        Loss::Unknown => warn_inexact(&"It is not known which, because both have no replication id in common"),
+        Loss::From(offset) => {
+            let mut found = DiscardedWrites::new(directory);
+            match found.read_backlog(engine, offset) {
+                Ok(()) if found.count == 0 => {}
+                Ok(()) => {
+                    let (count, details) = (found.count, found.finish());
+                    tracing::warn!(
+                        "The new primary has not received the last writes of this server. {count} changes after the \
+                         offset {offset} are discarded{details}."
+                    );
+                }
+                Err(error) => {
+                    found.remove_file();
+                    let bytes = history.end.offset - offset;
+                    warn_inexact(&format_args!("It lacks {bytes} bytes of the replication stream, but {error}"));
                 }
             }
-            Ok(())
-        });
-        if let Err(fault) = read {
-            found.gaps.insert(fault.to_string());
-        }
-        // If the new data set has the result of the last change of a key, all changes of the key are left out.
-        let mut has_results = BTreeMap::new();
-        for (record, class) in changes.iter().rev() {
-            let key = (record.header.database, changed_key(*class));
-            has_results.entry(key).or_insert_with(|| has_result(engine, slot, record, *class));
-        }
-        changes.retain(|(record, class)| !has_results[&(record.header.database, changed_key(*class))]);
-        changes.iter().for_each(|(record, class)| found.add(record, changed_key(*class)));
-        if !changes.is_empty() && version.slot_log(slot).restorable_from_ms > history.since_ms {
-            found.gaps.insert("a checkpoint has combined some of them, and left out removed keys".into());
         }
     }
-    found.finish();
-    if history.since_ms == u64::MAX {
-        warn(history, "Later changes are discarded. They are not saved, because this was more than a minute ago");
-    } else if found.count > 0 || !found.gaps.is_empty() {
-        warn(history, &found.describe(history.since_ms));
-    } else if !history.is_complete {
-        warn(history, "The log has no later changes");
-    }
-    Ok(())
+    engine.end_unshared_writes();
 }
 
-/// Logs a warning if writes may be discarded while the log is off. Without a log, these writes cannot be saved to a
-/// file.
-pub fn warn_without_log(history: &UnsharedHistory) {
-    if history.stream_bytes > 0 || !history.is_complete {
-        warn(history, "They are discarded, and cannot be shown, because appendonly is off");
-    }
-}
-
-fn warn(history: &UnsharedHistory, details: &str) {
-    let replicated_until = match history.is_complete {
-        true => String::new(),
-        false => format!(" A replica last received writes at {}.", timestamp::format(history.replicated_until_ms)),
+/// Saves all changes since a Unix time in milliseconds. Returns the end of the warning.
+fn save_from_log(log: Option<&LogStore>, directory: &Path, since_ms: Option<u64>) -> String {
+    let Some(since_ms) = since_ms else {
+        return "They are not saved here. The old primary saves them if it returns".into();
     };
-    tracing::warn!(
-        "The new primary may not have received the last writes of this server.{replicated_until} {details}."
-    );
+    let Some(log) = log else { return "They are discarded, and cannot be saved, because appendonly is off".into() };
+    let (mut found, since) = (DiscardedWrites::new(directory), timestamp::format(since_ms));
+    found.read_log(log, since_ms);
+    if found.count > 0 {
+        found.remarks.insert("The new primary may already have some of them".into());
+    }
+    let count = found.count;
+    format!(
+        "Another server had its writes until about {since}. The log has {count} changes since then{}",
+        found.finish()
+    )
 }

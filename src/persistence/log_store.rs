@@ -310,6 +310,12 @@ impl LogStore {
         slot_loader::load_slots(engine, &self.tablespace.current(), &index, &|_| None, threads)
     }
 
+    /// Calls `read` with the slot logs and an index of the journal. No checkpoint runs meanwhile.
+    pub(super) fn with_history(&self, read: impl FnOnce(&TablespaceVersion, &SlotIndex)) {
+        let _checkpointer = self.checkpointer.lock();
+        read(&self.tablespace.current(), &SlotIndex::build(&self.journal.unreleased_segments(), &mut || ()));
+    }
+
     /// Returns how many bytes of the journal the next checkpoint can move. This includes segments that were written
     /// before the server started.
     pub fn checkpoint_due_bytes(&self) -> u64 {

@@ -25,7 +25,7 @@ use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer};
 use super::snapshot::SnapshotStats;
-use super::{LOG_DIRECTORY, full_sync, functions, live_snapshot, offline_log, snapshot};
+use super::{LOG_DIRECTORY, discarded_writes, full_sync, functions, live_snapshot, offline_log, snapshot};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -218,11 +218,17 @@ impl PersistenceService {
                 clock::steady_ms().saturating_sub(started_ms) as f64 / 1000.0
             );
             import::check_old_aof_files(&self.directory, config)?;
-            self.engine.replication.stream_positions.load(&*locked.storage, clock::unix_ms());
+            self.engine.load_replicated_time(&*locked.storage);
             self.engine.resume_replication(&*locked.storage);
         }
         *self.log.lock() = Some(log);
         Ok(())
+    }
+
+    /// Saves the writes that the next sync discards. See [`discarded_writes::save`].
+    pub fn save_discarded_writes(&self, shared_offset: Option<u64>, primary_id: &str) {
+        let log = self.log.lock().clone();
+        discarded_writes::save(&self.engine, log.as_deref(), &self.directory, shared_offset, primary_id);
     }
 
     /// Starts the persistence thread.
@@ -283,7 +289,6 @@ impl PersistenceService {
         }
         if !self.engine.scripting.busy.is_busy() {
             self.engine.global_lock.wait_for_batches();
-            self.engine.record_last_stream_position();
         }
         let log = self.log.lock().take();
         // Only report the error. A failed log has acknowledged no changes since its failure, so exiting loses nothing
@@ -508,7 +513,7 @@ impl PersistenceService {
         let now_ms = clock::unix_ms();
         let mut keep_from_ms = if retention_ms == 0 { u64::MAX } else { now_ms.saturating_sub(retention_ms) };
         if log.journal.state() != JournalState::Full {
-            keep_from_ms = keep_from_ms.min(self.engine.replication.stream_positions.keep_changes_from_ms(now_ms));
+            keep_from_ms = keep_from_ms.min(self.engine.replication.unshared_writes.keep_changes_from_ms(now_ms));
         }
         keep_from_ms
     }

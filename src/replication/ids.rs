@@ -6,10 +6,11 @@
 
 use std::ops::RangeInclusive;
 
+use super::history::{History, StreamPoint};
 use crate::base::random;
 
 /// Maximum number of earlier ids. A replica can miss this many starts and promotions of its primary.
-const EARLIER_IDS_MAX: usize = 8;
+pub(super) const EARLIER_IDS_MAX: usize = 8;
 const ID_BYTES: usize = 40;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,12 @@ impl ReplicationIds {
     /// Returns the last earlier id, and the offset up to which it is valid.
     pub fn previous(&self) -> Option<(&str, u64)> {
         self.earlier.last().map(|(id, until)| (id.as_str(), *until))
+    }
+
+    /// Returns the history of a stream that ends at the offset `end`.
+    pub fn history(&self, end: u64) -> History {
+        let earlier = self.earlier.iter().map(|(id, until)| StreamPoint { id: id.clone(), offset: *until }).collect();
+        History { earlier, end: StreamPoint { id: self.current.clone(), offset: end } }
     }
 
     fn replace(&mut self, id: String, offset: u64, is_provisional: bool) {

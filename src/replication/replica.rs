@@ -5,7 +5,8 @@
 //! replica: AUTH, if there is a password
 //!          REPLCONF listening-port, ip-address, capa, version, set-cluster-node-id
 //!          CLUSTER MYID, in a cluster
-//!          INFO replication, if this server was a primary and the new primary may not have all of its writes
+//!          REPLCONF history ?, if this server has a stream
+//! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE [id]           the stream follows
 //!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the RDB file, then the stream
@@ -14,6 +15,7 @@
 
 use std::collections::VecDeque;
 
+use super::history::History;
 use super::ids::is_replication_id;
 use crate::resp::write_command;
 
@@ -41,11 +43,8 @@ pub struct ReplicaInfo {
     /// Expected cluster id of the primary. The handshake checks it, because a new, empty node may now have the
     /// primary's address. A full sync from that node would erase the only copy of the data.
     pub primary_node_id: Option<String>,
-    /// The replication id that the replica knows, and the offset up to which it has the stream.
-    pub replication_id: String,
-    pub offset: u64,
-    /// Replication id that this server used as a primary. Only set if the new primary may lack some of its writes.
-    pub own_stream_id: Option<String>,
+    /// The replication ids that the replica knows, and the offset up to which it has the stream.
+    pub history: History,
     /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
     pub must_promote_target: bool,
 }
@@ -56,6 +55,8 @@ enum HandshakeStep {
     Auth,
     /// Errors are ignored, because some primaries do not know all options.
     Replconf,
+    /// After an error, the replica tries INFO.
+    History,
     /// Errors are ignored, because the user of the replica may not have the permission.
     Info,
     /// The first line of the reply to CLUSTER MYID. After an error, the primary is not identified.
@@ -69,8 +70,8 @@ enum HandshakeStep {
 pub enum HandshakeAction {
     /// Send these bytes, if there are any. Then read the next line.
     Send(Vec<u8>),
-    /// Receive an RDB file. The stream continues at `offset`. If this server was a primary before, `shared_offset`
-    /// tells how much of its stream the new primary has. `None` means unknown.
+    /// Receive an RDB file. The stream continues at `offset`. `shared_offset` tells how much of this
+    /// server's stream the primary has. `None` means unknown.
     FullSync { replication_id: String, offset: u64, shared_offset: Option<u64> },
     /// Continue the stream. The primary may have a new replication id.
     PartialSync { replication_id: Option<String> },
@@ -81,9 +82,10 @@ pub enum HandshakeAction {
 pub struct Handshake {
     info: ReplicaInfo,
     pending_steps: VecDeque<HandshakeStep>,
-    /// Number of bytes of the reply to INFO that are not read yet. The lines that were read are in `primary_info`.
+    /// Number of bytes of the reply to INFO that are not read yet. `primary_info` has its lines about ids.
     unread_info_bytes: usize,
     primary_info: Vec<String>,
+    primary_history: Option<History>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
 }
@@ -99,7 +101,17 @@ impl Handshake {
         write_command(&mut ping, &["PING"]);
         let pending_steps = VecDeque::from([HandshakeStep::Ping]);
         let is_primary_identified = info.primary_node_id.is_none();
-        (Handshake { info, pending_steps, unread_info_bytes: 0, primary_info: Vec::new(), is_primary_identified }, ping)
+        (
+            Handshake {
+                info,
+                pending_steps,
+                unread_info_bytes: 0,
+                primary_info: Vec::new(),
+                primary_history: None,
+                is_primary_identified,
+            },
+            ping,
+        )
     }
 
     /// Returns false if the server has refused to tell its node id. The replication user may lack the permission, or the
@@ -112,7 +124,10 @@ impl Handshake {
     pub fn handle_line(&mut self, line: &[u8]) -> Result<HandshakeAction, String> {
         if self.unread_info_bytes > 0 {
             self.unread_info_bytes = self.unread_info_bytes.saturating_sub(line.len() + LINE_END_BYTES);
-            self.primary_info.push(to_text(line));
+            if line.starts_with(b"master_repl") || line.starts_with(b"second_repl") {
+                self.primary_info.push(to_text(line));
+                self.primary_history = History::from_info(&self.primary_info);
+            }
             return Ok(HandshakeAction::Send(self.psync_command_if_due()));
         }
         if line.is_empty() {
@@ -134,6 +149,13 @@ impl Handshake {
             }
             HandshakeStep::NodeId => self.is_primary_identified = true,
             HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength => {}
+            HandshakeStep::History if is_error => {
+                let mut command = Vec::new();
+                write_command(&mut command, &["INFO", "replication"]);
+                self.pending_steps.push_back(HandshakeStep::Info);
+                return Ok(HandshakeAction::Send(command));
+            }
+            HandshakeStep::History => self.primary_history = line.strip_prefix(b"+").and_then(History::parse),
             HandshakeStep::Info => {
                 let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 self.unread_info_bytes = length.map_or(0, |length: usize| length.saturating_add(LINE_END_BYTES));
@@ -147,26 +169,18 @@ impl Handshake {
     fn psync_command_if_due(&mut self) -> Vec<u8> {
         let mut command = Vec::new();
         if self.pending_steps.is_empty() && self.unread_info_bytes == 0 {
-            let ReplicaInfo { replication_id: id, offset, must_promote_target, .. } = &self.info;
-            let next = (offset + 1).to_string();
-            let words = ["PSYNC", id, &next, "FAILOVER"];
+            let ReplicaInfo { history, must_promote_target, .. } = &self.info;
+            let next = (history.end.offset + 1).to_string();
+            let words = ["PSYNC", &history.end.id, &next, "FAILOVER"];
             write_command(&mut command, if *must_promote_target { &words } else { &words[..3] });
             self.pending_steps.push_back(HandshakeStep::Psync);
         }
         command
     }
 
-    /// Returns how much of this server's old stream (`own_stream_id`) the primary has, as an offset. Uses the primary's
-    /// INFO reply. After a promotion, INFO shows the old id as `master_replid2`, and the offset plus one as
-    /// `second_repl_offset`.
+    /// Returns the offset up to which the primary has the stream of this server.
     fn shared_offset(&self) -> Option<u64> {
-        let own_id = self.info.own_stream_id.as_deref()?;
-        let field = |name: &str| self.primary_info.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        if field("master_replid") == Some(own_id) {
-            return field("master_repl_offset")?.parse().ok();
-        }
-        let end: u64 = field("second_repl_offset").filter(|_| field("master_replid2") == Some(own_id))?.parse().ok()?;
-        end.checked_sub(1)
+        Some(self.info.history.branch_point(self.primary_history.as_ref()?)?.offset)
     }
 
     fn info_commands(&mut self) -> Vec<u8> {
@@ -193,8 +207,8 @@ impl Handshake {
         if self.info.primary_node_id.is_some() {
             add(HandshakeStep::NodeIdLength, &["CLUSTER", "MYID"]);
         }
-        if self.info.own_stream_id.is_some() {
-            add(HandshakeStep::Info, &["INFO", "replication"]);
+        if self.info.history.end.offset > 0 {
+            add(HandshakeStep::History, &["REPLCONF", "history", "?"]);
         }
         commands
     }
@@ -275,11 +289,17 @@ impl IncomingRdb {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replication::ids::ReplicationIds;
 
     const ID: &str = "0123456789abcdef0123456789abcdef01234567";
 
     fn replica_info() -> ReplicaInfo {
-        ReplicaInfo { listening_port: 7001, replication_id: ID.into(), offset: 99, ..ReplicaInfo::default() }
+        replica_at(ID, 0)
+    }
+
+    fn replica_at(id: &str, offset: u64) -> ReplicaInfo {
+        let history = ReplicationIds::of_primary(id).history(offset);
+        ReplicaInfo { listening_port: 7001, history, ..ReplicaInfo::default() }
     }
 
     fn words(commands: &[u8]) -> String {
@@ -307,7 +327,7 @@ mod tests {
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
         let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 REPLCONF version 9.0.0";
-        let psync = format!("PSYNC {ID} 100");
+        let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(
             run_handshake(replica_info(), &["+PONG", "+OK", "+OK", "-ERR what", "", &full]),
@@ -335,11 +355,12 @@ mod tests {
     fn the_primary_reports_how_much_it_has_of_the_own_stream() {
         let id = |letter: &str| letter.repeat(40);
         let last = |own: &str, info: &[&str]| {
-            let replica = ReplicaInfo { own_stream_id: Some(id(own)), ..replica_info() };
             let full = format!("+FULLRESYNC {ID} 7");
-            let sent = run_handshake(replica, &[&["+PONG", "+OK", "+OK", "+OK"], info, &[full.as_str()]].concat());
-            assert!(sent[1].ends_with(" INFO replication"), "{}", sent[1]);
-            assert_eq!(sent[sent.len() - 2], format!("PSYNC {ID} 100"));
+            let lines = [&["+PONG", "+OK", "+OK", "+OK"], info, &[full.as_str()]].concat();
+            let sent = run_handshake(replica_at(&id(own), 999), &lines);
+            assert!(sent[1].ends_with(" REPLCONF history ?"), "{}", sent[1]);
+            assert_eq!(sent[5] == "INFO replication", info[0].starts_with('-'));
+            assert_eq!(sent[sent.len() - 2], format!("PSYNC {} 1000", id(own)));
             assert_eq!(sent.iter().filter(|commands| commands.starts_with("PSYNC")).count(), 1);
             sent[sent.len() - 1].clone()
         };
@@ -351,12 +372,13 @@ mod tests {
             "second_repl_offset:301".to_owned(),
         ];
         let header = format!("${}", lines.iter().map(|line| line.len() + 2).sum::<usize>());
-        let mut reply = vec![header.as_str()];
+        let mut reply = vec!["-ERR Unrecognized REPLCONF option: history", header.as_str()];
         reply.extend(lines.iter().map(String::as_str));
         reply.push("");
         assert_eq!(last("a", &reply), "full sync, shared 300");
         assert_eq!(last("b", &reply), "full sync, shared 500");
-        for (own, reply) in [("c", &reply[..]), ("a", &["-NOPERM no"])] {
+        assert_eq!(last("a", &[&format!("+HISTORY {} 200 {} 500", id("a"), id("b"))]), "full sync, shared 200");
+        for (own, reply) in [("c", &reply[..]), ("a", &["-ERR no", "-NOPERM no"]), ("a", &["+OK"])] {
             assert_eq!(last(own, reply), format!("full sync {ID} 7"));
         }
     }

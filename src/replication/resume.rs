@@ -13,7 +13,9 @@
 use std::fmt;
 
 use super::ids::ReplicationIds;
-use crate::log::stream_file::{LaneState, StoredStream, StreamFileError, StreamWrite, WriteOrigin, block_start};
+use crate::log::stream_file::{
+    LaneState, StoredStream, StreamFileError, StreamMark, StreamWrite, WriteOrigin, block_start,
+};
 use crate::resp::write_command;
 
 /// The reason why the position of a data set is unknown.
@@ -69,6 +71,7 @@ pub struct ResumedStream {
     pub last_bytes: Vec<u8>,
     /// The database that the stream has selected at its end.
     pub database: u16,
+    pub marks: Vec<StreamMark>,
 }
 
 impl ResumedStream {
@@ -102,9 +105,11 @@ pub fn resume(stored: &StoredStream, log: LoadedLog<'_>) -> Result<ResumedStream
         return Err(StreamFileError::Damaged("a lane").into());
     }
     let ids = ReplicationIds::decode(&stored.header.ids).ok_or(StreamFileError::Damaged("the header"))?;
-    let start = block_start(unlogged.first().map_or(end.offset, |write| write.offsets.start));
+    let unchanged = first_offset..=unlogged.first().map_or(end.offset, |write| write.offsets.start);
+    let marks = stored.marks.iter().copied().filter(|mark| unchanged.contains(&mark.offset)).collect();
+    let start = block_start(*unchanged.end());
     let last_bytes = stored.bytes(start, end)?;
-    let mut stream = ResumedStream { ids, first_offset, start, last_bytes, database: end.database };
+    let mut stream = ResumedStream { ids, first_offset, start, last_bytes, database: end.database, marks };
     remove_writes(&mut stream, unlogged);
     Ok(stream)
 }

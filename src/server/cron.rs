@@ -74,7 +74,7 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
     }
 }
 
-/// Does the periodic work of a primary: sends PING, frees an unused backlog, records the position of the stream, and
+/// Does the periodic work of a primary: sends PING, frees an unused backlog, notes that it has replicas, and
 /// closes replicas that time out.
 fn replication_cron(engine: &Engine, config: &Config) {
     let (replicas, stream, now_ms) =
@@ -100,7 +100,7 @@ fn replication_cron(engine: &Engine, config: &Config) {
             config.repl_backlog_ttl
         );
     }
-    engine.record_stream_position(clock::unix_ms());
+    engine.check_replicated_time();
     for replica in replicas.all() {
         let must_send_acks = replica.sends_acks() && replica.state() == ReplicaState::Online;
         if must_send_acks && primary::has_timed_out(replica.idle_ms(now_ms), config) {

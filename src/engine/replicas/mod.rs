@@ -1,10 +1,11 @@
 //! The replicas of this server: their state, the replication stream, and full syncs. `replication::primary` decides
 //! what a replica gets next. The connection of the replica sends the data.
 
+pub mod backlog_commands;
 pub mod full_sync;
 mod replica_list;
 pub mod replication_stream;
 mod stored_position;
-pub mod stream_positions;
+pub mod unshared_writes;
 
 pub use replica_list::{Replica, ReplicaOptions, ReplicaState, Replicas};

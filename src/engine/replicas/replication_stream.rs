@@ -19,6 +19,7 @@
 //! With a log, the stream is also stored on the disk (`stored.rs`). An append writes each complete block to the file
 //! while it holds the mutex. A cursor before `start` reads from this file.
 
+mod marks;
 mod stored;
 
 use std::collections::VecDeque;
@@ -30,7 +31,7 @@ use parking_lot::Mutex;
 
 use crate::base::number::DecimalText;
 use crate::engine::clients::ClientHandle;
-use crate::log::stream_file::{BlockRing, StreamWriter};
+use crate::log::stream_file::{BlockRing, StreamMark, StreamWriter};
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -105,6 +106,12 @@ struct BacklogState {
     controls: Range<u64>,
     /// The database that the stream has selected. If `None`, the next command starts with SELECT.
     selected_db: Option<DbIndex>,
+    /// The database of the last SELECT in the stream.
+    database: DbIndex,
+    /// Sorted by their offsets.
+    marks: VecDeque<StreamMark>,
+    /// True if the ring is no part of the backlog, because `repl-backlog-disk-size` is 0.
+    ignores_ring: bool,
     cursors: Vec<CursorState>,
     last_cursor_id: u64,
     /// An empty buffer, kept to reuse its memory.
@@ -146,7 +153,7 @@ impl BacklogState {
 
     fn select(&mut self, db: DbIndex) {
         if self.selected_db != Some(db) {
-            self.selected_db = Some(db);
+            (self.selected_db, self.database) = (Some(db), db);
             let mut command = Vec::with_capacity(32);
             write_command(&mut command, &[b"SELECT", DecimalText::new(i64::from(db)).as_bytes()]);
             self.write(&command);
@@ -161,6 +168,7 @@ impl BacklogState {
         }
         self.blocks.clear();
         (self.start, self.end, self.controls) = (offset, offset, offset..offset);
+        self.marks = VecDeque::from([self.mark_at_end()]);
         self.cursors.retain(|place| place.offset == offset);
     }
 
@@ -175,7 +183,8 @@ impl BacklogState {
 
     /// Returns the start of the backlog, including its part on the disk.
     fn first_offset(&self) -> u64 {
-        let on_disk = self.writer.as_ref().map(StreamWriter::ring_offsets).filter(|offsets| !offsets.is_empty());
+        let on_disk = self.writer.as_ref().map(StreamWriter::ring_offsets);
+        let on_disk = on_disk.filter(|offsets| !offsets.is_empty() && !self.ignores_ring);
         on_disk.map_or(u64::MAX, |offsets| offsets.start).min(self.backlog_start())
     }
 
@@ -299,13 +308,14 @@ impl ReplicationStream {
         true
     }
 
-    /// Switches the source to the stream of the primary, which continues at `offset`. Keeps the old bytes if they end
-    /// at this offset. The caller holds the global lock exclusively.
-    pub fn begin_relay(&self, offset: u64, backlog_bytes: u64) {
+    /// Switches the source to the stream of the primary. If `start` is set, the stream drops its bytes and continues
+    /// there. The caller holds the global lock exclusively.
+    pub fn begin_relay(&self, start: Option<StreamMark>, backlog_bytes: u64) {
         let mut state = self.state.lock();
         state.backlog_bytes = backlog_bytes;
-        if state.source == ReplicationSource::Off || state.end != offset {
-            state.restart_at(offset);
+        if let Some(start) = start.or((state.source == ReplicationSource::Off).then(|| state.mark_at_end())) {
+            state.database = start.database;
+            state.restart_at(start.offset);
         }
         self.set_source(&mut state, ReplicationSource::Primary);
         self.end.store(state.end, Ordering::Release);
@@ -318,11 +328,10 @@ impl ReplicationStream {
     }
 
     /// Returns a cursor at `offset`. The cursor wakes `client` when new bytes arrive. Returns `None` if the stream is
-    /// off or does not contain this offset.
+    /// off, or if the backlog does not contain this offset.
     pub fn cursor(self: &Arc<ReplicationStream>, offset: u64, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
         let mut state = self.state.lock();
-        let first = state.start.min(state.first_offset());
-        let kept = state.source != ReplicationSource::Off && (first..=state.end).contains(&offset);
+        let kept = state.source != ReplicationSource::Off && (state.first_offset()..=state.end).contains(&offset);
         kept.then(|| self.add_cursor(&mut state, offset, Some(client.clone())))
     }
 
@@ -343,6 +352,7 @@ impl ReplicationStream {
     fn append_with(&self, write: impl FnOnce(&mut BacklogState)) {
         let mut state = self.state.lock();
         write(&mut state);
+        state.add_mark_if_due();
         state.wake_cursors();
         state.free_old_blocks();
         self.update_is_stored(&state);
@@ -437,7 +447,7 @@ impl ReplicationCursor {
 
     /// Returns another cursor at the same offset, for a client.
     pub fn clone_for(&self, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
-        self.stream.cursor(self.offset()?, client)
+        self.with_state(|state, at| self.stream.add_cursor(state, state.cursors[at].offset, Some(client.clone())))
     }
 
     /// Returns the number of bytes in memory that are not yet read.
@@ -554,7 +564,7 @@ mod tests {
         }
         let extent = stream.backlog_info().unwrap();
         assert_eq!((extent.start, extent.end), (stream.end() - backlog_bytes, stream.end()));
-        assert!(stream.cursor(0, &client()).is_some(), "the slow one keeps it");
+        assert_eq!(read_all(&slow.clone_for(&client()).unwrap()).len() as u64, stream.end(), "the slow one keeps it");
         assert_eq!(read_all(&slow).len() as u64, stream.end());
         drop(slow);
         assert!(stream.cursor(0, &client()).is_none());
@@ -572,7 +582,7 @@ mod tests {
     #[test]
     fn a_primary_s_bytes_are_relayed_as_they_are() {
         let stream = Arc::new(ReplicationStream::default());
-        stream.begin_relay(500, 1000);
+        stream.begin_relay(Some(StreamMark { offset: 500, database: 0 }), 1000);
         assert!(!stream.accepts_effects(), "no effects are appended");
         stream.append_control(&[b"PING"]);
         let cursor = stream.start_with_cursor(1000);
@@ -581,14 +591,14 @@ mod tests {
         assert_eq!(read_all(&cursor), b"*1\r\n$4\r\nPING\r\n");
         let extent = stream.backlog_info().unwrap();
         assert_eq!((extent.start, extent.end), (500, 514));
-        stream.begin_relay(514, 1000);
+        stream.begin_relay(None, 1000);
         assert!(stream.cursor(500, &client()).is_some(), "it goes on where it was");
         assert!(!stream.turn_off());
         stream.end_relay();
         append(&stream, 3, &[b"DEL", b"a"]);
         assert_eq!(words(&read_all(&cursor)), "SELECT 3 DEL a");
         let (end, mut bytes) = (stream.end(), Vec::new());
-        stream.begin_relay(7, 1000);
+        stream.begin_relay(Some(StreamMark { offset: 7, database: 0 }), 1000);
         assert_eq!((stream.end(), cursor.offset(), cursor.lag(), cursor.read(&mut bytes)), (7, None, 0, None));
         assert!(stream.cursor(end, &client()).is_none() && cursor.clone_for(&client()).is_none());
     }

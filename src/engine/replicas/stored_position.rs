@@ -18,6 +18,7 @@ use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
 use crate::log::storage::Storage;
 use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamWriter, block_start};
+use crate::replication::history::History;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
 
@@ -33,8 +34,14 @@ impl Engine {
     /// Applies a new value of `repl-backlog-disk-size`.
     pub fn resize_stored_stream(&self, config: &Config) {
         if let Some(blocks) = self.effect_sink().and_then(|log| ring_blocks(&*log, config)) {
-            self.feeds.replication_stream.resize_ring(blocks);
+            self.feeds.replication_stream.resize_ring(blocks, config.repl_backlog_disk_size > 0);
         }
+    }
+
+    /// Returns the replication ids, and the end of the stream.
+    pub fn stream_history(&self) -> History {
+        let ids = self.replication.ids.lock();
+        ids.history(self.feeds.replication_stream.end())
     }
 
     /// Changes the replication ids, in memory and beside the log.
@@ -68,7 +75,9 @@ impl Engine {
     /// Calls `start` with the log, a header for the data set as it is now, and the end of the stream.
     fn store_stream(&self, start: impl FnOnce(&dyn EffectSink, StreamHeader, u64) -> io::Result<StreamWriter>) {
         let Some(log) = self.effect_sink().filter(|_| !self.slots.has_refused()) else { return };
-        let Some(blocks) = ring_blocks(&*log, &self.config.load()) else { return };
+        let config = self.config.load();
+        let Some(blocks) = ring_blocks(&*log, &config) else { return };
+        self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
         // Keep the ids locked, so that no change of them is missing in the file.
         let ids = self.replication.ids.lock();

@@ -4,7 +4,8 @@ use std::{array, fmt, io};
 
 use super::{
     BACKLOG_FILE_NAME, BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, END_WORDS, ENDS_AT, HEADER_BYTES, LANE_BYTES,
-    LANES_AT, LaneState, POSITION_FILE_NAME, StreamEnd, StreamHeader, block_checksum, block_start, tail_at,
+    LANES_AT, LaneState, MARKS_FILE_NAME, POSITION_FILE_NAME, StreamEnd, StreamHeader, StreamMark, block_checksum,
+    block_start, tail_at,
 };
 use crate::log::storage::Storage;
 
@@ -40,6 +41,8 @@ pub struct StoredStream {
     /// The end that was not selected, if it is valid. It is the end after an open write of the primary.
     pub unused_end: Option<StreamEnd>,
     pub lanes: Vec<LaneState>,
+    /// Sorted by their offsets. They can be outside of the stream.
+    pub marks: Vec<StreamMark>,
     tail: Vec<u8>,
     ring: BlockRing,
 }
@@ -75,7 +78,9 @@ impl StoredStream {
         let lane = |lane| LaneState::decode(array::from_fn(|index| word(LANES_AT + lane * LANE_BYTES, index)));
         let lanes = (0..lane_count).map(lane).collect::<Option<_>>().ok_or(StreamFileError::Damaged("a lane"))?;
         let ring = BlockRing { file: storage.open(BACKLOG_FILE_NAME)?, blocks: u64::from(header.blocks) };
-        Ok(Some(StoredStream { header, end, unused_end, lanes, tail, ring }))
+        // The position is valid without the marks.
+        let marks = storage.open(MARKS_FILE_NAME).and_then(|file| StreamMark::read_all(&*file, header.blocks));
+        Ok(Some(StoredStream { header, end, unused_end, lanes, marks: marks.unwrap_or_default(), tail, ring }))
     }
 
     /// Returns the bytes from `start`, the start of a block, up to `end`.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{
-    BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, ENDS_AT, StreamEnd, StreamFile, StreamHeader, StreamWrite, WriteOrigin,
-    block_checksum, block_start, extend_checksum, tail_at,
+    BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, ENDS_AT, StreamEnd, StreamFile, StreamHeader, StreamMark, StreamWrite,
+    WriteOrigin, block_checksum, block_start, extend_checksum, tail_at,
 };
 
 /// The ring needs a second block, because a write that is not committed can complete a block.
@@ -66,6 +66,21 @@ impl StreamWriter {
         end.saturating_sub(self.ring.blocks * BLOCK_BYTES).max(self.header.first_offset).min(end)..end
     }
 
+    /// Returns the offset of the first byte that the files have.
+    pub fn first_offset(&self) -> u64 {
+        self.ring_offsets().start.max(self.header.first_offset)
+    }
+
+    /// Stores a mark. It must be at least a block after the last one.
+    pub fn add_mark(&self, mark: StreamMark) -> io::Result<()> {
+        mark.write(&*self.file.marks, self.header.blocks)
+    }
+
+    pub fn replace_marks(&self, marks: &[StreamMark]) -> io::Result<()> {
+        self.file.marks.set_len(0)?;
+        marks.iter().try_for_each(|mark| self.add_mark(*mark))
+    }
+
     fn write_header(&self) -> io::Result<()> {
         self.file.file.write_at(&self.header.encode(self.file.lanes), 0)
     }
@@ -94,6 +109,7 @@ impl StreamWriter {
     /// Makes the position durable. The log must be durable. After a later record, the position is not durable again.
     pub fn sync(&mut self) -> io::Result<()> {
         self.file.backlog.sync()?;
+        self.file.marks.sync()?;
         self.file.sync_header()?;
         let records = self.file.lanes().map(|lane| lane.records()).sum::<u64>();
         self.header.synced_records = Some(self.header.base_records + records);

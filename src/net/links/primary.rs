@@ -281,7 +281,8 @@ impl ConnectAttempt<'_> {
             HandshakeAction::FullSync { replication_id: id, offset, shared_offset } => {
                 tracing::info!("Full resync from primary: {id}:{offset}");
                 self.set_link_state(LinkState::Sync);
-                self.receive_full_sync(&mut socket, &id, offset, shared_offset).await?;
+                self.link.service.save_discarded_writes(shared_offset, &id);
+                self.receive_full_sync(&mut socket, &id, offset).await?;
             }
             HandshakeAction::Send(_) => {}
         }
@@ -363,8 +364,6 @@ impl ConnectAttempt<'_> {
     fn replica_info(&self) -> ReplicaInfo {
         let (config, engine) = (&self.config, &self.link.engine);
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        // This lock must be released before `stream_positions` is locked. Other threads lock them in the other order.
-        let replication_id = engine.replication.ids.lock().current().to_owned();
         ReplicaInfo {
             user: some(&config.masteruser),
             password: some(&config.masterauth),
@@ -375,9 +374,7 @@ impl ConnectAttempt<'_> {
                 .cluster
                 .read(|state| Some(state.node(state.my_primary()?).id.to_string()))
                 .flatten(),
-            replication_id,
-            offset: engine.feeds.replication_stream.end(),
-            own_stream_id: engine.replication.stream_positions.replication_id(),
+            history: engine.stream_history(),
             must_promote_target: engine.replication.failover.is_handing_over(),
         }
     }
@@ -397,15 +394,8 @@ impl ConnectAttempt<'_> {
         Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
     }
 
-    /// Receives a full sync into a temporary file, and then replaces the data set with its content. `shared_offset` is
-    /// the last stream offset that this server and the primary share, or `None` if it is unknown.
-    async fn receive_full_sync(
-        &self,
-        socket: &mut PrimarySocket,
-        id: &str,
-        offset: u64,
-        shared_offset: Option<u64>,
-    ) -> Result<(), AttemptError> {
+    /// Receives a full sync into a temporary file, and then replaces the data set with its content.
+    async fn receive_full_sync(&self, socket: &mut PrimarySocket, id: &str, offset: u64) -> Result<(), AttemptError> {
         let mut incoming = loop {
             if let Some(incoming) = IncomingRdb::parse_header(&self.read_line(socket).await?)? {
                 break incoming;
@@ -442,7 +432,7 @@ impl ConnectAttempt<'_> {
                 last_keepalive_ms: 0,
             })
         };
-        let loaded = self.link.service.load_full_sync(self.generation, incoming.read_bytes, shared_offset, open);
+        let loaded = self.link.service.load_full_sync(self.generation, incoming.read_bytes, open);
         let selected_db = loaded.map_err(|text| AttemptError { text, sync_fault: Some(SyncFault::NotLoaded) })?;
         let engine = &self.link.engine;
         engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);

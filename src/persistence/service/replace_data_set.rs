@@ -9,20 +9,16 @@ use super::{PersistenceService, SNAPSHOT_PERCENT, log_options};
 use crate::base::clock;
 use crate::engine::effect::EffectSink;
 use crate::engine::persistence_state::JobKind;
-use crate::log::segment::Segment;
 use crate::persistence::load_progress::LoadProgressLogger;
 use crate::persistence::log_directory::{LockedDirectory, LogDirectory};
 use crate::persistence::log_store::{LogOptions, LogStore};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
-use crate::persistence::{discarded_writes, functions, import, initial_log_writer, slot_loader};
+use crate::persistence::{functions, import, initial_log_writer, slot_loader};
 use crate::store::DbIndex;
 
 impl PersistenceService {
     /// Replaces the data set by the snapshot of a primary. Returns the database that is selected in the replication
     /// stream of the primary. `snapshot` opens the snapshot. It is called twice: to check the snapshot, and to load it.
-    ///
-    /// `shared_offset` is the last replication offset that this server and the primary have in common. It is `None` if
-    /// the primary does not know the replication stream of this server. Later local writes are saved to a file.
     ///
     /// If the snapshot is damaged, or if there was a newer REPLICAOF, returns an error and changes nothing. After a
     /// later error, loads the old data set again from the log. Without a log, the data set is then empty.
@@ -30,7 +26,6 @@ impl PersistenceService {
         &self,
         generation: u64,
         bytes: u64,
-        shared_offset: Option<u64>,
         snapshot: impl Fn() -> std::io::Result<R>,
     ) -> Result<DbIndex, String> {
         let (engine, config, started_ms) = (&self.engine, self.engine.config.load(), clock::unix_ms());
@@ -42,26 +37,13 @@ impl PersistenceService {
         }
         let progress_logger = LoadProgressLogger::start(engine);
         let load = || open().and_then(|snapshot| import::replace_data_set(snapshot, engine));
-        let unshared = engine.replication.stream_positions.unshared_history(shared_offset, started_ms);
         let log = self.log.lock().clone();
         let loaded = match log {
-            Some(old) => self.load_into_new_log(&old, load, |segments| {
-                let Some(history) = unshared else { return Ok(()) };
-                // Read one byte of the snapshot per slot, because each read keeps the link to the primary alive.
-                let mut snapshot = open()?;
-                let mut step = || snapshot.read(&mut [0]).map(drop).map_err(|error| error.to_string());
-                discarded_writes::save(engine, &old, segments, &history, &self.directory, &mut step)
+            Some(old) => self.load_into_new_log(&old, load),
+            None => load().inspect_err(|_| {
+                // Removes the part that was loaded.
+                let _ = import::flush_all(engine);
             }),
-            None => {
-                let loaded = load().inspect_err(|_| {
-                    // Removes the part that was loaded.
-                    let _ = import::flush_all(engine);
-                });
-                if let (Ok(_), Some(history)) = (&loaded, unshared) {
-                    discarded_writes::warn_without_log(&history);
-                }
-                loaded
-            }
         };
         drop(progress_logger);
         engine.persistence.end_loading();
@@ -75,21 +57,15 @@ impl PersistenceService {
     }
 
     /// Replaces the data set in memory and the log. First, `load` loads the new data set into memory and into a new
-    /// log. Next, `before_switch` gets the journal segments of `old`. Finally, the new log replaces `old`.
+    /// log. Then the new log replaces `old`.
     ///
     /// After an error, opens the old log again and loads its data. The server must be in the loading state, so that
     /// clients change nothing.
-    fn load_into_new_log<R>(
-        &self,
-        old: &LogStore,
-        load: impl FnOnce() -> Result<R, String>,
-        before_switch: impl FnOnce(&[Arc<Segment>]) -> Result<(), String>,
-    ) -> Result<R, String> {
+    fn load_into_new_log<R>(&self, old: &LogStore, load: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
         let engine = &self.engine;
         engine.change_feeds(|feeds| feeds.set_log(None));
         functions::set_storage(engine, None)?;
         old.stop_checkpoints();
-        let segments = old.journal.unreleased_segments();
         if let Err(error) = old.close() {
             tracing::warn!("The old log, which will be replaced, has failed: {error}");
         }
@@ -98,7 +74,6 @@ impl PersistenceService {
             let log = self.open_and_attach_log(&new.locked, old.journal.ticket())?;
             log.set_first_sequences(&engine.keyspace.sequences())?;
             let loaded = load()?;
-            before_switch(&segments)?;
             log.activate(new)?;
             Ok((log, loaded))
         });
@@ -210,9 +185,6 @@ impl PersistenceService {
         let mut pacer = CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT));
         initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;
         log.activate(new)?;
-        // Forget the recorded replication positions. The new log has no earlier changes, so it cannot
-        // show what has changed since such a position.
-        engine.replication.stream_positions.clear();
         engine.change_feeds(|_| engine.store_position());
         *self.log.lock() = Some(log);
         Ok(())
@@ -277,7 +249,7 @@ mod tests {
     fn after_a_failed_full_sync_the_old_data_set_remains() {
         let directory = new_directory("data-set");
         let service = start_service(&directory, true);
-        service.load_full_sync(0, 0, None, || Ok(Cursor::new(snapshot("abc")))).unwrap();
+        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("abc")))).unwrap();
         assert_eq!(keys(&service), "abc");
         // The snapshot is read twice. The first read, which checks the snapshot, gets the complete snapshot.
         let reads = std::cell::Cell::new(0);
@@ -286,14 +258,14 @@ mod tests {
             let whole = snapshot("defghi");
             Ok(Cursor::new(if reads.get() == 1 { whole } else { whole[..30].to_vec() }))
         };
-        assert!(service.load_full_sync(0, 0, None, failing).is_err());
+        assert!(service.load_full_sync(0, 0, failing).is_err());
         assert_eq!((keys(&service), reads.get()), ("abc".to_owned(), 2));
         assert!(service.engine.effect_sink().unwrap().is_running());
         service.shut_down(ShutdownKind::NoSave).unwrap();
 
         let service = start_service(&directory, true);
         assert_eq!(keys(&service), "abc");
-        service.load_full_sync(0, 0, None, || Ok(Cursor::new(snapshot("jk")))).unwrap();
+        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("jk")))).unwrap();
         service.shut_down(ShutdownKind::NoSave).unwrap();
         let service = start_service(&directory, true);
         assert_eq!(keys(&service), "jk");
@@ -306,7 +278,7 @@ mod tests {
     fn a_restore_refuses_times_before_the_log_was_complete() {
         let directory = new_directory("filled-log");
         let service = start_service(&directory, false);
-        service.load_full_sync(0, 0, None, || Ok(Cursor::new(snapshot("abc")))).unwrap();
+        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("abc")))).unwrap();
         let started_ms = clock::unix_ms();
         service.set_log_enabled(true);
         service.shut_down(ShutdownKind::NoSave).unwrap();
@@ -327,7 +299,7 @@ mod tests {
         let directory = new_directory("sequences");
         let service = start_service(&directory, false);
         for letters in ["abc", "bcd"] {
-            service.load_full_sync(0, 0, None, || Ok(Cursor::new(snapshot(letters)))).unwrap();
+            service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot(letters)))).unwrap();
         }
         let sequences = |service: &PersistenceService| service.engine.keyspace.sequences();
         let without_log = sequences(&service);

@@ -65,7 +65,8 @@ impl ReplicationStream {
         assert!(state.writer.is_none(), "a file has one writer");
         if state.source != ReplicationSource::Off {
             state.writer = Some(start(state.end)?);
-            self.is_stored.store(true, Ordering::Relaxed);
+            state.store_marks();
+            self.is_stored.store(state.writer.is_some(), Ordering::Relaxed);
         }
         Ok(())
     }
@@ -77,6 +78,8 @@ impl ReplicationStream {
         state.backlog_bytes = backlog_bytes;
         state.restart_at(start);
         state.write_to_memory(&stream.last_bytes[(start - stream.start) as usize..]);
+        (state.database, state.marks) = (stream.database, stream.marks.iter().copied().collect());
+        state.add_mark_if_due();
         let is_replica = state.source == ReplicationSource::Primary;
         self.set_source(&mut state, if is_replica { ReplicationSource::Primary } else { ReplicationSource::Effects });
         self.end.store(state.end, Ordering::Release);
@@ -99,8 +102,13 @@ impl ReplicationStream {
         self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
     }
 
-    pub fn resize_ring(&self, blocks: u32) {
-        self.change(|state| state.with_writer(|writer| writer.resize(blocks)));
+    /// Sets the size of the ring. If `is_backlog` is false, no reader gets bytes from the ring.
+    pub fn resize_ring(&self, blocks: u32, is_backlog: bool) {
+        self.change(|state| {
+            state.ignores_ring = !is_backlog;
+            state.with_writer(|writer| writer.resize(blocks));
+            state.store_marks();
+        });
     }
 
     /// Makes the position durable. The log must be closed.
@@ -158,6 +166,7 @@ impl ReplicationStream {
     pub fn relay(&self, bytes: &[u8], database: DbIndex) {
         self.append_with(|state| {
             state.write_to_memory(bytes);
+            state.database = database;
             state.with_writer(|writer| {
                 if writer.uncommitted_bytes() != bytes.len() as u64 {
                     writer.roll_back()?;

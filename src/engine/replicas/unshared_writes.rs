@@ -1,0 +1,150 @@
+//! What this server remembers about writes that its next primary may lack.
+//!
+//! Usually the backlog has exactly these writes. If it does not, for example after a power failure, they are taken from
+//! the log. This needs the last time at which another server had the writes of this one. A file in the directory of the
+//! log has this time, as 14 digits. One mutex guards the state.
+
+use parking_lot::Mutex;
+
+use crate::base::clock;
+use crate::engine::Engine;
+use crate::log::storage::Storage;
+use crate::replication::history::Loss;
+
+const FILE_NAME: &str = "replicated-at";
+/// Earlier versions have written this file. Each of its last lines has a time, a space and an offset.
+const OLD_FILE_NAME: &str = "stream-positions";
+const FILE_BYTES_MAX: u64 = 8 << 10;
+/// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
+const ACK_AGE_MAX_S: u64 = 2;
+/// Maximum time to notice that the last replica is lost.
+const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
+/// Minimum time between two writes to the file.
+const SAVE_PERIOD_MS: u64 = 1000;
+/// After the loss of all replicas, and after a start, checkpoints keep all changes for this time.
+const KEEP_CHANGES_MS: u64 = 60_000;
+
+/// All times are Unix times in milliseconds.
+#[derive(Default)]
+struct UnsharedState {
+    /// The last time at which this server was a primary with a replica, or its promotion. `None` if it has been no such
+    /// primary since its last sync.
+    replicated_ms: Option<u64>,
+    /// The time in the file, and the end of the stream when the file was written.
+    saved: (Option<u64>, u64),
+    /// The time from which [`KEEP_CHANGES_MS`] counts.
+    keep_since_ms: u64,
+    /// The last loss that was reported, with the end of the stream at that time.
+    reported: Option<(Loss, u64)>,
+}
+
+#[derive(Default)]
+pub struct UnsharedWrites(Mutex<UnsharedState>);
+
+fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
+    let file = storage.open(name).ok()?;
+    let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
+    file.read_at(&mut bytes, 0).ok()?;
+    let time = |line: &str| line.split(' ').next().filter(|digits| digits.len() == 14)?.parse().ok();
+    String::from_utf8_lossy(&bytes).lines().rev().find_map(time).filter(|time_ms| *time_ms > 0)
+}
+
+impl UnsharedWrites {
+    /// Returns the Unix time in milliseconds since which other servers may lack the changes of this one. Returns `None`
+    /// unless this server was a primary with replicas, or was promoted.
+    pub fn since_ms(&self) -> Option<u64> {
+        self.0.lock().replicated_ms.map(|time_ms| time_ms.saturating_sub(LOSS_DELAY_MS))
+    }
+
+    /// Returns the Unix time in milliseconds of the oldest change that checkpoints must keep, or `u64::MAX` for none.
+    pub fn keep_changes_from_ms(&self, now_ms: u64) -> u64 {
+        let lost_ms = now_ms.saturating_sub(self.0.lock().keep_since_ms);
+        self.since_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms)).unwrap_or(u64::MAX)
+    }
+
+    /// Returns false if the last call had the same arguments. So a sync that is repeated makes no second file.
+    pub fn is_new_loss(&self, loss: Loss, end: u64) -> bool {
+        self.0.lock().reported.replace((loss, end)) != Some((loss, end))
+    }
+}
+
+impl Engine {
+    /// Continues with the time that an earlier process has stored. The log in `storage` must be attached.
+    pub fn load_replicated_time(&self, storage: &dyn Storage) {
+        let mut state = self.replication.unshared_writes.0.lock();
+        state.replicated_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
+        state.keep_since_ms = clock::unix_ms().saturating_sub(LOSS_DELAY_MS);
+        self.save_replicated_time(&mut state);
+        // Usually the file does not exist.
+        let _ = storage.remove(OLD_FILE_NAME);
+    }
+
+    /// Notes the time if this server is a primary and a replica receives its stream. Called several times a second.
+    pub fn check_replicated_time(&self) {
+        let (stream, now_ms) = (&self.feeds.replication_stream, clock::unix_ms());
+        let mut state = self.replication.unshared_writes.0.lock();
+        if !stream.accepts_effects() || self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) == 0 {
+            return;
+        }
+        (state.replicated_ms, state.keep_since_ms) = (Some(now_ms), now_ms);
+        let (saved_ms, saved_end) = state.saved;
+        if saved_ms.is_none_or(|saved_ms| now_ms.abs_diff(saved_ms) >= SAVE_PERIOD_MS && saved_end != stream.end()) {
+            self.save_replicated_time(&mut state);
+        }
+    }
+
+    /// Notes that other servers have all writes up to now, and may lack later ones.
+    pub fn begin_unshared_writes(&self) {
+        let (mut state, now_ms) = (self.replication.unshared_writes.0.lock(), clock::unix_ms());
+        (state.replicated_ms, state.keep_since_ms, state.reported) = (Some(now_ms), now_ms, None);
+        self.save_replicated_time(&mut state);
+    }
+
+    /// Notes that the primary has all writes of this server, or that the others are reported.
+    pub fn end_unshared_writes(&self) {
+        let mut state = self.replication.unshared_writes.0.lock();
+        if self.is_replica() && state.replicated_ms.take().is_some() {
+            self.save_replicated_time(&mut state);
+        }
+    }
+
+    /// Notes that this replica follows its primary again. So the next loss is another one.
+    pub fn forget_reported_loss(&self) {
+        self.replication.unshared_writes.0.lock().reported = None;
+    }
+
+    fn save_replicated_time(&self, state: &mut UnsharedState) {
+        if let Some(log) = self.effect_sink().filter(|_| state.replicated_ms != state.saved.0) {
+            log.write_file(FILE_NAME, format!("{:014}\n", state.replicated_ms.unwrap_or(0)).as_bytes());
+            state.saved = (state.replicated_ms, self.feeds.replication_stream.end());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::simulated_disk::SimulatedDisk;
+
+    #[test]
+    fn the_time_is_read_from_both_formats() {
+        let disk = SimulatedDisk::new(0, 1 << 20);
+        let positions = "00000000000100 0000000000000001\n00000000000200 0000000000000002\n";
+        let old = format!("{:<63}\n{positions}00000000000900.0000000000000003\n{:100}", "1".repeat(40), "");
+        for (text, time_ms) in
+            [(&old[..], Some(200)), ("00000000000300\n", Some(300)), ("00000000000000\n", None), ("\0\0", None)]
+        {
+            disk.write_file(FILE_NAME, text.as_bytes());
+            assert_eq!(read_time(&disk, FILE_NAME), time_ms, "{text}");
+        }
+    }
+
+    #[test]
+    fn changes_are_kept_for_a_while_after_the_loss_of_the_replicas() {
+        let state = UnsharedState { replicated_ms: Some(100_000), keep_since_ms: 100_000, ..UnsharedState::default() };
+        let writes = UnsharedWrites(Mutex::new(state));
+        assert_eq!(writes.keep_changes_from_ms(100_200), u64::MAX);
+        assert_eq!(writes.keep_changes_from_ms(104_000), 100_000 - LOSS_DELAY_MS);
+        assert_eq!(writes.keep_changes_from_ms(100_000 + KEEP_CHANGES_MS), u64::MAX);
+    }
+}
