@@ -141,7 +141,8 @@ fn run_in_state(
     state.settings.begin_run(kind);
     let outcome = shared.host.scope(host, || run_target(state, runnable, keys, args));
     let result = match (shared.stop.take(), &outcome) {
-        (Some(stop), _) => ScriptResult::Interrupted(stop),
+        (Some(_), Ok((false, Value::Table(failure)))) => ScriptResult::Killed { line: failure.raw_get("line").ok() },
+        (Some(_), _) => ScriptResult::Killed { line: None },
         (None, Ok((true, value))) => match script_reply::as_error(value) {
             Some((text, counted)) => ScriptResult::Failed { text, is_counted: counted },
             None => {

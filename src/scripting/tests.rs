@@ -276,8 +276,9 @@ fn busy_scripts_can_be_killed() {
         engine.scripting.busy.kill(false)
     });
     let reply =
-        eval(&mut server, "while true do pcall(function() while true do redis.call('ping') end end) end", &[], &[]);
+        eval(&mut server, "\nwhile true do pcall(function() while true do redis.call('ping') end end) end", &[], &[]);
     assert!(reply.starts_with("-ERR Script killed by user with SCRIPT KILL... script: "), "{reply}");
+    assert!(reply.ends_with(", on @user_script:2.\r\n"), "{reply}");
     assert_eq!(killer.join().unwrap(), Ok(()));
     assert!(!server.engine.scripting.busy.is_busy());
     server.expect(&[("SCRIPT KILL", "-NOTBUSY No scripts in execution right now.\r\n"), ("PING", "+PONG\r\n")]);

@@ -67,11 +67,9 @@ pub enum ScriptResult {
     Replied,
     /// The script failed or returned an error. `is_counted` is true if the error came from a command, which has already
     /// counted it.
-    Failed {
-        text: Vec<u8>,
-        is_counted: bool,
-    },
-    Interrupted(Interrupt),
+    Failed { text: Vec<u8>, is_counted: bool },
+    /// The script was killed. `line` is the line at which it stopped, if this is known.
+    Killed { line: Option<u64> },
 }
 
 /// What a running script can do with the server.

@@ -111,15 +111,16 @@ pub fn run_script(
         ScriptResult::Replied => Ok(()),
         ScriptResult::Failed { text, is_counted: true } => Err(ReplyError::AlreadyCounted(text)),
         ScriptResult::Failed { text, is_counted: false } => Err(ReplyError::Bytes(text)),
-        ScriptResult::Interrupted(_) => {
+        ScriptResult::Killed { line } => {
             let (name, what) = match runnable {
                 Runnable::Script(script) => (&script.sha, "SCRIPT"),
                 Runnable::Function(function) => (&function.name, "FUNCTION"),
             };
             tracing::warn!("Script {name} was ended by {what} KILL.");
             let location = if what == "SCRIPT" { "@user_script" } else { "@user_function" };
+            let line = line.map(|line| format!(":{line}")).unwrap_or_default();
             // Redis names SCRIPT KILL for functions, too.
-            let text = format!("ERR Script killed by user with SCRIPT KILL... script: {name}, on {location}.");
+            let text = format!("ERR Script killed by user with SCRIPT KILL... script: {name}, on {location}{line}.");
             Err(ReplyError::Text(text.into()))
         }
     }
