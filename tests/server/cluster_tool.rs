@@ -77,6 +77,10 @@ fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
     let cluster = new_cluster(6);
     let started = cluster.up(&[]);
     assert!(started.status.success(), "{}", text(&started));
+    let printed = text(&started);
+    let hint = printed.lines().find_map(|line| line.strip_prefix("Show the nodes:")).expect("a hint");
+    let shown = Command::new("/bin/sh").args(["-c", hint]).env("PATH", cluster.dir()).output().expect("a shell");
+    assert!(shown.status.success() && text(&shown).contains(&cluster.address()), "{hint}: {}", text(&shown));
     // All nodes accept commands at once.
     for node in 0..6 {
         let reply = cluster.client(node).run("SET key value");

@@ -56,14 +56,24 @@ fn address(port: u16) -> String {
     format!("{HOST}:{port}")
 }
 
+fn shell_word(path: &Path) -> String {
+    // A name that begins with `-` would be read as an option.
+    let path = if path.to_string_lossy().starts_with('-') { Path::new(".").join(path) } else { path.to_path_buf() };
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|character| character.is_alphanumeric() || "/._-+,:@".contains(character));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Returns the start of a command line that runs `cairn cluster` in a shell. It names the program as the user did,
+/// because the program may be outside of PATH.
+fn tool() -> String {
+    let program = std::env::args_os().next().unwrap_or_else(|| "cairn".into());
+    format!("{} cluster", shell_word(Path::new(&program)))
+}
+
 /// Returns a command line that runs `cairn cluster` for this directory in a shell.
 fn hint(subcommand: &str, dir: &Path) -> String {
-    // A name that begins with `-` would be read as an option.
-    let dir = if dir.to_string_lossy().starts_with('-') { Path::new(".").join(dir) } else { dir.to_path_buf() };
-    let dir = dir.to_string_lossy();
-    let is_plain = dir.chars().all(|character| character.is_alphanumeric() || "/._-+,:@".contains(character));
-    let word = if is_plain { dir.into_owned() } else { format!("'{}'", dir.replace('\'', r"'\''")) };
-    format!("cairn cluster {subcommand} --dir {word}")
+    format!("{} {subcommand} --dir {}", tool(), shell_word(dir))
 }
 
 /// Fails if the limit of open files is too low for a cluster of `nodes` nodes. Warns if it reduces `maxclients`. The
@@ -181,12 +191,12 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
 
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
 fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), String>) -> Result<ToolStatus, String> {
-    let down = hint("down", dir);
+    let (tool, down) = (tool(), hint("down", dir));
     let mut members = Vec::new();
     for port in ports {
         let mut node = Client::connect(&address(*port), NO_CREDENTIALS)?;
         if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
-            println!("The node on port {port} is not part of the cluster. `cairn cluster add` adds it.");
+            println!("The node on port {port} is not part of the cluster. `{tool} add` adds it.");
             continue;
         }
         members.push(*port);
@@ -195,7 +205,7 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
         check().map_err(|reason| format!("{reason}. The nodes keep running: `{down}` stops them"))?;
         waited.map_err(|reason| {
             format!(
-                "{reason}\n`cairn cluster check {}` shows why. To begin again without any data, stop the nodes with \
+                "{reason}\n`{tool} check {}` shows why. To begin again without any data, stop the nodes with \
                  `{down}`, and remove the directory {}.",
                 address(*port),
                 dir.display()
@@ -206,9 +216,9 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
     let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
-         redis-cli -c -p {first}                    use it\n\
-         cairn cluster status 127.0.0.1:{first}     show the nodes\n\
-         {down}        stop it",
+         Use it:          redis-cli -c -p {first}\n\
+         Show the nodes:  {tool} status 127.0.0.1:{first}\n\
+         Stop it:         {down}",
         members.len(),
         members[members.len() - 1],
     );
@@ -303,18 +313,19 @@ mod tests {
 
     #[test]
     fn a_shell_reads_the_directory_of_a_hint_as_one_word() {
-        assert_eq!(hint("down", Path::new("a/cluster")), "cairn cluster down --dir a/cluster");
-        assert_eq!(hint("up", Path::new("-a")), "cairn cluster up --dir ./-a");
+        assert_eq!(hint("down", Path::new("a/cluster")), format!("{} down --dir a/cluster", tool()));
+        assert_eq!(hint("up", Path::new("-a")), format!("{} up --dir ./-a", tool()));
+        let program = std::env::args().next().unwrap();
         for dir in ["my cluster", "o'brien", "$HOME", "~", "a\"b\\c*", "é;\n"] {
             let script = format!("printf '[%s]' {}", hint("up", Path::new(dir)));
             let words = Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
-            assert_eq!(String::from_utf8(words).unwrap(), format!("[cairn][cluster][up][--dir][{dir}]"));
+            assert_eq!(String::from_utf8(words).unwrap(), format!("[{program}][cluster][up][--dir][{dir}]"));
         }
     }
 
     #[test]
     fn the_hint_for_a_missing_cluster_names_the_directory() {
         let error = wait_for_nodes(Path::new("a b"), &[], || Ok(())).err().unwrap();
-        assert!(error.contains("`cairn cluster down --dir 'a b'`"), "{error}");
+        assert!(error.contains(&format!("`{} down --dir 'a b'`", tool())), "{error}");
     }
 }
