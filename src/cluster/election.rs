@@ -63,7 +63,7 @@ impl ClusterState {
             self.election = Election::default();
             return;
         };
-        if !is_manual && (self.settings.no_failover || self.has_old_data(primary)) {
+        if !is_manual && (self.settings.no_failover || self.data_forbids_election(primary)) {
             return;
         }
         let now_ms = self.environment.now_ms;
@@ -93,7 +93,7 @@ impl ClusterState {
 
     /// Returns true if this node must not ask for votes now. Its data may belong to another shard, be too old for
     /// `cluster-replica-validity-factor`, or lack writes of a primary that can still return.
-    fn has_old_data(&mut self, primary: NodeKey) -> bool {
+    fn data_forbids_election(&mut self, primary: NodeKey) -> bool {
         let settings = &self.settings;
         let allowed_ms =
             settings.replication_ping_ms + settings.node_timeout_ms * (settings.replica_validity_factor + 1);
