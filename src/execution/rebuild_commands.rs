@@ -134,7 +134,7 @@ pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&
     match head {
         // The string gets its whole length first. A string that grows would keep spare capacity.
         ValueHead::String { bytes } => emit(&[b"SETRANGE", key, DecimalText::new(*bytes as i64 - 1).as_bytes(), b"\0"]),
-        ValueHead::Stream { state, .. } => emit_stream_groups(state, key, None, emit),
+        ValueHead::Stream { .. } => emit_stream_groups(&Stream::default(), key, None, emit),
         ValueHead::List { .. } | ValueHead::Set { .. } | ValueHead::Zset { .. } | ValueHead::Hash { .. } => {}
     }
 }
@@ -152,15 +152,8 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
                 emit(&[b"SETRANGE", key, DecimalText::new(offset as i64).as_bytes(), bytes])
             }
             Item::Block(id, block) => block.entries(id).for_each(|entry| emit_stream_entry(entry, key, emit)),
-            Item::Groups(GroupPart::Pending { group_name, group, entries }) => {
-                emit_pending_entries(key, group_name, group, entries, emit);
-            }
-            // The claims of the pending entries have changed the times.
-            Item::Groups(GroupPart::Consumer { group_name, consumer, pending_count: 1.. }) => {
-                emit_consumer_times(key, group_name, &consumer.name, consumer.times, emit);
-            }
-            // The first command has restored the groups and consumers.
-            Item::Groups(_) => {}
+            Item::Group { name, group, parts } => emit_group_parts(key, name, group, parts, emit),
+            Item::ActiveTimes(_) | Item::StreamStart | Item::StreamCounters => unreachable!("only RDB files have them"),
             Item::Node(node) => emit_in_chunks(key, b"RPUSH", emit, |push| {
                 node.content().visit(0, |element| {
                     push(&[element.text().to_vec().into()]);
@@ -192,8 +185,8 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
 }
 
 pub fn emit_end(LargeKey { key, head, expiry_ms, .. }: &LargeKey, emit: &mut impl FnMut(&[&[u8]])) {
-    if let ValueHead::Stream { state, .. } = head {
-        emit_stream_counters(&state.entries, key, emit);
+    if let ValueHead::Stream { counters, .. } = head {
+        emit_stream_counters(counters, key, emit);
     }
     emit_expiry(key, *expiry_ms, emit);
 }
@@ -215,6 +208,31 @@ fn emit_stream_groups(stream: &Stream, key: &[u8], expiry_ms: Option<u64>, emit:
     emit(&[b"RESTORE", key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
 }
 
+/// Emits the commands for parts of a group. The consumers come last, because claims change their times.
+fn emit_group_parts(
+    key: &[u8],
+    name: &[u8],
+    group: &ConsumerGroup,
+    parts: &[GroupPart<'_>],
+    emit: &mut impl FnMut(&[&[u8]]),
+) {
+    if let Some(GroupPart::Head) = parts.first() {
+        let read = DecimalText::new(group.entries_read.map_or(-1, |read| read as i64));
+        emit(&[b"XGROUP", b"CREATE", key, name, group.last_id.to_text().as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
+    }
+    let pending = parts.iter().filter_map(|part| match *part {
+        GroupPart::Pending(id, pending) => Some((id, pending)),
+        _ => None,
+    });
+    emit_pending_entries(key, name, group, &pending.collect::<Vec<_>>(), emit);
+    for part in parts {
+        if let GroupPart::Consumer(consumer) = part {
+            // This command also creates the consumer.
+            emit_consumer_times(key, name, &consumer.name, consumer.times, emit);
+        }
+    }
+}
+
 /// Emits the commands that add pending entries to a stream that has no entries yet. XCLAIM works only for existing
 /// entries, and the real ones may be deleted. So the stream gets placeholders, and is empty again afterwards.
 fn emit_pending_entries(
@@ -224,9 +242,8 @@ fn emit_pending_entries(
     entries: &[(StreamId, PendingEntry)],
     emit: &mut impl FnMut(&[&[u8]]),
 ) {
-    // The pending entries of `group` itself are restored with it.
-    let entries = &entries[entries.partition_point(|(id, _)| group.pending(*id).is_some())..];
-    for (id, _) in entries {
+    // No entry can have the id 0-0, but RESTORE can make this id pending.
+    for (id, _) in entries.iter().filter(|(id, _)| !id.is_zero()) {
         emit(&[b"XADD", key, id.to_text().as_bytes(), b"", b""]);
     }
     // Consumers take turns, so the entries that can share a command often do not follow each other.
@@ -239,6 +256,7 @@ fn emit_pending_entries(
         let mut command = vec![&b"XCLAIM"[..], key, group_name, group.consumer_name(consumer), b"0"];
         command.extend(ids.iter().map(StreamIdText::as_bytes));
         command.extend([&b"TIME"[..], time.as_bytes(), b"RETRYCOUNT", count.as_bytes(), b"FORCE", b"JUSTID"]);
+        command.extend(alike[0].0.is_zero().then_some(&b"WITHOUTENTRY"[..]));
         emit(&command);
     }
     if !entries.is_empty() {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use self::spool::{ChunkQueue, Spool};
+use self::spool::{Chunk, ChunkQueue, Spool};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::memory::Gauge;
@@ -32,7 +32,7 @@ use crate::log::checkpoint::Pacer;
 use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
 use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::{
-    DEBT_PER_MARK_BYTES, ITEM_BYTES, Item, ItemSink, LargeKey, StreamOrder, ValueHead, ValueReader,
+    DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink, LargeKey, StreamOrder, ValueHead, ValueReader,
 };
 use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
 
@@ -73,6 +73,8 @@ struct ValueOutput {
     key: LargeKey,
     output: Arc<Output>,
     items: Mutex<ChunkQueue>,
+    /// The chunks of [`ItemSink::hold`], by their numbers.
+    held: Mutex<BTreeMap<u64, Chunk>>,
 }
 
 impl ValueOutput {
@@ -80,6 +82,14 @@ impl ValueOutput {
         let mut bytes = Vec::new();
         self.output.encoder.items(&self.key, items, &mut bytes);
         bytes
+    }
+
+    fn append_encoded(&self, bytes: Vec<u8>) {
+        if !bytes.is_empty() {
+            let mut queue = self.items.lock();
+            queue.push(&self.output.spool, bytes, 0);
+            queue.seal(&self.output.spool);
+        }
     }
 }
 
@@ -90,16 +100,34 @@ impl ItemSink for ValueOutput {
     }
 
     fn append(&self, items: &[Item<'_>]) {
-        let bytes = self.encode(items);
-        if !bytes.is_empty() {
-            let mut queue = self.items.lock();
-            queue.push(&self.output.spool, bytes, 0);
-            queue.seal(&self.output.spool);
-        }
+        self.append_encoded(self.encode(items));
     }
 
     fn add_early(&self, position: u128, item: Item<'_>) {
         self.items.lock().push_early(&self.output.spool, position, self.encode(&[item]));
+    }
+
+    fn hold(&self, items: &[Item<'_>]) -> Option<HeldItems> {
+        let bytes = Some(self.encode(items)).filter(|bytes| !bytes.is_empty())?;
+        let mut queue = ChunkQueue::default();
+        queue.push(&self.output.spool, bytes, 0);
+        queue.seal(&self.output.spool);
+        let mut held = self.held.lock();
+        let number = held.last_key_value().map_or(0, |(last, _)| last + 1);
+        held.insert(number, queue.pop().expect("the queue has one chunk"));
+        Some(HeldItems(number))
+    }
+
+    fn release(&self, HeldItems(number): HeldItems) -> usize {
+        let (spool, chunk) = (&self.output.spool, self.held.lock().remove(&number).expect("the items are held"));
+        let bytes = spool.read(&chunk).map(Vec::from).unwrap_or_else(|error| {
+            spool.fail(io::Error::new(error.kind(), format!("a temporary file cannot be read: {error}")));
+            Vec::new()
+        });
+        spool.free(chunk);
+        let length = bytes.len();
+        self.append_encoded(bytes);
+        length
     }
 }
 
@@ -278,7 +306,12 @@ impl LiveReader {
         for key in keys {
             let (index, hash) = (key.db, self.hasher.hash(&key.key));
             let at = find(slot, &key, hash).expect("the slot was locked since the key was found");
-            let output = Arc::new(ValueOutput { key, output: self.output.clone(), items: Mutex::default() });
+            let output = Arc::new(ValueOutput {
+                key,
+                output: self.output.clone(),
+                items: Mutex::default(),
+                held: Mutex::default(),
+            });
             let order = self.output.encoder.stream_order();
             let reader = (slot.db_mut(index)).update(at, |entry| {
                 ValueReader::new(entry, &output.key.head, order, output.clone(), self.memory.clone())

@@ -119,19 +119,26 @@ impl RdbWriteOptions {
     pub fn encode_start(self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {
         self.encode(out, |encoder| {
             switch_db(encoder, 0, key.db)?;
-            if let ValueHead::Stream { state, .. } = &key.head {
-                value::write_active_times(encoder, state)?;
+            match key.head {
+                // The key of a stream follows its active times, as `Item::StreamStart`.
+                ValueHead::Stream { consumers: 0, .. } => Ok(()),
+                ValueHead::Stream { consumers, .. } => value::large::begin_active_times(encoder, consumers),
+                _ => {
+                    write_large_key(encoder, key)?;
+                    value::large::write_start(encoder, &key.head, item_bytes)
+                }
             }
-            write_expiry(encoder, key.expiry_ms)?;
-            encoder.write_byte(value::large::type_byte(&key.head, encoder.dialect))?;
-            encoder.write_string(&key.key)?;
-            value::large::write_start(encoder, &key.head, item_bytes)
         });
     }
 
     pub fn encode_items(self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
         self.encode(out, |encoder| {
-            items.iter().try_for_each(|item| value::large::write_item(encoder, &key.head, *item))
+            items.iter().try_for_each(|item| {
+                if let Item::StreamStart = item {
+                    write_large_key(encoder, key)?;
+                }
+                value::large::write_item(encoder, &key.head, *item)
+            })
         });
     }
 
@@ -159,6 +166,12 @@ fn write_expiry<W: Write>(encoder: &mut RdbEncoder<W>, expiry_ms: Option<u64>) -
     let Some(expiry_ms) = expiry_ms else { return Ok(()) };
     encoder.write_byte(opcode::EXPIRY_MS)?;
     encoder.out.write_all(&expiry_ms.to_le_bytes())
+}
+
+fn write_large_key<W: Write>(encoder: &mut RdbEncoder<W>, key: &LargeKey) -> io::Result<()> {
+    write_expiry(encoder, key.expiry_ms)?;
+    encoder.write_byte(value::large::type_byte(&key.head, encoder.dialect))?;
+    encoder.write_string(&key.key)
 }
 
 fn write_key<W: Write>(encoder: &mut RdbEncoder<W>, saved: &SavedKey<'_>) -> io::Result<()> {

@@ -4,12 +4,12 @@
 //! A value consists of items: pages of a string, nodes of a list, blocks of a stream, members or fields. A
 //! [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls its
 //! [`Readers`]. Each reader passes the old item to its sink at once (an *early* item), and skips this item later. The
-//! pending entries of a stream have their own reader, see `stream/group_reader.rs`.
+//! consumer groups of a stream have their own reader, see `stream/group_reader.rs`.
 //!
 //! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
 //! reader must read the rest of the value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
@@ -20,7 +20,7 @@ use super::hash::LargeHash;
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
 use super::stream::{
-    GroupPart, GroupReader, PendingChange, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
+    ConsumerGroup, GroupChange, GroupPart, GroupReader, PartFilter, Stream, StreamBlock, StreamEntries, StreamId,
 };
 use super::zset::LargeZset;
 use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
@@ -39,19 +39,35 @@ pub const DEBT_PER_MARK_BYTES: usize = 4096;
 /// A part of a large value.
 #[derive(Clone, Copy)]
 pub enum Item<'a> {
-    Page { offset: usize, bytes: &'a [u8] },
+    Page {
+        offset: usize,
+        bytes: &'a [u8],
+    },
     Node(&'a ListNode),
     Member(&'a [u8]),
     ScoredMember(&'a [u8], f64),
     Field(EntryRef<'a>),
     Block(StreamId, &'a StreamBlock),
-    Groups(GroupPart<'a>),
+    /// Parts of a consumer group that follow each other.
+    Group {
+        name: &'a [u8],
+        group: &'a ConsumerGroup,
+        parts: &'a [GroupPart<'a>],
+    },
+    /// The active times of the consumers among these parts.
+    ActiveTimes(&'a [GroupPart<'a>]),
+    /// The place for the key of a stream and its number of blocks.
+    StreamStart,
+    /// The place for the counters of a stream and its number of groups.
+    StreamCounters,
 }
 
 /// The order in which the parts of a stream are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum StreamOrder {
+    /// The order of an RDB file: active times, [`Item::StreamStart`], blocks, [`Item::StreamCounters`], groups.
     BlocksFirst,
+    /// Groups, then blocks.
     GroupsFirst,
 }
 
@@ -81,10 +97,12 @@ pub enum ValueHead {
         fields: usize,
         earliest_expiry_ms: Option<u64>,
     },
-    /// `state` is the [`Stream::outline`].
     Stream {
         blocks: usize,
-        state: Arc<Stream>,
+        groups: usize,
+        consumers: usize,
+        /// The ids and counters, without blocks.
+        counters: Box<StreamEntries>,
     },
 }
 
@@ -109,7 +127,12 @@ impl ValueHead {
             }
             ValueType::Stream => {
                 let stream = entry.downcast_large::<Stream>();
-                ValueHead::Stream { blocks: stream.entries.block_count(), state: Arc::new(stream.outline()) }
+                ValueHead::Stream {
+                    blocks: stream.entries.block_count(),
+                    groups: stream.groups().len(),
+                    consumers: stream.consumer_count(),
+                    counters: Box::new(stream.entries.clone_without_blocks()),
+                }
             }
         })
     }
@@ -127,7 +150,16 @@ pub trait ItemSink: Send + Sync {
     /// Adds an item that was read early, because it is about to change. The item waits until the sink reaches
     /// `position`.
     fn add_early(&self, position: u128, item: Item<'_>);
+
+    /// Keeps items that were read early and have no position. Returns `None` if the sink needs nothing of them.
+    fn hold(&self, items: &[Item<'_>]) -> Option<HeldItems>;
+
+    /// Adds held items at once. Returns their size in bytes.
+    fn release(&self, items: HeldItems) -> usize;
 }
+
+/// The number under which a sink holds items.
+pub struct HeldItems(pub u64);
 
 /// Error of a reader whose value was replaced before it was read.
 #[derive(Debug)]
@@ -137,13 +169,20 @@ pub struct ValueReader(Arc<Mutex<Reading>>);
 
 struct Reading {
     unread: Unread,
-    /// The unread consumer groups of a stream.
-    groups: Option<GroupReader>,
-    order: StreamOrder,
+    /// The unread sections of a stream, in order. Empty for other types.
+    sections: VecDeque<StreamSection>,
     /// Bytes that writers must read before their next change.
     debt_bytes: usize,
     sink: Arc<dyn ItemSink>,
     memory: Arc<Gauge>,
+}
+
+enum StreamSection {
+    Groups(GroupReader),
+    Start,
+    Counters,
+    /// The blocks in [`Unread::Blocks`].
+    Blocks,
 }
 
 /// The items that the sink does not have yet. Each variant leaves out the items in `saved`.
@@ -190,11 +229,22 @@ impl ValueReader {
                 Unread::Members { cursor: 0, saved: BTreeSet::new() }
             }
         };
-        let groups = match head {
-            ValueHead::Stream { state, .. } => Some(GroupReader::new(entry.view().downcast_large(), state.clone())),
-            _ => None,
+        let groups = |filter| StreamSection::Groups(GroupReader::new(filter));
+        let sections = match (head, order) {
+            (ValueHead::Stream { consumers, .. }, StreamOrder::BlocksFirst) => {
+                let active_times = (*consumers > 0).then(|| groups(PartFilter::WithoutPending));
+                let (start, counters) = (StreamSection::Start, StreamSection::Counters);
+                active_times
+                    .into_iter()
+                    .chain([start, StreamSection::Blocks, counters, groups(PartFilter::All)])
+                    .collect()
+            }
+            (ValueHead::Stream { .. }, StreamOrder::GroupsFirst) => {
+                [groups(PartFilter::All), StreamSection::Blocks].into()
+            }
+            _ => VecDeque::new(),
         };
-        let reading = Arc::new(Mutex::new(Reading { unread, groups, order, debt_bytes: 0, sink, memory }));
+        let reading = Arc::new(Mutex::new(Reading { unread, sections, debt_bytes: 0, sink, memory }));
         if let Some(readers) = Readers::of(entry) {
             let list = readers.0.get_or_insert_default();
             list.retain(|other| other.strong_count() > 0);
@@ -214,7 +264,7 @@ impl ValueReader {
         let mut reading = self.0.lock();
         let is_same_value = match &reading.unread {
             // After the last node of a list was read, the list may have become a packed list.
-            Unread::Nothing if reading.groups.is_none() => true,
+            Unread::Nothing if reading.sections.is_empty() => true,
             Unread::Nodes(runs) if runs.0.is_empty() => true,
             Unread::Pages { string_bytes, .. } => {
                 entry.view().is_string() && entry.view().value().len() >= *string_bytes
@@ -260,30 +310,43 @@ fn block_position(id: StreamId) -> u128 {
 
 impl Reading {
     fn is_complete(&self) -> bool {
-        matches!(self.unread, Unread::Nothing) && self.groups.is_none()
+        matches!(self.unread, Unread::Nothing) && self.sections.is_empty()
     }
 
-    /// Passes the next block or the next parts of the groups to the sink. Returns their size in bytes.
+    /// Passes the next items of the first unread section to the sink. Returns their size in bytes.
     fn read_next_of_stream(&mut self, stream: &Stream) -> usize {
-        let is_turn_of_blocks = self.order == StreamOrder::BlocksFirst || self.groups.is_none();
-        if is_turn_of_blocks && let Unread::Blocks { first, last, saved } = &mut self.unread {
-            let (found, mut bytes) = (stream.entries.block_from(*first).filter(|(id, _)| id <= last), 0);
-            if let Some((id, block)) = found.filter(|(id, _)| !saved.remove(id)) {
-                self.sink.add(block_position(id), &[Item::Block(id, block)]);
-                bytes = block.memory_bytes();
+        let (bytes, is_read) = match self.sections.front_mut().expect("the stream is not read completely") {
+            StreamSection::Groups(groups) => (groups.read_next(stream, &*self.sink), groups.is_complete()),
+            StreamSection::Start => {
+                self.sink.append(&[Item::StreamStart]);
+                (0, true)
             }
-            if let Some(next) = found.and_then(|(id, _)| id.next()) {
-                *first = next;
-            } else {
-                self.sink.add(u128::MAX, &[]);
-                self.unread = Unread::Nothing;
+            StreamSection::Counters => {
+                self.sink.append(&[Item::StreamCounters]);
+                (0, true)
             }
-            return bytes;
+            StreamSection::Blocks => (self.read_next_block(stream), matches!(self.unread, Unread::Nothing)),
+        };
+        if is_read {
+            self.sections.pop_front();
         }
-        let Some(groups) = &mut self.groups else { return 0 };
-        let count = groups.read_next(stream, |part| self.sink.append(&[Item::Groups(part)]));
-        self.groups.take_if(|groups| groups.is_complete());
-        count * ITEM_BYTES
+        bytes
+    }
+
+    fn read_next_block(&mut self, stream: &Stream) -> usize {
+        let Unread::Blocks { first, last, saved } = &mut self.unread else { return 0 };
+        let (found, mut bytes) = (stream.entries.block_from(*first).filter(|(id, _)| id <= last), 0);
+        if let Some((id, block)) = found.filter(|(id, _)| !saved.remove(id)) {
+            self.sink.add(block_position(id), &[Item::Block(id, block)]);
+            bytes = block.memory_bytes();
+        }
+        if let Some(next) = found.and_then(|(id, _)| id.next()) {
+            *first = next;
+        } else {
+            self.sink.add(u128::MAX, &[]);
+            self.unread = Unread::Nothing;
+        }
+        bytes
     }
 
     /// Passes the next item or batch of items to the sink. Returns their size in bytes.
@@ -513,31 +576,22 @@ impl Readers {
         })
     }
 
-    /// Must be called after pending entries of a group have changed.
-    #[cold]
-    pub(super) fn after_pending_changes(&mut self, group: &[u8], changes: &[PendingChange]) {
-        self.retain(|reading| {
-            if let Reading { groups: Some(groups), debt_bytes, memory, .. } = &mut *reading.lock() {
-                *debt_bytes += memory.measure(|| groups.keep(group, changes.iter().copied())) * DEBT_PER_MARK_BYTES;
-            }
-            true
-        });
+    /// Returns the readers that still exist.
+    pub(super) fn without_dropped(mut self) -> Readers {
+        self.retain(|_| true);
+        self
     }
 
-    /// Must be called before a group or a consumer is dropped. `removed` returns its pending entries.
-    ///
-    /// The readers keep these entries. This adds no debt, because the entries only move from the stream to the reader.
-    /// With a debt, the next writer would read a large part of the stream.
-    pub(super) fn before_pending_removal<I>(&mut self, group: &[u8], removed: impl Fn() -> I)
-    where
-        I: Iterator<Item = (StreamId, PendingEntry)>,
-    {
-        self.retain(|reading| {
-            if let Reading { groups: Some(groups), memory, .. } = &mut *reading.lock() {
-                memory.measure(|| groups.keep(group, removed().map(|(id, pending)| (id, Some(pending)))));
+    /// Must be called before a consumer group changes. `group` is `None` if it does not exist yet.
+    pub(super) fn before_group_change(&self, name: &[u8], group: Option<&ConsumerGroup>, change: GroupChange<'_>) {
+        for reading in self.0.iter().flat_map(|list| list.iter()).filter_map(Weak::upgrade) {
+            let Reading { sections, debt_bytes, sink, memory, .. } = &mut *reading.lock();
+            for section in sections {
+                if let StreamSection::Groups(groups) = section {
+                    *debt_bytes += memory.measure(|| groups.before_change(name, group, change, &**sink));
+                }
             }
-            true
-        });
+        }
     }
 
     /// Must be called before the block with this id is added, changed or removed.

@@ -97,16 +97,19 @@ struct XclaimOptions {
     force: bool,
     just_id: bool,
     last_id: StreamId,
+    /// The ids become pending even if the stream has no such entries. Only a replay accepts this option.
+    without_entry: bool,
 }
 
 impl XclaimOptions {
-    fn parse(mut rest: &[&[u8]], now_ms: u64) -> Result<XclaimOptions, ReplyError> {
+    fn parse(mut rest: &[&[u8]], now_ms: u64, is_replay: bool) -> Result<XclaimOptions, ReplyError> {
         let mut options = XclaimOptions {
             delivery_time_ms: None,
             delivery_count: None,
             force: false,
             just_id: false,
             last_id: StreamId::MIN,
+            without_entry: false,
         };
         let number = |text: &[u8], error| parse_i64(text).ok_or(ReplyError::new(error));
         while let [word, more @ ..] = rest {
@@ -118,6 +121,10 @@ impl XclaimOptions {
                 }
                 more if is("JUSTID") => {
                     options.just_id = true;
+                    more
+                }
+                more if is_replay && is("WITHOUTENTRY") => {
+                    options.without_entry = true;
                     more
                 }
                 [value, more @ ..] if is("IDLE") => {
@@ -172,7 +179,7 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let min_idle_ms = parse_min_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
     let (now_ms, is_replay) = (cx.keyspace.wall_ms, parse::is_replay(cx.keyspace.now_ms));
-    let options = XclaimOptions::parse(&args[5 + ids.len()..], now_ms)?;
+    let options = XclaimOptions::parse(&args[5 + ids.len()..], now_ms, is_replay)?;
     reserve_log_space(cx, args, consumer_ref.effect_bytes(ids.len(), true))?;
 
     let claim = ClaimOptions {
@@ -195,7 +202,10 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         effects.last_id = group.last_id;
         let consumer = claiming_consumer(group, consumer_ref.consumer, claim.now_ms, &mut effects);
         for id in ids.iter().filter(|_| !only_sets_times) {
-            let claimed = group.claim(entries, *id, consumer, &claim);
+            let claimed = match options.without_entry {
+                true => group.claim_id(*id, consumer, &claim),
+                false => group.claim(entries, *id, consumer, &claim),
+            };
             effects.add(*id, claimed);
             if let ClaimResult::Claimed(_) = claimed {
                 write_claimed(reply, entries, *id, claim.just_id);

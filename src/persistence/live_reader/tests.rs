@@ -24,6 +24,8 @@ use crate::store::{ValueType, digest};
 const ITEMS: u64 = 1200;
 /// Number of kinds of changes that edit a large value and do not replace it. They come first in [`random_change`].
 const EDITS: u64 = 27;
+/// Number of groups or consumers that need several steps.
+const CROWD: u64 = 400;
 const FAR_FUTURE_MS: u64 = 1 << 45;
 
 fn item(number: u64) -> String {
@@ -237,7 +239,8 @@ fn add_pending(engine: &Engine, ids: impl Iterator<Item = StreamId>) {
 }
 
 fn random_group_change(rng: &mut Rng, kinds: u64) -> String {
-    let (group, consumer, first) = (rng.below(4), rng.below(4), 1 + rng.below(ITEMS));
+    let (groups, consumers) = [(4, 4), (4, 4), (4, CROWD), (CROWD, 4)][rng.below(4) as usize];
+    let (group, consumer, first) = (rng.below(groups), rng.below(consumers), 1 + rng.below(ITEMS));
     let count = if rng.below(20) == 0 { 300 } else { 3 };
     let ids = (first..first + count).map(|id| id.to_string()).collect::<Vec<_>>().join(" ");
     match rng.below(kinds) {
@@ -267,6 +270,10 @@ fn readers_see_consumer_groups_as_they_were_when_they_began() {
             server.run(&format!("XREADGROUP GROUP g{group} c0 COUNT {count} STREAMS {{t}}stream >"));
         }
         server.run("XGROUP CREATECONSUMER {t}stream g1 idle");
+        for number in (4..CROWD).step_by(2).filter(|_| seed % 2 == 1) {
+            server.run(&format!("XGROUP CREATE {{t}}stream g{number} {number}"));
+            server.run(&format!("XCLAIM {{t}}stream g{} c{number} 0 {number} FORCE", number % 4));
+        }
         add_pending(&engine, [StreamId::MIN, StreamId::MAX].into_iter());
         for _ in 0..seed * 2 {
             server.run(&random_group_change(&mut rng, 8));
@@ -303,7 +310,7 @@ fn many_pending_entries_are_read_in_steps_and_not_copied() {
         assert!(read_bytes() < 40 << 10, "{} bytes", read_bytes());
         assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
         server.run(removal);
-        assert!(reader.memory.bytes() < 20_000 * 200, "{removal} keeps {} bytes", reader.memory.bytes());
+        assert!(reader.memory.bytes() < 20_000 * 60, "{removal} keeps {} bytes", reader.memory.bytes());
         assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
         assert!(reader.memory.bytes() < 200 << 10, "{} bytes", reader.memory.bytes());
     }
@@ -325,6 +332,70 @@ fn the_removal_of_many_pending_entries_does_not_read_the_stream() {
             server.run(line);
             assert_eq!(reader.large_values.lock()[0].output.items.lock().total_bytes(), 0, "{removal}, then {line}");
         }
+        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
+    }
+}
+
+/// Returns the encoded bytes of the first large value, with those that its sink holds.
+fn encoded_bytes(reader: &LiveReader) -> usize {
+    let output = reader.large_values.lock()[0].output.clone();
+    let held: usize = output.held.lock().values().map(|chunk| reader.output.spool.read(chunk).unwrap().len()).sum();
+    held + output.items.lock().total_bytes() as usize
+}
+
+#[test]
+fn many_groups_and_consumers_are_read_in_steps_and_not_copied() {
+    const COUNT: u64 = 10_000;
+    for (create, change) in [
+        ("XGROUP CREATE {t}stream g# 0", "XGROUP SETID {t}stream g# 7"),
+        ("XGROUP CREATECONSUMER {t}stream g0 c#", "XGROUP DELCONSUMER {t}stream g0 c#"),
+    ] {
+        let mut server = TestServer::new();
+        let engine = server.engine.clone();
+        server.run("XGROUP CREATE {t}stream g0 0 MKSTREAM");
+        (1..=COUNT).for_each(|number| drop(server.run(&create.replace('#', &number.to_string()))));
+        let reader = slot_reader(&engine, &Config::default(), RdbDialect::Redis);
+        let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        server.run(&change.replace('#', "5000"));
+        assert!(encoded_bytes(&reader) < 16 << 10, "{change} reads {} bytes", encoded_bytes(&reader));
+        assert!(reader.memory.bytes() < 32 << 10, "{change} keeps {} bytes", reader.memory.bytes());
+        let mut steps = 0;
+        let mut check_step = Writer(|| {
+            steps += 1;
+            assert!(reader.memory.bytes() < 64 << 10, "{create}: {} bytes", reader.memory.bytes());
+        });
+        assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut check_step)) == before);
+        assert!(steps > COUNT / 256, "{create}: {steps} steps");
+    }
+}
+
+#[test]
+fn old_pending_entries_wait_in_the_file() {
+    const COUNT: u64 = 10_000;
+    let ids = |step| (1..=COUNT).rev().step_by(step).map(|id| id.to_string()).collect::<Vec<_>>().join(" ");
+    for change in [
+        format!("XACK {{t}}stream g0 {}", ids(1)),
+        format!("XCLAIM {{t}}stream g0 other 0 {} JUSTID", ids(3)),
+        format!("XAUTOCLAIM {{t}}stream g0 other 0 0 COUNT {COUNT} JUSTID"),
+        "XGROUP DESTROY {t}stream g0".into(),
+    ] {
+        let mut server = TestServer::new();
+        let engine = server.engine.clone();
+        server.call(&[b"SET", b"{t}filler", &vec![b'x'; 5 << 20]]);
+        server.run("XGROUP CREATE {t}stream g0 0 MKSTREAM");
+        // Half of the pending entries have a consumer of their own.
+        for number in 1..=COUNT {
+            server.run(&format!("XADD {{t}}stream {number} field value"));
+            server.run(&format!("XCLAIM {{t}}stream g0 c{} 0 {number} FORCE JUSTID", number % 2 * number));
+        }
+        let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
+        let (before, _observer) = (contents(&engine), engine.keyspace.add_observer(reader.clone()));
+        // This fills the memory of the spool.
+        server.run("DEL {t}filler");
+        let bytes_before = reader.memory.bytes();
+        server.run(&change);
+        let kept_bytes = reader.memory.bytes().saturating_sub(bytes_before);
+        assert!(kept_bytes < 128 << 10, "{change:.20} keeps {kept_bytes} bytes");
         assert!(contents(&load_snapshot(&engine, &reader, RdbDialect::Redis, &mut Writer(|| ()))) == before);
     }
 }

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use super::{STRING, hash, list, set, stream, zset};
-use crate::rdb::format::RdbDialect;
+use crate::rdb::format::{RdbDialect, opcode};
 use crate::rdb::primitives::RdbEncoder;
 use crate::store::value_reader::{Item, ValueHead};
 
@@ -16,6 +16,13 @@ pub fn type_byte(head: &ValueHead, dialect: RdbDialect) -> u8 {
         ValueHead::Hash { earliest_expiry_ms, .. } => hash::large_type_byte(earliest_expiry_ms.is_some(), dialect),
         ValueHead::Stream { .. } => stream::LISTPACKS_2,
     }
+}
+
+/// Writes what comes before the [`Item::ActiveTimes`] of a stream with this number of consumers.
+pub fn begin_active_times<W: Write>(encoder: &mut RdbEncoder<W>, consumers: usize) -> io::Result<()> {
+    encoder.write_byte(opcode::AUX)?;
+    encoder.write_string(stream::ACTIVE_TIMES)?;
+    encoder.write_length((consumers * size_of::<u64>()) as u64)
 }
 
 /// Writes what comes before the items. Only a compressed string needs `item_bytes`, the written length of all items.
@@ -41,6 +48,14 @@ pub fn write_item<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead, item:
             hash::write_field(encoder, field.key(), field.value(), field.expiry_ms(), earliest_expiry_ms)
         }
         Item::Block(id, block) => stream::write_block(encoder, id, block),
-        Item::Groups(part) => stream::write_group_part(encoder, part),
+        Item::Group { name, group, parts } => {
+            parts.iter().try_for_each(|part| stream::write_group_part(encoder, name, group, *part))
+        }
+        Item::ActiveTimes(parts) => stream::write_active_times_part(encoder, parts),
+        Item::StreamStart => write_start(encoder, head, 0),
+        Item::StreamCounters => {
+            let ValueHead::Stream { counters, groups, .. } = head else { unreachable!("only a stream has counters") };
+            stream::write_counters(encoder, counters, *groups)
+        }
     }
 }

@@ -24,7 +24,7 @@
 //! Redis 7.0 cannot read type 21. So Cairn writes type 19, and puts the active times into the AUX field
 //! [`ACTIVE_TIMES`]: 8 bytes for each consumer of each group, in the order above. In a file, this field comes before its
 //! key. In a payload, it comes after the value. Redis ignores it in both places. If all active times equal the seen
-//! times, there is no such field.
+//! times, the field may be missing.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -36,8 +36,7 @@ use crate::rdb::format::opcode;
 use crate::rdb::primitives::RdbEncoder;
 use crate::store::CollectionValue;
 use crate::store::stream::{
-    COUNT_MAX, Consumer, ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamBlock, StreamEntries,
-    StreamId,
+    COUNT_MAX, ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
 };
 
 pub const LISTPACKS: u8 = 15;
@@ -209,12 +208,21 @@ pub fn active_times(stream: &Stream) -> Option<Vec<u8>> {
     is_needed.then(|| times().flat_map(|times| times.active_ms.unwrap_or(UNKNOWN).to_le_bytes()).collect())
 }
 
+/// Writes the bytes of the field [`ACTIVE_TIMES`] for the consumers among `parts`.
+pub fn write_active_times_part<W: Write>(encoder: &mut RdbEncoder<W>, parts: &[GroupPart<'_>]) -> io::Result<()> {
+    for part in parts {
+        if let GroupPart::Consumer(consumer) = part {
+            encoder.out.write_all(&consumer.times.active_ms.unwrap_or(UNKNOWN).to_le_bytes())?;
+        }
+    }
+    Ok(())
+}
+
 /// Sets the active times of the consumers from the field [`ACTIVE_TIMES`]. Returns false if the field does not fit the
 /// stream.
 fn set_active_times(stream: &mut Stream, field: &[u8]) -> bool {
     let (times, rest) = field.as_chunks::<8>();
-    let count: usize = stream.groups().map(|(_, group)| group.consumer_count()).sum();
-    if times.len() != count || !rest.is_empty() {
+    if times.len() != stream.consumer_count() || !rest.is_empty() {
         return false;
     }
     let mut times = times.iter().copied().map(to_active_ms);
@@ -242,8 +250,10 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Resu
     let entries = &stream.entries;
     encoder.write_length(entries.block_count() as u64)?;
     entries.blocks().try_for_each(|(base, block)| write_block(encoder, base, block))?;
-    write_counters(encoder, stream)?;
-    stream.groups().try_for_each(|(name, group)| write_group(encoder, name, group))
+    write_counters(encoder, entries, stream.groups().len())?;
+    stream
+        .groups()
+        .try_for_each(|(name, group)| group.parts().try_for_each(|part| write_group_part(encoder, name, group, part)))
 }
 
 pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {
@@ -252,14 +262,13 @@ pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block:
 }
 
 /// Writes what is between the blocks and the first group.
-fn write_counters<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
-    let entries = &stream.entries;
+pub fn write_counters<W: Write>(encoder: &mut RdbEncoder<W>, entries: &StreamEntries, groups: usize) -> io::Result<()> {
     encoder.write_length(entries.len())?;
     for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
         write_id(encoder, id)?;
     }
     encoder.write_length(entries.entries_added)?;
-    encoder.write_length(stream.groups().len() as u64)
+    encoder.write_length(groups as u64)
 }
 
 fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<()> {
@@ -267,47 +276,31 @@ fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<(
     encoder.write_length(id.seq)
 }
 
-fn write_group<W: Write>(encoder: &mut RdbEncoder<W>, name: &[u8], group: &ConsumerGroup) -> io::Result<()> {
-    write_group_part(encoder, GroupPart::Group { name, group, pending_count: group.pending_count() })?;
-    group.pending_range(..).try_for_each(|(id, pending)| write_pending(encoder, id, pending))?;
-    write_group_part(encoder, GroupPart::ConsumerCount(group.consumer_count()))?;
-    group.consumers().try_for_each(|consumer| {
-        write_consumer(encoder, consumer, consumer.pending_count())?;
-        let id = group.find_consumer(&consumer.name);
-        let mut pending = id.into_iter().flat_map(|id| group.consumer_pending_range(id, ..));
-        pending.try_for_each(|(id, _)| encoder.out.write_all(&id.to_bytes()))
-    })
-}
-
-/// Writes a part of what follows the blocks.
-pub fn write_group_part<W: Write>(encoder: &mut RdbEncoder<W>, part: GroupPart<'_>) -> io::Result<()> {
+/// Writes a part of the group `name`.
+pub fn write_group_part<W: Write>(
+    encoder: &mut RdbEncoder<W>,
+    name: &[u8],
+    group: &ConsumerGroup,
+    part: GroupPart<'_>,
+) -> io::Result<()> {
     match part {
-        GroupPart::Start(stream) => write_counters(encoder, stream),
-        GroupPart::Group { name, group, pending_count } => {
+        GroupPart::Head => {
             encoder.write_string(name)?;
             write_id(encoder, group.last_id)?;
             encoder.write_length(group.entries_read.unwrap_or(UNKNOWN))?;
-            encoder.write_length(pending_count as u64)
+            encoder.write_length(group.pending_count() as u64)
         }
-        GroupPart::Pending { entries, .. } => {
-            entries.iter().try_for_each(|(id, pending)| write_pending(encoder, *id, *pending))
+        GroupPart::Pending(id, pending) => {
+            encoder.out.write_all(&id.to_bytes())?;
+            encoder.out.write_all(&pending.delivery_time_ms.to_le_bytes())?;
+            encoder.write_length(pending.delivery_count)
         }
-        GroupPart::ConsumerCount(count) => encoder.write_length(count as u64),
-        GroupPart::Consumer { consumer, pending_count, .. } => write_consumer(encoder, consumer, pending_count),
-        GroupPart::ConsumerPending(entries) => {
-            entries.iter().try_for_each(|(id, _)| encoder.out.write_all(&id.to_bytes()))
+        GroupPart::ConsumerCount => encoder.write_length(group.consumer_count() as u64),
+        GroupPart::Consumer(consumer) => {
+            encoder.write_string(&consumer.name)?;
+            encoder.out.write_all(&consumer.times.seen_ms.to_le_bytes())?;
+            encoder.write_length(consumer.pending_count() as u64)
         }
+        GroupPart::ConsumerPending(_, id) => encoder.out.write_all(&id.to_bytes()),
     }
-}
-
-fn write_pending<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId, pending: PendingEntry) -> io::Result<()> {
-    encoder.out.write_all(&id.to_bytes())?;
-    encoder.out.write_all(&pending.delivery_time_ms.to_le_bytes())?;
-    encoder.write_length(pending.delivery_count)
-}
-
-fn write_consumer<W: Write>(encoder: &mut RdbEncoder<W>, consumer: &Consumer, pending_count: usize) -> io::Result<()> {
-    encoder.write_string(&consumer.name)?;
-    encoder.out.write_all(&consumer.times.seen_ms.to_le_bytes())?;
-    encoder.write_length(pending_count as u64)
 }

@@ -35,10 +35,15 @@ impl ConsumerGroup {
         consumer: ConsumerId,
         claim: &ClaimOptions,
     ) -> ClaimResult {
-        let old = self.pending(id);
         if !entries.contains(id) {
             return if self.remove_pending(id) { ClaimResult::Deleted } else { ClaimResult::NotClaimed };
         }
+        self.claim_id(id, consumer, claim)
+    }
+
+    /// Like [`ConsumerGroup::claim`], whether the stream has this entry or not.
+    pub fn claim_id(&mut self, id: StreamId, consumer: ConsumerId, claim: &ClaimOptions) -> ClaimResult {
+        let old = self.pending(id);
         let idle_ms = old.map(|old| (claim.now_ms as i64).wrapping_sub(old.delivery_time_ms as i64));
         let too_recent = claim.min_idle_ms > 0 && idle_ms.is_some_and(|idle_ms| idle_ms < claim.min_idle_ms as i64);
         if too_recent || old.is_none() && !claim.force {

@@ -5,9 +5,10 @@
 //! pending entries small.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeBounds;
+use std::ops::{Bound, RangeBounds};
 
-use super::{PendingChange, StreamId};
+use super::{GroupChange, Place, StreamId};
+use crate::store::value_reader::Readers;
 
 /// The number of a consumer in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +44,10 @@ impl Consumer {
     pub fn pending_count(&self) -> usize {
         self.pending.len()
     }
+
+    pub(super) fn pending_ids(&self, ids: impl RangeBounds<StreamId>) -> impl DoubleEndedIterator<Item = StreamId> {
+        self.pending.range(ids).copied()
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -55,8 +60,8 @@ pub struct ConsumerGroup {
     consumer_ids: BTreeMap<Box<[u8]>, ConsumerId>,
     next_consumer: u32,
     names_bytes: usize,
-    /// Exists only during [`ConsumerGroup::record_changes`].
-    changes: Option<Vec<PendingChange>>,
+    /// The name of the group and the readers of its stream. Exists only during [`ConsumerGroup::change_with_readers`].
+    readers: Option<Box<(Box<[u8]>, Readers)>>,
 }
 
 /// Estimated bytes per pending entry, in the group's tree and the consumer's tree together. Assumes that tree nodes are
@@ -78,35 +83,37 @@ impl ConsumerGroup {
             + self.pending.len() * PENDING_BYTES
     }
 
-    /// Returns a copy without the pending entries. The copy keeps only a pending entry with the id 0-0, because only
-    /// RESTORE can create such an entry.
-    pub(super) fn outline(&self) -> ConsumerGroup {
-        let consumers = self.consumers.iter().map(|(id, Consumer { name, times, .. })| {
-            (*id, Consumer { name: name.clone(), times: *times, pending: BTreeSet::new() })
-        });
-        let mut outline = ConsumerGroup {
-            pending: BTreeMap::new(),
-            consumers: consumers.collect(),
-            consumer_ids: self.consumer_ids.clone(),
-            changes: None,
-            ..*self
-        };
-        if let Some(pending) = self.pending(StreamId::MIN) {
-            outline.set_pending(StreamId::MIN, pending);
-        }
-        outline
-    }
-
-    /// Calls `work`. Returns its result and its changes of pending entries, oldest first.
-    pub(super) fn record_changes<R>(&mut self, work: impl FnOnce(&mut ConsumerGroup) -> R) -> (R, Vec<PendingChange>) {
-        self.changes = Some(Vec::new());
+    /// Calls `work`, and tells `readers` before each part of the group changes. `name` is the name of the group.
+    pub(super) fn change_with_readers<R>(
+        &mut self,
+        name: &[u8],
+        readers: Readers,
+        work: impl FnOnce(&mut ConsumerGroup) -> R,
+    ) -> (R, Readers) {
+        self.readers = Some(Box::new((name.into(), readers)));
+        self.before_change(Place::Head);
         let result = work(self);
-        (result, self.changes.take().unwrap_or_default())
+        (result, self.readers.take().expect("only this function takes the readers").1)
     }
 
-    fn record(&mut self, id: StreamId, old: Option<PendingEntry>) {
-        if let Some(changes) = &mut self.changes {
-            changes.push((id, old));
+    fn before_change(&self, place: Place<&[u8]>) {
+        if let Some((name, readers)) = self.readers.as_deref() {
+            readers.before_group_change(name, Some(self), GroupChange::Part(place));
+        }
+    }
+
+    /// Must be called before a pending entry is added, changed or removed. `new_consumer` has the entry afterwards.
+    #[cold]
+    fn before_pending_change(&self, id: StreamId, new_consumer: Option<ConsumerId>) {
+        let old_consumer = self.pending(id).map(|old| old.consumer);
+        if old_consumer.or(new_consumer).is_some() {
+            self.before_change(Place::Pending(id));
+        }
+        if old_consumer != new_consumer {
+            for name in old_consumer.into_iter().chain(new_consumer).map(|consumer| self.consumer_name(consumer)) {
+                self.before_change(Place::Consumer(name, None));
+                self.before_change(Place::Consumer(name, Some(id)));
+            }
         }
     }
 
@@ -115,6 +122,13 @@ impl ConsumerGroup {
     /// Iterates over the consumers in the order of their names.
     pub fn consumers(&self) -> impl Iterator<Item = &Consumer> {
         self.consumer_ids.values().filter_map(|id| self.consumers.get(id))
+    }
+
+    pub(super) fn consumers_in<'a>(
+        &'a self,
+        names: (Bound<&'a [u8]>, Bound<&'a [u8]>),
+    ) -> impl DoubleEndedIterator<Item = &'a Consumer> {
+        self.consumer_ids.range::<[u8], _>(names).filter_map(|(_, id)| self.consumers.get(id))
     }
 
     pub fn consumer_count(&self) -> usize {
@@ -130,6 +144,9 @@ impl ConsumerGroup {
     }
 
     pub fn consumer_mut(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
+        if self.readers.is_some() {
+            self.before_change(Place::Consumer(&self.consumer(id)?.name, None));
+        }
         self.consumers.get_mut(&id)
     }
 
@@ -142,6 +159,8 @@ impl ConsumerGroup {
         if let Some(id) = self.find_consumer(name) {
             return (id, false);
         }
+        self.before_change(Place::ConsumerCount);
+        self.before_change(Place::Consumer(name, None));
         let id = ConsumerId(self.next_consumer);
         self.next_consumer += 1;
         let times = ConsumerTimes { seen_ms: now_ms, active_ms: None };
@@ -167,11 +186,16 @@ impl ConsumerGroup {
     /// Removes a consumer and its pending entries. Returns the number of these entries, or `None` if there is no such
     /// consumer.
     pub fn remove_consumer(&mut self, name: &[u8]) -> Option<usize> {
+        if self.readers.is_some() {
+            let consumer = self.consumer(self.find_consumer(name)?)?;
+            self.before_change(Place::ConsumerCount);
+            self.before_change(Place::Consumer(name, None));
+            consumer.pending.iter().for_each(|id| self.before_pending_change(*id, None));
+        }
         let consumer = self.consumers.remove(&self.consumer_ids.remove(name)?)?;
         self.names_bytes -= 2 * name.len();
         for id in &consumer.pending {
-            let old = self.pending.remove(id);
-            self.record(*id, old);
+            self.pending.remove(id);
         }
         Some(consumer.pending.len())
     }
@@ -205,8 +229,10 @@ impl ConsumerGroup {
 
     /// Sets the data of a pending entry. If another consumer had the entry, the entry is removed from that consumer.
     pub fn set_pending(&mut self, id: StreamId, pending: PendingEntry) {
+        if self.readers.is_some() {
+            self.before_pending_change(id, Some(pending.consumer));
+        }
         let old = self.pending.insert(id, pending);
-        self.record(id, old);
         let old_consumer = old.map(|old| old.consumer);
         if old_consumer == Some(pending.consumer) {
             return;
@@ -221,8 +247,10 @@ impl ConsumerGroup {
 
     /// Removes a pending entry. Returns false if the entry is not pending.
     pub fn remove_pending(&mut self, id: StreamId) -> bool {
+        if self.readers.is_some() {
+            self.before_pending_change(id, None);
+        }
         let Some(pending) = self.pending.remove(&id) else { return false };
-        self.record(id, Some(pending));
         if let Some(consumer) = self.consumers.get_mut(&pending.consumer) {
             consumer.pending.remove(&id);
         }

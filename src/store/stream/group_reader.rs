@@ -1,199 +1,207 @@
 //! Reads the consumer groups of a stream in short steps, as they were when the reading began.
 //!
-//! The reader has a copy of the groups and consumers. It reads the pending entries from the live stream. If a pending
-//! entry changes, the reader keeps the old state of this entry until the whole group is read.
+//! The reader goes through the parts of all groups in their order (`group_parts.rs`), and copies none of them. Before an
+//! unread part is added, changed or removed, the reader passes the range around this part to its sink. The sink holds
+//! the range until the reader arrives there. So all unread parts outside of these *early* ranges are unchanged.
+//!
+//! An early range has many parts, or it ends at other ranges or at the ends of its group. So there are few ranges, in
+//! whatever order the parts change.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use super::{Consumer, ConsumerGroup, ConsumerId, PendingEntry, Stream, StreamId};
+use super::{ConsumerGroup, GroupPart, PartFilter, Place, Stream};
+use crate::store::value_reader::{DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink};
 
-/// Number of pending entries that are read in one step.
-const BATCH_ENTRIES: usize = 256;
+/// Bytes that are read in one step.
+const STEP_BYTES: usize = 16 << 10;
+/// Bytes of an early range on each side of the changed part.
+const EARLY_BYTES: usize = 8 << 10;
+/// Debt for the first early range of a group. This range can be tiny, and it needs more memory than other marks.
+const DEBT_PER_GROUP_BYTES: usize = 3 * DEBT_PER_MARK_BYTES;
 
-/// The id of a pending entry that has changed, and its state before. `None` if it was not pending.
-pub type PendingChange = (StreamId, Option<PendingEntry>);
+/// The name of a group, and a place in this group.
+type Position<'a> = (Cow<'a, [u8]>, Place<Cow<'a, [u8]>>);
 
-/// A part of the groups of a stream. The parts come in the order of the RDB format. Their streams, groups and consumers
-/// are from [`Stream::outline`].
+/// What is about to change in a group.
 #[derive(Clone, Copy)]
-pub enum GroupPart<'a> {
-    /// Comes once, before all groups.
-    Start(&'a Stream),
-    Group {
-        name: &'a [u8],
-        group: &'a ConsumerGroup,
-        pending_count: usize,
-    },
-    /// The next pending entries of the group, in the order of their ids.
-    Pending {
-        group_name: &'a [u8],
-        group: &'a ConsumerGroup,
-        entries: &'a [(StreamId, PendingEntry)],
-    },
-    /// Follows the pending entries of the group.
-    ConsumerCount(usize),
-    Consumer {
-        group_name: &'a [u8],
-        consumer: &'a Consumer,
-        pending_count: usize,
-    },
-    /// The next pending entries of the consumer.
-    ConsumerPending(&'a [(StreamId, PendingEntry)]),
+pub enum GroupChange<'a> {
+    Part(Place<&'a [u8]>),
+    /// The group is added or removed.
+    Whole,
 }
 
 pub struct GroupReader {
-    outline: Arc<Stream>,
-    groups: BTreeMap<Box<[u8]>, UnreadGroup>,
-    /// The next step. It applies to the first group in `groups`, and to the first unread consumer of this group.
-    next: Step,
+    filter: PartFilter,
+    /// The first unread position. `None` if all groups are read.
+    next: Option<Position<'static>>,
+    /// The early ranges by their starts. They do not overlap, and none begins before `next`.
+    early: BTreeMap<Position<'static>, EarlyRange>,
 }
 
-#[derive(Clone, Copy)]
-enum Step {
-    Start,
-    Group,
-    Pending { from: StreamId },
-    Consumer,
-    ConsumerPending { from: StreamId },
-}
-
-struct UnreadGroup {
-    pending_count: usize,
-    /// Largest id of a pending entry when the reading began.
-    last_id: StreamId,
-    /// The unread consumers in the order of their names, and their numbers of pending entries.
-    consumers: VecDeque<(ConsumerId, usize)>,
-    old: BTreeMap<StreamId, Option<PendingEntry>>,
-    /// Consumer and id of each entry in `old` that was pending. Finds the old entries of one consumer.
-    old_by_consumer: BTreeSet<(ConsumerId, StreamId)>,
+struct EarlyRange {
+    /// The first place after the range, in the same group.
+    end: Place<Cow<'static, [u8]>>,
+    items: Option<HeldItems>,
 }
 
 impl GroupReader {
-    /// Begins to read the groups of `stream`, which has this outline.
-    pub fn new(stream: &Stream, outline: Arc<Stream>) -> GroupReader {
-        let groups = stream.groups().map(|(name, group)| (name.into(), UnreadGroup::new(group))).collect();
-        GroupReader { outline, groups, next: Step::Start }
+    /// Begins to read groups. With [`PartFilter::WithoutPending`], the items are [`Item::ActiveTimes`].
+    pub fn new(filter: PartFilter) -> GroupReader {
+        GroupReader { filter, next: Some(position(b"", Place::Head)), early: BTreeMap::new() }
     }
 
     pub fn is_complete(&self) -> bool {
-        self.groups.is_empty() && !matches!(self.next, Step::Start)
+        self.next.is_none()
     }
 
-    /// Saves the old state of changed pending entries. Returns the number of newly saved entries.
-    pub fn keep(&mut self, group: &[u8], changes: impl Iterator<Item = PendingChange>) -> usize {
-        let Some(UnreadGroup { last_id, old, old_by_consumer, .. }) = self.groups.get_mut(group) else { return 0 };
-        let count_before = old.len();
-        for (id, pending) in changes.filter(|(id, _)| *id <= *last_id) {
-            old.entry(id).or_insert_with(|| {
-                old_by_consumer.extend(pending.map(|pending| (pending.consumer, id)));
-                pending
-            });
+    /// Passes the next parts to the sink. `stream` is the live stream. Returns their size in bytes.
+    pub fn read_next(&mut self, stream: &Stream, sink: &dyn ItemSink) -> usize {
+        let Some(from) = self.next.take() else { return 0 };
+        if let Some(first) = self.early.first_entry().filter(|first| *first.key() == from) {
+            let EarlyRange { end, items } = first.remove();
+            self.next = Some((from.0, end));
+            return items.map_or(0, |items| sink.release(items));
         }
-        old.len() - count_before
+        let limit = self.early.keys().next();
+        let (mut batches, mut bytes, mut rest) = (Vec::new(), 0, None);
+        let groups = stream.groups_from(&from.0).take_while(|(name, _)| limit.is_none_or(|limit| **name <= *limit.0));
+        for (name, group) in groups {
+            let start = place_in(name, &from).unwrap_or(Place::Head);
+            let end = limit.and_then(|limit| place_in(name, limit)).unwrap_or(Place::End);
+            let mut unread = group.parts_in(start..end, self.filter);
+            batches.push((name, group, take_parts(&mut unread, name, &mut bytes, STEP_BYTES)));
+            rest = unread.next().map(|part| position(name, part.place()));
+            if rest.is_some() {
+                break;
+            }
+        }
+        sink.append(&batches.iter().map(|(name, group, parts)| self.item(name, group, parts)).collect::<Vec<_>>());
+        self.next = rest.or_else(|| limit.cloned());
+        bytes
     }
 
-    /// Passes the next parts to `emit`. `stream` is the live stream. Returns the number of pending entries that it has
-    /// looked at.
-    pub fn read_next(&mut self, stream: &Stream, mut emit: impl FnMut(GroupPart<'_>)) -> usize {
-        if let Step::Start = self.next {
-            emit(GroupPart::Start(&self.outline));
-            self.next = Step::Group;
+    /// Must be called before a change of the group `name`. `group` is `None` if it does not exist yet. Returns the bytes
+    /// that writers must read because of this change.
+    pub fn before_change(
+        &mut self,
+        name: &[u8],
+        group: Option<&ConsumerGroup>,
+        change: GroupChange<'_>,
+        sink: &dyn ItemSink,
+    ) -> usize {
+        let had_ranges = self.has_early_ranges(name);
+        match change {
+            GroupChange::Part(Place::Head | Place::Pending(_) | Place::Consumer(_, Some(_)))
+                if self.filter == PartFilter::WithoutPending => {}
+            GroupChange::Part(place) => {
+                if self.read_end(name, place) <= place {
+                    self.read_early(name, group, place, sink);
+                }
+            }
+            GroupChange::Whole => {
+                let mut place = owned(Place::Head);
+                while place != Place::End {
+                    if self.read_end(name, borrowed(&place)) <= borrowed(&place) {
+                        self.read_early(name, group, borrowed(&place), sink);
+                    }
+                    place = owned(self.read_end(name, borrowed(&place)));
+                }
+            }
         }
-        let Some(mut first) = self.groups.first_entry() else { return 0 };
-        let group_name = &first.key().clone()[..];
-        let unread = first.get_mut();
-        let group = self.outline.group(group_name).expect("the outline has all groups");
-        let mut work = 0;
-        self.next = match (self.next, unread.consumers.front().copied()) {
-            (Step::Start | Step::Group, _) => {
-                emit(GroupPart::Group { name: group_name, group, pending_count: unread.pending_count });
-                Step::Pending { from: StreamId::MIN }
+        // The reader of all parts comes last and gets each change, so its debt is enough for both readers.
+        let adds_debt = self.filter == PartFilter::All && !had_ranges && self.has_early_ranges(name);
+        if adds_debt { DEBT_PER_GROUP_BYTES } else { 0 }
+    }
+
+    fn has_early_ranges(&self, name: &[u8]) -> bool {
+        self.early_start_from(name, Place::Head).is_some()
+    }
+
+    /// Returns the start of the first early range of a group at or after `place`.
+    fn early_start_from<'a>(&'a self, name: &'a [u8], place: Place<&'a [u8]>) -> Option<Place<&'a [u8]>> {
+        let early: &BTreeMap<Position<'a>, EarlyRange> = &self.early;
+        let from = (Cow::Borrowed(name), place.map(|name| Cow::Borrowed(*name)));
+        early.range(from..).next().and_then(|(start, _)| place_in(name, start))
+    }
+
+    /// Returns the end of the last read range of a group that begins at or before `place`. So `place` is unread if it
+    /// does not come before the result.
+    fn read_end<'a>(&'a self, name: &'a [u8], place: Place<&'a [u8]>) -> Place<&'a [u8]> {
+        let Some(next) = self.next.as_ref().filter(|next| *next.0 <= *name) else { return Place::End };
+        let early: &BTreeMap<Position<'a>, EarlyRange> = &self.early;
+        let to = (Cow::Borrowed(name), place.map(|name| Cow::Borrowed(*name)));
+        match early.range((Bound::Unbounded, Bound::Included(to))).next_back() {
+            Some((start, range)) if *start.0 == *name => borrowed(&range.end),
+            _ => place_in(name, next).unwrap_or(Place::Head),
+        }
+    }
+
+    /// Reads the range around the unread `place`.
+    fn read_early(&mut self, name: &[u8], group: Option<&ConsumerGroup>, place: Place<&[u8]>, sink: &dyn ItemSink) {
+        let mut start = self.read_end(name, place);
+        let mut end = self.early_start_from(name, place).unwrap_or(Place::End);
+        let mut items = None;
+        if let Some(group) = group {
+            let mut before = group.parts_in(start..place, self.filter).rev();
+            let mut parts = take_parts(&mut before, name, &mut 0, EARLY_BYTES);
+            if before.next().is_some() {
+                start = parts.last().map_or(place, |part| part.place());
             }
-            (Step::Pending { from }, _) => {
-                let batch = unread.group_batch(stream.group(group_name), from);
-                work = batch.work;
-                emit(GroupPart::Pending { group_name, group, entries: &batch.entries });
-                if batch.next.is_none() {
-                    emit(GroupPart::ConsumerCount(unread.consumers.len()));
-                }
-                batch.next.map_or(Step::Consumer, |from| Step::Pending { from })
-            }
-            (Step::Consumer, Some((id, pending_count))) => {
-                let consumer = group.consumer(id).expect("the outline has all consumers");
-                emit(GroupPart::Consumer { group_name, consumer, pending_count });
-                Step::ConsumerPending { from: StreamId::MIN }
-            }
-            (Step::ConsumerPending { from }, Some((id, _))) => {
-                let batch = unread.consumer_batch(stream.group(group_name), id, from);
-                work = batch.work;
-                emit(GroupPart::ConsumerPending(&batch.entries));
-                if batch.next.is_none() {
-                    unread.consumers.pop_front();
-                }
-                batch.next.map_or(Step::Consumer, |from| Step::ConsumerPending { from })
-            }
-            (Step::Consumer | Step::ConsumerPending { .. }, None) => {
-                first.remove();
-                Step::Group
-            }
+            parts.reverse();
+            let mut after = group.parts_in(place..end, self.filter);
+            parts.extend(take_parts(&mut after, name, &mut 0, EARLY_BYTES));
+            end = after.next().map_or(end, GroupPart::place);
+            items = sink.hold(&[self.item(name, group, &parts)]);
+        }
+        assert!((start..end).contains(&place));
+        let (start, end) = (position(name, start), owned(end));
+        self.early.insert(start, EarlyRange { end, items });
+    }
+
+    fn item<'a>(&self, name: &'a [u8], group: &'a ConsumerGroup, parts: &'a [GroupPart<'a>]) -> Item<'a> {
+        match self.filter {
+            PartFilter::All => Item::Group { name, group, parts },
+            PartFilter::WithoutPending => Item::ActiveTimes(parts),
+        }
+    }
+}
+
+/// Takes parts and adds their sizes to `bytes`, until `bytes` reaches `bytes_max`.
+fn take_parts<'a>(
+    parts: &mut impl Iterator<Item = GroupPart<'a>>,
+    group_name: &[u8],
+    bytes: &mut usize,
+    bytes_max: usize,
+) -> Vec<GroupPart<'a>> {
+    let mut taken = Vec::new();
+    while *bytes < bytes_max
+        && let Some(part) = parts.next()
+    {
+        *bytes += match part {
+            GroupPart::Head | GroupPart::Pending(..) => ITEM_BYTES + group_name.len(),
+            GroupPart::Consumer(consumer) => ITEM_BYTES + group_name.len() + consumer.name.len(),
+            GroupPart::ConsumerCount | GroupPart::ConsumerPending(..) => ITEM_BYTES,
         };
-        work
+        taken.push(part);
     }
+    taken
 }
 
-/// Pending entries as they were when the reading began.
-struct Batch {
-    entries: Vec<(StreamId, PendingEntry)>,
-    /// The id at which to continue, or `None` at the end.
-    next: Option<StreamId>,
-    /// Number of entries that were looked at.
-    work: usize,
+/// Returns the place of a position, if the position is in the group `name`.
+fn place_in<'a>(name: &[u8], (group, place): &'a Position<'_>) -> Option<Place<&'a [u8]>> {
+    (**group == *name).then(|| borrowed(place))
 }
 
-impl UnreadGroup {
-    fn new(group: &ConsumerGroup) -> UnreadGroup {
-        let count = |consumer: &Consumer| Some((group.find_consumer(&consumer.name)?, consumer.pending_count()));
-        UnreadGroup {
-            pending_count: group.pending_count(),
-            last_id: group.pending_range(..).next_back().map_or(StreamId::MIN, |(id, _)| id),
-            consumers: group.consumers().filter_map(count).collect(),
-            old: BTreeMap::new(),
-            old_by_consumer: BTreeSet::new(),
-        }
-    }
+fn position(name: &[u8], place: Place<&[u8]>) -> Position<'static> {
+    (name.to_vec().into(), owned(place))
+}
 
-    /// Returns the next pending entries of the group, starting at `from`. `live` is the current group with the same
-    /// name. If the group was created again, all its pending entries count as changed.
-    fn group_batch(&self, live: Option<&ConsumerGroup>, from: StreamId) -> Batch {
-        let live = live.into_iter().flat_map(|group| group.pending_range(from..=self.last_id));
-        self.merge(live, self.old.range(from..).map(|(id, pending)| (*id, *pending)))
-    }
+fn owned(place: Place<&[u8]>) -> Place<Cow<'static, [u8]>> {
+    place.map(|name| name.to_vec().into())
+}
 
-    fn consumer_batch(&self, live: Option<&ConsumerGroup>, consumer: ConsumerId, from: StreamId) -> Batch {
-        let live = live.into_iter().flat_map(|group| group.consumer_pending_range(consumer, from..=self.last_id));
-        let old = self.old_by_consumer.range((consumer, from)..=(consumer, self.last_id));
-        self.merge(live, old.map(|(_, id)| (*id, self.old[id])))
-    }
-
-    /// Returns the next batch: the unchanged entries of `live`, and the old states from `old`, in the order of their
-    /// ids.
-    fn merge(
-        &self,
-        live: impl Iterator<Item = (StreamId, PendingEntry)>,
-        old: impl Iterator<Item = PendingChange>,
-    ) -> Batch {
-        let mut entries: Vec<_> = live.take(BATCH_ENTRIES).collect();
-        let old: Vec<_> = old.take(BATCH_ENTRIES).collect();
-        let work = entries.len() + old.len();
-        // A list with `BATCH_ENTRIES` entries may have been cut off after its last id. So the batch ends at the
-        // smallest such id. Up to this id, neither list lacks an entry.
-        let ends = [entries.get(BATCH_ENTRIES - 1).map(|(id, _)| *id), old.get(BATCH_ENTRIES - 1).map(|(id, _)| *id)];
-        let end = ends.into_iter().flatten().min().unwrap_or(self.last_id);
-        entries.retain(|(id, _)| !self.old.contains_key(id));
-        entries.extend(old.into_iter().filter_map(|(id, pending)| Some((id, pending?))));
-        entries.retain(|(id, _)| *id <= end);
-        entries.sort_by_key(|(id, _)| *id);
-        Batch { entries, next: end.next().filter(|next| *next <= self.last_id), work }
-    }
+fn borrowed<'a>(place: &'a Place<Cow<'_, [u8]>>) -> Place<&'a [u8]> {
+    place.map(|name| &name[..])
 }

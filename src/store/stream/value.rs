@@ -3,8 +3,9 @@
 #![allow(unsafe_code)]
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use super::{ConsumerGroup, StreamEntries};
+use super::{ConsumerGroup, GroupChange, StreamEntries};
 use crate::base::digest::Digest;
 use crate::store::collection::PrefetchHint;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -20,6 +21,8 @@ pub struct Stream {
     pub entries: StreamEntries,
     groups: BTreeMap<Box<[u8]>, ConsumerGroup>,
     groups_bytes: usize,
+    /// Number of consumers in all groups.
+    consumer_count: usize,
 }
 
 // SAFETY: no other type returns `ValueType::Stream`.
@@ -57,22 +60,22 @@ impl Stream {
         self.groups.iter().map(|(name, group)| (&name[..], group))
     }
 
+    /// Iterates over the groups whose names are at least `first`.
+    pub(super) fn groups_from<'a>(&'a self, first: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a ConsumerGroup)> {
+        self.groups.range::<[u8], _>((Bound::Included(first), Bound::Unbounded)).map(|(name, group)| (&name[..], group))
+    }
+
+    pub fn consumer_count(&self) -> usize {
+        self.consumer_count
+    }
+
     pub fn group(&self, name: &[u8]) -> Option<&ConsumerGroup> {
         self.groups.get(name)
     }
 
     /// Returns a stream with copies of the groups, but without entries.
     pub fn clone_without_entries(&self) -> Stream {
-        Stream { entries: StreamEntries::default(), groups: self.groups.clone(), groups_bytes: self.groups_bytes }
-    }
-
-    /// Returns a stream with the counters, groups and consumers of this one, but without blocks and pending entries.
-    pub fn outline(&self) -> Stream {
-        let mut outline = Stream { entries: self.entries.clone_without_blocks(), ..Stream::default() };
-        for (name, group) in self.groups() {
-            outline.add_group(name, group.outline());
-        }
-        outline
+        Stream { entries: StreamEntries::default(), groups: self.groups.clone(), ..*self }
     }
 
     /// Calls `work` to change a group. `work` can also read the entries.
@@ -82,15 +85,17 @@ impl Stream {
         work: impl FnOnce(&StreamEntries, &mut ConsumerGroup) -> R,
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
-        let before = group.memory_bytes();
+        let (before, consumers_before) = (group.memory_bytes(), group.consumer_count());
         let result = if self.entries.readers.exist() {
-            let (result, changes) = group.record_changes(|group| work(&self.entries, group));
-            self.entries.readers.after_pending_changes(name, &changes);
+            let readers = std::mem::take(&mut self.entries.readers).without_dropped();
+            let (result, readers) = group.change_with_readers(name, readers, |group| work(&self.entries, group));
+            self.entries.readers = readers;
             result
         } else {
             work(&self.entries, group)
         };
         self.groups_bytes = self.groups_bytes + group.memory_bytes() - before;
+        self.consumer_count = self.consumer_count + group.consumer_count() - consumers_before;
         Some(result)
     }
 
@@ -99,6 +104,8 @@ impl Stream {
         if self.groups.contains_key(name) {
             return false;
         }
+        self.entries.readers.before_group_change(name, None, GroupChange::Whole);
+        self.consumer_count += group.consumer_count();
         self.groups_bytes += group.memory_bytes() + name.len();
         self.groups.insert(name.into(), group);
         true
@@ -107,17 +114,13 @@ impl Stream {
     /// Removes a consumer and its pending entries. Returns the number of these entries, or `None` if there is no such
     /// consumer.
     pub fn remove_consumer(&mut self, group_name: &[u8], name: &[u8]) -> Option<usize> {
-        let group = self.groups.get_mut(group_name)?;
-        let (consumer, before) = (group.find_consumer(name)?, group.memory_bytes());
-        self.entries.readers.before_pending_removal(group_name, || group.consumer_pending_range(consumer, ..));
-        let pending_count = group.remove_consumer(name);
-        self.groups_bytes -= before - group.memory_bytes();
-        pending_count
+        self.update_group(group_name, |_, group| group.remove_consumer(name))?
     }
 
     pub fn remove_group(&mut self, name: &[u8]) -> bool {
         let Some(group) = self.groups.remove(name) else { return false };
-        self.entries.readers.before_pending_removal(name, || group.pending_range(..));
+        self.entries.readers.before_group_change(name, Some(&group), GroupChange::Whole);
+        self.consumer_count -= group.consumer_count();
         self.groups_bytes -= group.memory_bytes() + name.len();
         if group.memory_bytes() >= LARGE_GROUP_BYTES {
             LAZYFREE_QUEUE.push(Box::new(group));
