@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::replication::wait_for_link;
 use crate::support::{
-    Node, Reply, SILENT_TIMEOUT, Server, Stopwatch, check, free_port, run_on_owner, start_cluster, start_cluster_with,
-    wait_until, wait_within,
+    Node, PROMPT, Reply, SILENT_TIMEOUT, Server, Stopwatch, check, free_port, run_on_owner, start_cluster,
+    start_cluster_with, wait_until, wait_within,
 };
 
 #[test]
@@ -78,23 +78,26 @@ fn a_slot_moves_with_its_keys() {
     assert_eq!((source.run("GET {bar}2").error(), blocked.reply().error()), (moved.clone(), moved));
 }
 
-/// Kills or stops a primary, and returns how long its slots accepted no writes.
-fn fail_over(nodes: &mut [Node], end: impl FnOnce(&mut Server)) -> Duration {
+fn stopwatch(nodes: &[Node]) -> Stopwatch {
+    Stopwatch::start_all(nodes.iter().map(|node| &node.server))
+}
+
+/// Kills or stops a primary. Its slots must accept writes again long before the node timeout of 15 seconds.
+fn fail_over(nodes: &mut [Node], end: impl FnOnce(&mut Server)) {
     assert_eq!(nodes[0].run("SET bar before"), Reply::ok());
     assert_eq!(nodes[0].run("WAIT 1 5000"), Reply::Integer(1));
-    let started = Instant::now();
+    let mut watch = stopwatch(nodes);
     end(&mut nodes[0].server);
     let others = &nodes[1..];
-    wait_until("another node serves the slots", || run_on_owner(others, "SET bar after").is_some());
-    started.elapsed()
+    watch.wait_within(Duration::from_secs(8), "another node serves the slots", || {
+        run_on_owner(others, "SET bar after").is_some()
+    });
 }
 
 #[test]
 fn a_replica_replaces_a_killed_primary_at_once() {
     let mut nodes = start_cluster("cccccc", 3);
-    let took = fail_over(&mut nodes, Server::kill);
-    // The default node timeout is 15 seconds. On a quiet machine this takes half a second.
-    assert!(took < Duration::from_secs(14), "{took:?}");
+    fail_over(&mut nodes, Server::kill);
     nodes[0].restart();
     wait_until("the old primary is a replica", || !nodes[0].is_primary());
     let mut client = nodes[0].server.client();
@@ -108,12 +111,11 @@ fn a_replica_replaces_a_killed_primary_at_once() {
 #[test]
 fn a_primary_hands_over_when_it_is_stopped() {
     let mut nodes = start_cluster("cccc", 2);
-    let took = fail_over(&mut nodes, |server| {
+    fail_over(&mut nodes, |server| {
         server.signal("TERM");
         assert_eq!(server.wait_exit(), Some(0));
         assert!(server.log().contains("Handing over"), "{}", server.log());
     });
-    assert!(took < Duration::from_secs(14), "{took:?}");
     assert!(nodes[2].is_primary());
 }
 
@@ -126,7 +128,7 @@ fn a_cluster_that_was_stopped_as_a_whole_starts_again() {
     nodes.iter_mut().for_each(|node| node.server.kill());
     // All client ports change. The bus ports stay, so the nodes find each other.
     nodes.iter_mut().for_each(Node::restart);
-    wait_until("the cluster is ok", || nodes.iter().all(Node::is_ok));
+    stopwatch(&nodes).wait_within(PROMPT, "the cluster is ok", || nodes.iter().all(Node::is_ok));
     for at in 0..100 {
         assert_eq!(run_on_owner(&nodes, &format!("GET key{at}")), Some(Reply::bulk(&at.to_string())));
     }
@@ -240,7 +242,8 @@ fn a_primary_without_a_log_that_restarts_at_once_does_not_empty_its_replica() {
     assert_eq!((nodes[0].run("SET bar value"), nodes[0].run("WAIT 1 5000")), (Reply::ok(), Reply::Integer(1)));
     nodes[0].server.kill();
     nodes[0].restart();
-    wait_until("the key is served", || run_on_owner(&nodes, "GET bar") == Some(Reply::bulk("value")));
+    stopwatch(&nodes)
+        .wait_within(PROMPT, "the key is served", || run_on_owner(&nodes, "GET bar") == Some(Reply::bulk("value")));
 }
 
 #[test]

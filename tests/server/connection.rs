@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Protocol, Reply, Server, TIMEOUT, check, wait_until};
+use crate::support::{Client, PROMPT, Protocol, Reply, Server, Stopwatch, check, wait_until};
 
 #[test]
 fn simple_commands() {
@@ -372,14 +372,14 @@ fn client_pause() {
         "#,
     );
     // WRITE delays writes, also in a transaction, but not reads.
-    assert_eq!(control.run("CLIENT PAUSE 60000 WRITE"), Reply::ok());
+    assert_eq!(control.run("CLIENT PAUSE 3600000 WRITE"), Reply::ok());
     assert_eq!(client.run("GET key"), Reply::Null);
     client.send_line("SET key v");
     client.expect_no_reply(Duration::from_millis(60));
     assert_eq!(control.run("EXISTS key"), Reply::Integer(0));
     assert_eq!(control.run("CLIENT UNPAUSE"), Reply::ok());
     assert_eq!(client.reply(), Reply::ok());
-    assert_eq!(control.run("CLIENT PAUSE 60000 WRITE"), Reply::ok());
+    assert_eq!(control.run("CLIENT PAUSE 3600000 WRITE"), Reply::ok());
     assert_eq!(client.run("MULTI"), Reply::ok());
     client.send_line("SET key w");
     client.send_line("EXEC");
@@ -388,10 +388,10 @@ fn client_pause() {
     assert_eq!(client.reply().text(), "QUEUED");
     assert_eq!(client.reply(), Reply::Array(vec![Reply::ok()]));
     // ALL also delays reads. The pause ends after its timeout.
-    let started = Instant::now();
+    let (started, mut watch) = (Instant::now(), Stopwatch::start(&server));
     assert_eq!(control.run("CLIENT PAUSE 150 ALL"), Reply::ok());
     assert_eq!(client.run("GET key"), Reply::bulk("w"));
-    assert!(started.elapsed() > Duration::from_millis(140) && started.elapsed() < TIMEOUT);
+    assert!(started.elapsed() > Duration::from_millis(140) && watch.elapsed() < PROMPT);
 }
 
 #[test]
@@ -465,7 +465,7 @@ fn client_no_evict_no_touch_and_tracking_options() {
 fn client_unpause_resumes_delayed_clients() {
     let server = Server::start();
     let (mut client, mut writer) = (server.client(), server.client());
-    check(&mut client, "CLIENT PAUSE 60000 WRITE => +OK");
+    check(&mut client, "CLIENT PAUSE 3600000 WRITE => +OK");
     writer.send_line("SET key value");
     // The pause delays the writer, but not the reader.
     while !client.run("CLIENT LIST").text().contains("flags=b") {}

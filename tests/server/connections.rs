@@ -183,7 +183,7 @@ fn a_monitor_has_the_output_limit_of_normal_clients() {
 fn the_command_of_a_client_that_disconnects_during_a_pause_does_not_run() {
     let server = Server::start();
     let (mut gone, mut patient, mut client) = (server.client(), server.client(), server.client());
-    client.run("CLIENT PAUSE 60000 WRITE");
+    client.run("CLIENT PAUSE 3600000 WRITE");
     gone.send_line("INCR counter");
     patient.send_line("INCR counter");
     wait_until("the clients wait", || client.info("clients", "blocked_clients") == "2");

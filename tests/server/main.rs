@@ -45,6 +45,7 @@ mod scripts;
 mod service;
 mod sets;
 mod sorted_sets;
+mod stream_lag;
 mod strings;
 mod support;
 mod takeovers;

@@ -215,7 +215,7 @@ fn large_commands_do_not_exceed_the_limit_much() {
 fn no_key_is_evicted_during_a_pause() {
     let server = Server::start_with(&["--maxmemory-policy", "allkeys-lru"]);
     let mut client = server.client();
-    for line in ["SET key value", "CLIENT PAUSE 60000 WRITE", "CONFIG SET maxmemory 1"] {
+    for line in ["SET key value", "CLIENT PAUSE 3600000 WRITE", "CONFIG SET maxmemory 1"] {
         assert_eq!(client.run(line), Reply::ok());
     }
     assert_eq!(client.run("DBSIZE"), Reply::Integer(1));

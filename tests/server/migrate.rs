@@ -293,7 +293,7 @@ struct Transfer {
 impl Transfer {
     fn begin(source: &Server, key: &str, options: &str) -> Transfer {
         let (target, mut client) = (FakeTarget::start(), source.client());
-        client.send_line(&format!("MIGRATE 127.0.0.1 {} {key} 0 60000 {options}", target.port()));
+        client.send_line(&format!("MIGRATE 127.0.0.1 {} {key} 0 3600000 {options}", target.port()));
         let mut connection = target.accept();
         read_request(&mut connection);
         send(&mut connection, "+OK\r\n");
@@ -389,7 +389,7 @@ fn expiry_and_eviction_remove_nothing_from_the_target() {
     let target = FakeTarget::start();
     let mut migrating = source.client();
     wait_until("MIGRATE has found the key", || {
-        migrating.send(format!("SET a 1 PX 50\r\nMIGRATE 127.0.0.1 {} a 0 60000\r\n", target.port()).as_bytes());
+        migrating.send(format!("SET a 1 PX 50\r\nMIGRATE 127.0.0.1 {} a 0 3600000\r\n", target.port()).as_bytes());
         assert_eq!(migrating.reply(), Reply::ok());
         wait_until("MIGRATE has begun", || here.info("clients", "blocked_clients") == "1" || migrating.has_received());
         !migrating.has_received() || migrating.reply().text() != "NOKEY"

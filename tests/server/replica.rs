@@ -16,7 +16,9 @@ use crate::replication::{
     assert_same, assert_same_as_redis, contents, describe, describe_replicated, wait_for_link, wait_until_in_sync,
     write_random_commands, write_replicated_commands,
 };
-use crate::support::{Client, DataDirectory, Random, Reply, Server, check, seed_from_environment, wait_until};
+use crate::support::{
+    Client, DataDirectory, PROMPT, Random, Reply, Server, Stopwatch, check, seed_from_environment, wait_until,
+};
 
 const OPTIONS: &[&str] =
     &["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "64mb", "--enable-debug-command", "yes"];
@@ -114,7 +116,9 @@ fn replicas_of_a_promoted_replica_need_no_full_sync() {
     let id = at_first.info("replication", "master_replid");
     assert_eq!(at_last.info("replication", "master_replid"), id);
     first.kill();
-    wait_until("the link is down", || at_middle.info("replication", "master_link_status") == "down");
+    // `repl-timeout` would end the link, too.
+    Stopwatch::start(&middle)
+        .wait_within(PROMPT, "the link is down", || at_middle.info("replication", "master_link_status") == "down");
     assert_eq!(at_middle.run("REPLICAOF NO ONE"), Reply::ok());
     assert_eq!(at_middle.info("replication", "master_replid2"), id);
     at_middle.run("SELECT 5");
@@ -312,7 +316,7 @@ fn a_replica_keeps_its_data_if_the_primary_sends_invalid_data() {
 fn a_full_sync_during_a_pause_removes_the_old_keys() {
     let (primary, replica) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
     let mut reader = replica.client();
-    check(&mut reader, "SET old value\nCLIENT PAUSE 60000 WRITE");
+    check(&mut reader, "SET old value\nCLIENT PAUSE 3600000 WRITE");
     follow(&mut reader, &primary);
     wait_for_link(&mut reader);
     assert_eq!(reader.run("DBSIZE"), Reply::Integer(0));

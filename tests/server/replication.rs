@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use crate::differential::any_command;
 use crate::support::{
-    Client, DataDirectory, Random, Reply, Server, TIMEOUT, check, encode_command, escape, seed_from_environment,
-    wait_until,
+    Client, DataDirectory, PROMPT, Random, Reply, Server, Stopwatch, TIMEOUT, check, encode_command, escape,
+    seed_from_environment, wait_until,
 };
 
 const OPTIONS: &[&str] = &[
@@ -258,7 +258,9 @@ fn wait_role_info_and_min_replicas() {
     assert!(String::from_utf8_lossy(listed.bytes()).contains(" flags=S "), "{listed:?}");
     let mut replica = replica;
     replica.kill();
-    wait_until("the replica is disconnected", || client.info("replication", "connected_slaves") == "0");
+    // `repl-timeout` would disconnect it, too.
+    Stopwatch::start(&server)
+        .wait_within(PROMPT, "the replica is disconnected", || client.info("replication", "connected_slaves") == "0");
     check(&mut client, "SET k v => -NOREPLICAS Not enough good replicas to write.");
 }
 
@@ -281,7 +283,8 @@ fn a_slow_replica_is_disconnected() {
     wait_for_link(&mut reader);
     replica.signal("STOP");
     let value = "v".repeat(500_000);
-    wait_until("the slow replica is disconnected", || {
+    // `repl-timeout` would disconnect it, too.
+    Stopwatch::start(&server).wait_within(PROMPT, "the slow replica is disconnected", || {
         assert_eq!(client.command(&["SET", "large", value.as_str()]), Reply::ok());
         client.info("replication", "connected_slaves") == "0"
     });

@@ -4,8 +4,8 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Client, DataDirectory, Dataset, Random, Reply, Server, assert_same, check, encode_command, escape, free_port,
-    read_dataset, run_to_exit, seed_from_environment, wait_until,
+    Client, DataDirectory, Dataset, Random, Reply, Server, Stopwatch, assert_same, check, encode_command, escape,
+    free_port, read_dataset, run_to_exit, seed_from_environment, wait_until,
 };
 
 const DATABASES: usize = 16;
@@ -436,14 +436,10 @@ fn a_shutdown_saves_at_once_and_all_that_was_acknowledged() {
             replies.map(|reply| reply.integer()).last().expect("a reply")
         });
         wait_until("the writer writes", || client.run("EXISTS counter") == Reply::Integer(1));
-        let started = Instant::now();
+        let mut watch = Stopwatch::start(&server);
         server.signal("TERM");
+        watch.wait_within(Duration::from_secs(10), &format!("{arguments:?}: the server ends"), || server.has_ended());
         assert_eq!(server.wait_exit(), Some(0));
-        assert!(
-            started.elapsed() < Duration::from_secs(50),
-            "{arguments:?}: it waited for the save, and took {:?}",
-            started.elapsed()
-        );
         let acknowledged = writer.join().expect("the writer");
         let server = Server::start_on(&directory, arguments);
         let saved = server.client().run("INCR counter").integer() - 1;

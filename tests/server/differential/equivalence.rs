@@ -364,7 +364,7 @@ fn is_at_limit(reply: &Reply) -> bool {
 
 /// Returns the parts of a reply about a stream that must be equal. Leaves out times, the number of radix tree nodes,
 /// and fields that only 7.2 has. Also leaves out the lag of a group and its number of read entries, which the oracle
-/// gets wrong after entries were removed. The tests of `ConsumerGroup` compare the lag with the unread entries.
+/// gets wrong after entries were removed. `stream_lag.rs` compares these fields with Valkey.
 fn stable_fields(reply: &Reply) -> String {
     const NEW_FIELDS: &[&[u8]] = &[b"inactive", b"active-time"];
     const VARIABLE_FIELDS: &[&[u8]] = &[b"idle", b"seen-time", b"radix-tree-nodes", b"lag", b"entries-read"];

@@ -28,9 +28,10 @@ pub use process::{
 };
 pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
-pub use stopwatch::Stopwatch;
+pub use stopwatch::{PROMPT, Stopwatch};
 
-/// Timeout for everything that normally takes no time. It is long because the machine may be busy.
+/// Timeout for everything that normally takes no time. It is long because the machine may be busy. To show that
+/// something does not wait for a timer of the server, make this timer much longer, or use a [`Stopwatch`].
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Polls until `condition` returns true. Panics with `what` after [`TIMEOUT`].
