@@ -136,6 +136,8 @@ fn defaults_agree_with_redis_server() {
         "log-checkpoint-bytes",
         "log-settle-bytes",
         "repl-backlog-disk-size",
+        "replica-acks",
+        "replica-acks-timeout",
         "locale-collate",
         "cluster-announce-human-nodename",
         "cluster-databases",

@@ -498,6 +498,9 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let good = engine.replication.replicas.count_good(now_ms, u64::from(config.min_replicas_max_lag));
         text.field("min_slaves_good_slaves", good);
     }
+    if config.replica_acks > 0 {
+        text.field("clients_waiting_for_acks", engine.feeds.replication_stream.acks.waiting_count());
+    }
     for (number, replica) in replicas.iter().enumerate() {
         let (address, port) = replica.address();
         let (state, offset) = (replica.state().name(), replica.acked_offset());

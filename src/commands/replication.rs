@@ -172,7 +172,9 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
     if let Ok(offset) = parse_u64(words[1]) {
         let is_first = !replica.has_acked();
         replica.update_ack(offset, durable, clock::steady_ms());
-        if is_first {
+        if cx.config().replica_acks > 0 {
+            cx.engine().count_acknowledgements(cx.config().replica_acks as usize);
+        } else if is_first {
             cx.engine().report_acknowledgements();
         }
         cx.worker.engine.replication.replicas.wake_waiting_clients();

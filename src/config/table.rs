@@ -434,6 +434,11 @@ section "Replication" {
     /// Seconds between the pings that a primary sends to its replicas.
     repl_ping_replica_period: u32 = 10, "repl-ping-replica-period" | "repl-ping-slave-period", Integer(1, INT_MAX),
         [MUTABLE], Supported;
+    /// Number of replicas that must have a write before its reply is sent. A read of a change that they lack waits, too.
+    /// 0 means that no reply waits.
+    replica_acks: u32 = 0, "replica-acks", Integer(0, INT_MAX), [MUTABLE], Supported;
+    /// Milliseconds that a reply waits for replica-acks. Then the client gets the error NOACKS. 0 means no limit.
+    replica_acks_timeout: u64 = 5000, "replica-acks-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Minimum number of connected replicas. With fewer, the primary refuses writes. 0 means no minimum.
     min_replicas_to_write: u32 = 0, "min-replicas-to-write" | "min-slaves-to-write", Integer(0, INT_MAX), [MUTABLE],
         Supported;

@@ -3,9 +3,11 @@
 //! The stream gets the write first, but replicas get it only when the log has it, too. If the stream is stored, the
 //! entry of the lane records each step. So the next start can match the stream with the log after a kill at any moment.
 
+use super::command_keyspace::LockedSlots;
 use super::effect::EffectSink;
 use super::feeds::Propagator;
 use super::replicas::replication_stream::{ReplicationCommands, ReplicationStream};
+use crate::base::key_slot::SlotId;
 use crate::log::journal_health::JournalError;
 use crate::log::stream_file::{LaneEntry, LogWrite};
 use crate::log::transaction::{SlotChange, TransactionBuffer};
@@ -48,17 +50,32 @@ impl FeedWrite<'_> {
         self.entry.map(|_| self.lane)
     }
 
-    /// Appends commands that do not form a transaction. The stream must accept effects.
+    /// Appends commands of one slot that do not form a transaction. The stream must accept effects.
     #[inline(always)]
-    pub fn replicate<'c, C: AsRef<[&'c [u8]]>>(&mut self, db: DbIndex, commands: impl IntoIterator<Item = C>) {
+    pub fn replicate<'c, C: AsRef<[&'c [u8]]>>(
+        &mut self,
+        slot: SlotId,
+        db: DbIndex,
+        commands: impl IntoIterator<Item = C>,
+    ) {
         self.stream.append_commands(self.lane_to_open(), db, commands);
+        if self.stream.acks.tracks_changes() {
+            self.stream.acks.record_change(&[slot], self.stream.end());
+        }
     }
 
     /// Appends commands as one transaction, if the stream still accepts effects. It does not if the transaction has
     /// contained REPLICAOF.
-    pub fn replicate_transaction(&mut self, commands: &ReplicationCommands) {
-        if !commands.is_empty() && self.stream.accepts_effects() {
-            self.stream.append(self.lane_to_open(), commands);
+    pub fn replicate_transaction(&mut self, commands: &ReplicationCommands, slots: &LockedSlots<'_>) {
+        let stream = self.stream;
+        if commands.is_empty() || !stream.accepts_effects() {
+            return;
+        }
+        stream.append(self.lane_to_open(), commands);
+        if slots.has_all_locked() {
+            stream.acks.record_change_of_all(stream.end());
+        } else if stream.acks.tracks_changes() {
+            stream.acks.record_change(&slots.touched_slots(), stream.end());
         }
     }
 

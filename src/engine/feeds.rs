@@ -184,7 +184,7 @@ impl<'a> Propagator<'a> {
     ) {
         let mut write = self.begin_write();
         if self.replication_stream.accepts_effects() {
-            write.replicate(database, [arguments]);
+            write.replicate(id, database, [arguments]);
         }
         if let Some(sink) = self.sink {
             let sequence = slot.increment_sequence();
@@ -204,7 +204,7 @@ impl<'a> Propagator<'a> {
     ) {
         let mut write = self.begin_write();
         if self.replication_stream.accepts_effects() && !keys.is_empty() {
-            write.replicate(database, keys.iter().map(|key| [&b"DEL"[..], key]));
+            write.replicate(id, database, keys.iter().map(|key| [&b"DEL"[..], key]));
         }
         if let Some(sink) = self.sink {
             let (sequence, arguments) = (slot.increment_sequence(), &[&b"FLUSHDB"[..]]);

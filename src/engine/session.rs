@@ -1,5 +1,6 @@
 //! The state of a client that lasts from one command to the next. Only the client's connection uses it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -19,6 +20,7 @@ use super::tracking::ClientTracking;
 use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
+use crate::replication::acks::Dependency;
 use crate::resp::Protocol;
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
@@ -74,6 +76,24 @@ pub struct PsyncRequest {
     pub offset: Option<u64>,
     /// True for PSYNC: the reply must contain the offset at which the stream starts.
     pub wants_offset: bool,
+}
+
+/// A reply that may be sent only when enough replicas have a part of the stream.
+#[derive(Clone, Debug)]
+pub struct DependentReply {
+    /// Position of the reply in the output.
+    pub bytes: Range<usize>,
+    pub dependency: Dependency,
+}
+
+/// What the next output of a client waits for, because of `replica-acks`.
+#[derive(Debug, Default)]
+pub struct Unacknowledged {
+    /// The dependency of the running request.
+    pub of_request: Option<Dependency>,
+    /// The dependency of a blocked command, at the time when it began to wait.
+    pub of_blocked: Option<Dependency>,
+    pub replies: Vec<DependentReply>,
 }
 
 /// A command that waits for EXEC.
@@ -154,6 +174,7 @@ pub struct Session {
     /// True if the primary or a file has selected a database that this server does not have.
     pub lacks_database: bool,
     pub blocked_on: Option<BlockedOn>,
+    pub unacknowledged: Unacknowledged,
     /// True if the next write was already delayed once, because checkpoints are slower than the writes.
     pub throttled: bool,
     /// The client's positions in the queues for slots, while long commands block its next request.
@@ -205,6 +226,7 @@ impl Session {
             failures: Vec::new(),
             lacks_database: false,
             blocked_on: None,
+            unacknowledged: Unacknowledged::default(),
             throttled: false,
             slot_reservation: None,
             waits_for_locks: false,

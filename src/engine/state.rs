@@ -139,13 +139,15 @@ impl Engine {
         let statistics = Statistics::new(workers, command_count);
         let persistence = PersistenceState::default();
         persistence.last_save_seconds.store((statistics.started_ms / 1000) as i64, Ordering::Relaxed);
+        let feeds = Feeds::default();
+        feeds.replication_stream.acks.set_required_count(config.load().replica_acks as usize, || 0);
         Engine {
             keyspace,
             config,
             config_hook: OnceLock::new(),
             slots: Slots::default(),
             cluster: Cluster::default(),
-            feeds: Feeds::default(),
+            feeds,
             persistence,
             replication: Replication::default(),
             scripting: Scripting::default(),

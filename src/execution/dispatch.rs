@@ -27,12 +27,13 @@ use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
 use super::statistics;
+use super::unacknowledged;
 use crate::base::clock::{self, RawTicks};
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
 use crate::engine::lock_timeout::LockTimeout;
-use crate::engine::session::{CloseMode, ReplyMode};
+use crate::engine::session::{CloseMode, DependentReply, ReplyMode};
 use crate::engine::{Engine, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::blocked_clients::ReadyKey;
@@ -329,6 +330,12 @@ impl<'e> BatchRunner<'e> {
             }
             ReplyMode::Off => out.truncate(before),
         }
+        if let Some(dependency) = session.unacknowledged.of_request {
+            session.unacknowledged.of_request = None;
+            if out.len() > before {
+                session.unacknowledged.replies.push(DependentReply { bytes: before..out.len(), dependency });
+            }
+        }
         if !session.push_messages.is_empty() {
             out.append(&mut session.push_messages);
         }
@@ -487,8 +494,12 @@ impl<'e> BatchRunner<'e> {
                 }
                 return Err(NotRun::Delayed(SLOTS_BUSY));
             }
-            if locked {
-                self.check_slots(&mut cx, args)?;
+            let needs_acks = self.worker.config().replica_acks > 0 && locked && unacknowledged::applies(&cx);
+            if locked && let Err(not_run) = self.check_slots(&mut cx, args) {
+                if needs_acks && unacknowledged::shows_missing_key(&not_run) {
+                    unacknowledged::note_dependency(&mut cx);
+                }
+                return Err(not_run);
             }
             if cx.session.relay_buffer.is_some() {
                 if relay::is_outdated(cx.session) {
@@ -504,6 +515,8 @@ impl<'e> BatchRunner<'e> {
             }
             if cx.keyspace.slots.skipped_busy_slot {
                 cx.reply.truncate(before);
+            } else if needs_acks {
+                unacknowledged::note_dependency(&mut cx);
             }
             (failed, cx.keyspace.slots.skipped_busy_slot)
         };

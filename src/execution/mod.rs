@@ -37,6 +37,7 @@ pub mod statistics;
 #[cfg(any(test, fuzzing))]
 pub mod testing;
 pub mod transactions;
+mod unacknowledged;
 
 pub use context::{CommandResult, Cx, Handler};
 pub use dispatch::Executor;

@@ -10,6 +10,7 @@
 mod blocked_client;
 mod busy_script;
 mod delay;
+mod held_replies;
 mod output_buffer;
 mod read;
 mod replica_sender;
@@ -28,6 +29,7 @@ use tokio::time::Sleep;
 
 use self::blocked_client::wake_at;
 use self::delay::RequestDelay;
+use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
 use self::replica_sender::ReplicaSender;
 use super::socket::ClientSocket;
@@ -64,6 +66,8 @@ pub struct Connection {
     /// State of the parser for the first request in `input`.
     partial_request: PartialRequest,
     unsent: OutputBuffer,
+    /// Output that waits for the replicas. It follows `unsent`.
+    held: Option<HeldReplies>,
     /// Why requests must wait, or `None` if they can run.
     delay: Option<RequestDelay>,
     /// Log position that must be on disk before the replies in `unsent` are sent. Only set with `appendfsync always`.
@@ -128,6 +132,7 @@ impl Connection {
             argument_at: 0,
             partial_request: PartialRequest::default(),
             unsent: OutputBuffer::default(),
+            held: None,
             delay: None,
             awaited_ticket: None,
             wait_timer: None,
@@ -149,6 +154,7 @@ impl Connection {
             if self.receive_messages(cx, shared) {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
+            let is_holding = self.held.is_some() && self.must_hold_replies(cx, &shared.executor);
             if self.awaited_ticket.is_some() {
                 match self.poll_fsync(cx, shared) {
                     Poll::Pending => return Poll::Pending,
@@ -169,11 +175,18 @@ impl Connection {
             if self.is_over_output_limit(shared) || self.handle.has_flag(flag::CLOSE_ASAP) {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
+            if is_holding {
+                return self.read_ahead_while_holding(cx, shared);
+            }
             if self.session.close_mode == CloseMode::CloseAfterReply {
                 return if self.unsent.len() == 0 { Poll::Ready(ConnectionEnd::Closed) } else { Poll::Pending };
             }
             if self.is_delayed(cx, shared) || self.is_blocked(cx, shared) {
                 return self.read_ahead(cx, shared);
+            }
+            if self.held.is_some() {
+                // The reply of a blocked command is held.
+                continue;
             }
             match ready!(self.read_and_run(cx, shared)) {
                 Ok(true) => {}
@@ -189,13 +202,15 @@ impl Connection {
             let must_go_on = self.can_run_input() && shared.executor.worker.is_single();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
+                // Held replies end each poll after one round. So the other limits would never stop a busy client.
+                || self.held.is_some() && self.socket.poll_input(cx).is_ready()
                 || clock::raw_ticks().nanos_since(began) > CLIENT_TIME_SLICE_NS;
             if is_over && !must_go_on {
                 break;
             }
         }
         // Register for new input before yielding. So the tasks wake in the order in which their input arrives.
-        self.socket.wake_on_input(cx);
+        let _ = self.socket.poll_input(cx);
         yield_task(cx);
         Poll::Pending
     }
@@ -246,7 +261,7 @@ impl Connection {
             reply.bulk_text("sunsubscribe");
             reply.bulk(name);
             reply.integer(count as i64);
-            self.unsent.push(&text);
+            self.queue_output(&text);
         }
     }
 
@@ -313,6 +328,9 @@ impl Drop for Connection {
         }
         if self.session.relay_buffer.is_some() {
             engine.detach_link(&self.handle);
+        }
+        if self.held.as_ref().is_some_and(HeldReplies::waits_for_acks) {
+            engine.feeds.replication_stream.acks.remove_client(&self.handle);
         }
         self.session.unwatch(&engine, |_, _| false);
         self.session.stop_notifications(&engine);

@@ -79,13 +79,13 @@ impl ClientSocket {
         }
     }
 
-    /// Wakes the task when input arrives. Does nothing if there is input already.
-    pub fn wake_on_input(&self, cx: &mut Context<'_>) {
+    /// Returns `Ready` if there may be input. Otherwise wakes the task when input arrives.
+    pub fn poll_input(&self, cx: &mut Context<'_>) -> Poll<()> {
         // Ignore errors: the next read returns the same error.
-        let _ = match self {
-            ClientSocket::Tcp(input, _) => input.as_ref().poll_read_ready(cx),
-            ClientSocket::Unix(input, _) => input.as_ref().poll_read_ready(cx),
-        };
+        match self {
+            ClientSocket::Tcp(input, _) => input.as_ref().poll_read_ready(cx).map(drop),
+            ClientSocket::Unix(input, _) => input.as_ref().poll_read_ready(cx).map(drop),
+        }
     }
 
     /// Reads into the free capacity of `buffer`. Returns the number of bytes.
@@ -107,10 +107,14 @@ impl ClientSocket {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 written => return Poll::Ready(written),
             }
-            ready!(match self {
-                ClientSocket::Tcp(_, output) => (**output).as_ref().poll_write_ready(cx),
-                ClientSocket::Unix(_, output) => (**output).as_ref().poll_write_ready(cx),
-            })?;
+            ready!(self.poll_write_ready(cx))?;
+        }
+    }
+
+    pub fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self {
+            ClientSocket::Tcp(_, output) => (**output).as_ref().poll_write_ready(cx),
+            ClientSocket::Unix(_, output) => (**output).as_ref().poll_write_ready(cx),
         }
     }
 

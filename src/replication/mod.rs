@@ -1,8 +1,10 @@
 //! The replication protocol of both sides, without I/O. The functions return the next step for a given state. `net/`
 //! has the sockets, `engine/` has the replication stream and the list of replicas, `persistence/` writes full syncs.
 
+pub mod acks;
 pub mod history;
 pub mod ids;
+pub mod link_health;
 pub mod primary;
 pub mod replica;
 pub mod resume;

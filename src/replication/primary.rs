@@ -196,6 +196,8 @@ pub fn due_actions(status: PrimaryStatus, config: &Config) -> DueActions {
         drop_backlog: status.has_backlog
             && status.replica_count == 0
             && ttl_ms > 0
+            // Without the stream, the primary would forget which data its replicas have acknowledged.
+            && config.replica_acks == 0
             && since_ms(status.no_replicas_since_ms) > ttl_ms,
     }
 }

@@ -302,6 +302,10 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
         acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
+        if old.replica_acks != new.replica_acks {
+            let stream = &acceptor.engine.feeds.replication_stream;
+            stream.acks.set_required_count(new.replica_acks as usize, || stream.end());
+        }
         if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
             acceptor.engine.resize_stored_stream(new);
         }

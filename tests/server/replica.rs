@@ -3,6 +3,7 @@
 //!
 //! CAIRN_REPLICATION_SEED sets the seed of the commands. The order between connections still varies.
 
+mod acks;
 mod copies;
 mod copy_failures;
 mod restarts;

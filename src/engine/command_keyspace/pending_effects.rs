@@ -157,7 +157,7 @@ impl CommandKeyspace<'_> {
         }
         let mut write = propagator.begin_write();
         if self.pending_effects.are_replicated() {
-            write.replicate(database, [arguments]);
+            write.replicate(id, database, [arguments]);
         }
         match propagator.sink {
             Some(sink) => write.log(sink, &self.number_change(id, database, arguments)),
@@ -173,7 +173,7 @@ impl CommandKeyspace<'_> {
         };
         let (effects, commands) = (&mut collected.for_log, &mut collected.for_replicas);
         let mut write = propagator.begin_write();
-        write.replicate_transaction(commands);
+        write.replicate_transaction(commands, &self.slots);
         commands.clear();
         let mut result = Ok(());
         if let Some(sink) = propagator.sink.filter(|_| !effects.is_empty()) {

@@ -1,8 +1,10 @@
 //! The replicas of this server: their state, the replication stream, and full syncs. `replication::primary` decides
 //! what a replica gets next. The connection of the replica sends the data.
 
+mod acks;
 pub mod backlog_commands;
 pub mod full_sync;
+pub mod live_links;
 mod replica_list;
 pub mod replication_stream;
 mod stored_position;

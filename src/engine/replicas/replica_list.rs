@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 
 use super::full_sync::{FullSyncs, SyncContent};
+use super::live_links::LiveLinks;
 use crate::cluster::NodeId;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
@@ -149,6 +150,7 @@ pub struct Replicas {
     /// Clients to wake at the next acknowledgement.
     waiting_clients: Mutex<Vec<Arc<ClientHandle>>>,
     pub full_syncs: FullSyncs,
+    pub live_links: LiveLinks,
     /// Value of `clock::steady_ms` when the last replica was removed, or when this server became a primary.
     no_replicas_since_ms: AtomicU64,
     /// Value of `clock::steady_ms` at the last PING to the replicas.

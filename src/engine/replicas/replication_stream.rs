@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::acks::Acks;
 use crate::base::number::DecimalText;
 use crate::engine::clients::ClientHandle;
 use crate::log::stream_file::{BlockRing, StreamMark, StreamWriter};
@@ -92,6 +93,7 @@ pub struct ReplicationStream {
     /// True if a cursor waits until a write is in the log.
     is_cursor_held_back: AtomicBool,
     state: Mutex<BacklogState>,
+    pub acks: Acks,
 }
 
 #[derive(Default)]
@@ -231,6 +233,10 @@ impl ReplicationStream {
     }
 
     fn set_source(&self, state: &mut BacklogState, source: ReplicationSource) {
+        match source {
+            ReplicationSource::Effects => self.acks.begin_term(state.end),
+            ReplicationSource::Off | ReplicationSource::Primary => self.acks.end_term(),
+        }
         state.source = source;
         state.selected_db = None;
         self.update_is_stored(state);

@@ -9,16 +9,16 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use super::delay::RequestDelay;
-use super::{Connection, ConnectionEnd};
+use super::{Connection, ConnectionEnd, HeldReplies};
 use crate::base::clock;
-use crate::config::choices::AppendFsync;
 use crate::engine::Worker;
 use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::flag;
-use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
+use crate::engine::session::{BlockedOn, CloseMode, DependentReply, ReplyMode};
 use crate::engine::slot_change::SlotChangeWait;
 use crate::execution::redirect;
 use crate::net::worker::WorkerShared;
+use crate::replication::acks::Dependency;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::blocked_clients::ReadyKey;
 
@@ -133,7 +133,7 @@ impl Connection {
         if self.session.reply_mode == ReplyMode::Off {
             text.clear();
         }
-        self.unblock(&text);
+        self.unblock(worker, &text, false);
         // Poll the task again to send the reply.
         cx.waker().wake_by_ref();
         false
@@ -147,13 +147,18 @@ impl Connection {
             _ => return,
         };
         let worker = &shared.executor.worker;
-        if worker.config().appendfsync == AppendFsync::Always
-            && let Some(sink) = worker.effect_sink()
-        {
-            // The changes of the command are already in the log. So they are durable when this ticket is durable.
-            self.awaited_ticket = Some(sink.ticket());
+        // The changes of the command are already in the log and in the replication stream.
+        self.wait_for_fsync(worker);
+        let stream = &worker.engine.feeds.replication_stream;
+        let dependency = &mut self.session.unacknowledged.of_blocked;
+        if dependency.is_some() || worker.config().replica_acks > 0 && !worker.engine.is_replica() {
+            let now = stream.acks.dependency_on(stream.written_offset());
+            *dependency = Some(match *dependency {
+                Some(before) if before.term != now.term => Dependency { offset: u64::MAX, ..before },
+                _ => now,
+            });
         }
-        self.unblock(if no_reply { &[] } else { reply });
+        self.unblock(worker, if no_reply { &[] } else { reply }, true);
     }
 
     /// Tries again to serve the clients that wait for the same keys as this client.
@@ -165,13 +170,18 @@ impl Connection {
     }
 
     /// Ends the wait of the client and adds the reply to the output. Then the next request can run.
-    fn unblock(&mut self, reply: &[u8]) {
+    fn unblock(&mut self, worker: &Worker, reply: &[u8], has_changed: bool) {
         self.session.blocked_on = None;
         self.handle.wait_state.end();
         self.wait_timer = None;
         self.reset_idle_time();
         self.handle.set_flag(flag::BLOCKED, false);
-        self.unsent.push(reply);
+        let unacknowledged = &mut self.session.unacknowledged;
+        if let Some(dependency) = unacknowledged.of_blocked.take().filter(|_| !reply.is_empty()) {
+            unacknowledged.replies.push(DependentReply { bytes: 0..reply.len(), dependency });
+        }
+        self.hold_if_needed(worker, has_changed);
+        self.queue_output(reply);
     }
 
     /// Reads input into `input` during a long wait, to notice when the client disconnects.
@@ -185,6 +195,24 @@ impl Connection {
         if !is_blocked && !is_paused {
             return Poll::Pending;
         }
+        self.read_until_closed(cx, shared)
+    }
+
+    /// Like [`Connection::read_ahead`], while replies are held. A client that has only closed its sending side still
+    /// gets its replies. So only a wait without a time limit looks for the end of the input.
+    pub(super) fn read_ahead_while_holding(
+        &mut self,
+        cx: &mut Context<'_>,
+        shared: &WorkerShared,
+    ) -> Poll<ConnectionEnd> {
+        if self.held.as_ref().is_some_and(HeldReplies::may_wait_forever) {
+            self.read_until_closed(cx, shared)
+        } else {
+            Poll::Pending
+        }
+    }
+
+    fn read_until_closed(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
         loop {
             self.input.reserve(READ_AHEAD_BYTES);
             match ready!(self.socket.poll_read_append(cx, &mut self.input)) {

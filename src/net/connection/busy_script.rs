@@ -43,6 +43,15 @@ impl Connection {
     }
 
     fn read_and_reply(&mut self, executor: &mut Executor) {
+        if self.held.is_some() {
+            let Ok(replies) = self.release_replies(&executor.worker) else { return };
+            self.unsent.push(&replies);
+            // After an error, the next poll closes the connection.
+            if self.awaited_ticket.is_none() && self.write_unsent().is_err() {
+                self.session.close_mode = CloseMode::CloseAfterReply;
+            }
+            self.handle.wake();
+        }
         // End a wait for slots, so that the request gets the error BUSY now.
         let waits_for_slots = matches!(self.delay, Some(RequestDelay::Slots(_)));
         if waits_for_slots {
@@ -72,7 +81,8 @@ impl Connection {
         self.input.extend_from_slice(&buffer[..count]);
         let mut output = Vec::new();
         self.run_during_script(executor, &mut output);
-        self.unsent.push(&output);
+        self.hold_if_needed(&executor.worker, false);
+        self.queue_output(&output);
         if self.write_unsent().is_err() {
             self.session.close_mode = CloseMode::CloseAfterReply;
         }

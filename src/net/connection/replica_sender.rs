@@ -3,6 +3,8 @@
 //! The next chunk is read only after the previous one is sent. So the data for a slow replica stays in the RDB file and
 //! in the replication stream, which all replicas share. The connection runs the commands of the replica like those of
 //! other clients, but never replies.
+//!
+//! When the replica has caught up, the connection lends its cursor to `LiveLinks`, where each worker can send the stream.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,14 +17,17 @@ use super::{Connection, wake_at};
 use crate::base::clock;
 use crate::config::Config;
 use crate::config::special_values::OutputBufferLimit;
-use crate::engine::Engine;
 use crate::engine::clients::flag;
 use crate::engine::replicas::full_sync::FullSync;
+use crate::engine::replicas::live_links::LiveLink;
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::engine::replicas::{Replica, ReplicaState};
 use crate::engine::session::{BlockedOn, PsyncRequest, ReplyMode};
+use crate::engine::{Engine, Worker};
+use crate::net::socket::ClientSocket;
 use crate::net::worker::WorkerShared;
 use crate::replication::ids::{ReplicationIds, ResumePoint};
+use crate::replication::link_health::{LinkCondition, LinkHealth};
 use crate::replication::primary::FullSyncProgress;
 use crate::replication::primary::{LinkAction, LinkInput, ReplicaLink};
 
@@ -34,8 +39,9 @@ pub(super) struct ReplicaSender {
     link: ReplicaLink,
     /// The full sync, until it is sent.
     full_sync: Option<Arc<FullSync>>,
-    /// Position of the replica in the replication stream. `None` until the full sync has its offset.
+    /// Position of the replica in the replication stream. `None` until the full sync has its offset, and while it is lent.
     cursor: Option<ReplicationCursor>,
+    health: LinkHealth,
     /// The chunk to send next. The buffer is reused.
     chunk: Vec<u8>,
     timer: Option<Pin<Box<Sleep>>>,
@@ -60,7 +66,7 @@ impl ReplicaSender {
             full_sync.remove_client(&self.replica.client);
         }
         // Drop the cursor first, because only replicas in the list may have a cursor.
-        drop(self.cursor);
+        drop((self.cursor, engine.replication.replicas.live_links.remove(&self.replica.client)));
         engine.replication.replicas.remove(&self.replica.client, clock::steady_ms());
     }
 }
@@ -155,7 +161,12 @@ impl Connection {
                 cx.waker().wake_by_ref();
                 break;
             }
-            match sender.next_step(cx, shared) {
+            let is_live = sender.health.condition() != LinkCondition::Behind;
+            let step = match is_live {
+                true => sender.send_on_live_link(cx, &self.socket, &shared.executor.worker),
+                false => sender.next_step(cx, &self.socket, shared),
+            };
+            match step {
                 SendStep::Send => {
                     let chunk = std::mem::take(&mut sender.chunk);
                     self.send_bytes(cx, &chunk, &shared.executor);
@@ -197,10 +208,54 @@ impl ReplicaSender {
         full_sync: Option<Arc<FullSync>>,
         cursor: Option<ReplicationCursor>,
     ) -> ReplicaSender {
-        ReplicaSender { replica, link, full_sync, cursor, chunk: Vec::new(), timer: None }
+        ReplicaSender {
+            replica,
+            link,
+            full_sync,
+            cursor,
+            health: LinkHealth::default(),
+            chunk: Vec::new(),
+            timer: None,
+        }
     }
 
-    fn next_step(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> SendStep {
+    /// Reads the next chunk of the stream. If the replica has nearly caught up, lends the cursor instead.
+    fn catch_up(&mut self, socket: &ClientSocket, engine: &Engine) -> SendStep {
+        let Some(offset) = self.cursor.as_ref().and_then(ReplicationCursor::offset) else { return SendStep::Close };
+        self.health.on_lag(engine.feeds.replication_stream.end().saturating_sub(offset));
+        if self.health.condition() == LinkCondition::Behind {
+            return match self.cursor.as_ref().and_then(|cursor| cursor.read(&mut self.chunk)) {
+                None => SendStep::Close,
+                Some(0) => SendStep::Wait,
+                Some(_) => SendStep::Send,
+            };
+        }
+        let lend = |cursor| LiveLink::new(self.replica.client.clone(), socket.writer(), cursor, self.health);
+        let Some(link) = self.cursor.take().and_then(lend) else { return SendStep::Close };
+        self.chunk = Vec::new();
+        engine.replication.replicas.live_links.add(link);
+        SendStep::Retry
+    }
+
+    /// Sends what no other thread has sent. Takes the cursor back if the link has fallen behind.
+    fn send_on_live_link(&mut self, cx: &mut Context<'_>, socket: &ClientSocket, worker: &Worker) -> SendStep {
+        let (links, client) = (&worker.engine.replication.replicas.live_links, &self.replica.client);
+        match links.send_to(client, worker.engine.feeds.replication_stream.end(), &worker.stats) {
+            LinkCondition::Level => SendStep::Wait,
+            LinkCondition::Full { .. } if socket.poll_write_ready(cx).is_ready() => SendStep::Retry,
+            LinkCondition::Full { deadline_ms } => {
+                wake_at(&mut self.timer, cx, Some(deadline_ms), clock::steady_ms());
+                SendStep::Wait
+            }
+            LinkCondition::Behind => {
+                let link = links.remove(client).expect("only this connection removes its link");
+                (self.cursor, self.health, self.chunk) = (Some(link.cursor), link.health, link.unsent);
+                SendStep::Send
+            }
+        }
+    }
+
+    fn next_step(&mut self, cx: &mut Context<'_>, socket: &ClientSocket, shared: &mut WorkerShared) -> SendStep {
         let worker = &mut shared.executor.worker;
         worker.refresh();
         let (engine, now_ms) = (worker.engine.clone(), clock::steady_ms());
@@ -237,11 +292,7 @@ impl ReplicaSender {
                 self.replica.set_state(ReplicaState::Online, now_ms);
                 SendStep::Retry
             }
-            LinkAction::SendCommands => match self.cursor.as_ref().and_then(|cursor| cursor.read(&mut self.chunk)) {
-                None => SendStep::Close,
-                Some(0) => SendStep::Wait,
-                Some(_) => SendStep::Send,
-            },
+            LinkAction::SendCommands => self.catch_up(socket, &engine),
             LinkAction::Wait { deadline_ms } => {
                 wake_at(&mut self.timer, cx, Some(deadline_ms), now_ms);
                 SendStep::Wait

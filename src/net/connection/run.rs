@@ -119,7 +119,7 @@ impl Connection {
                 if self.session.close_mode != CloseMode::KeepOpen {
                     break RunResult::all_consumed(data);
                 }
-                if progress.delay_reason.is_some() || self.unsent.len() > 0 && stopped {
+                if progress.delay_reason.is_some() || self.pending_bytes() > 0 && stopped {
                     break RunResult { consumed, needed: 0, argument_at: 0, delay_reason: progress.delay_reason };
                 }
                 if stopped {

@@ -25,7 +25,11 @@ impl Connection {
         if output.is_empty() {
             return;
         }
-        self.wait_for_fsync_if_changed(&executor.worker);
+        let has_changed = executor.worker.take_propagated();
+        if has_changed {
+            self.wait_for_fsync(&executor.worker);
+        }
+        self.hold_if_needed(&executor.worker, has_changed);
         self.send_bytes(cx, output, executor);
         output.clear();
         // Free the memory of a large reply.
@@ -33,6 +37,9 @@ impl Connection {
     }
 
     pub(super) fn send_bytes(&mut self, cx: &mut Context<'_>, output: &[u8], executor: &Executor) {
+        if let Some(held) = &mut self.held {
+            return held.bytes.extend_from_slice(output);
+        }
         let stats = &executor.worker.stats;
         stats.net_output_bytes.add(output.len() as u64);
         stats.writes_processed.add(1);
@@ -45,7 +52,10 @@ impl Connection {
                 match self.socket.poll_write(cx, &output[sent..]) {
                     Poll::Ready(Ok(count)) if count > 0 => sent += count,
                     Poll::Ready(_) => {
-                        self.handle.set_flag(flag::CLOSE_ASAP, true);
+                        // A primary that has ended may have sent more commands. So read its link to the end.
+                        if self.session.relay_buffer.is_none() {
+                            self.handle.set_flag(flag::CLOSE_ASAP, true);
+                        }
                         sent = output.len();
                     }
                     Poll::Pending => break,
@@ -53,6 +63,19 @@ impl Connection {
             }
         }
         self.unsent.push(&output[sent..]);
+    }
+
+    /// Adds output that the next poll sends.
+    pub(super) fn queue_output(&mut self, output: &[u8]) {
+        match &mut self.held {
+            Some(held) => held.bytes.extend_from_slice(output),
+            None => self.unsent.push(output),
+        }
+    }
+
+    /// Returns the length of the output that the socket has not got yet.
+    pub(super) fn pending_bytes(&self) -> usize {
+        self.unsent.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
     }
 
     pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -84,7 +107,7 @@ impl Connection {
     /// Returns true if the client has too much unsent output. For a replica, this includes its part of the replication
     /// stream.
     pub(super) fn is_over_output_limit(&mut self, shared: &mut WorkerShared) -> bool {
-        let bytes = self.unsent.len() as u64 + self.replica_sender.as_ref().map_or(0, ReplicaSender::lag_bytes);
+        let bytes = self.pending_bytes() as u64 + self.replica_sender.as_ref().map_or(0, ReplicaSender::lag_bytes);
         if bytes == 0 {
             self.unsent.over_soft_limit_since_ms = None;
             return false;
@@ -115,7 +138,7 @@ impl Connection {
     /// returns true. All replies since the last read count, even if the socket could accept some of them now.
     pub(super) fn close_if_over_limit(&self, output: &mut Vec<u8>, worker: &Worker) -> bool {
         let hard_bytes = self.output_limit(worker).hard_bytes;
-        let over = hard_bytes > 0 && (self.unsent.len() + output.len()) as u64 > hard_bytes;
+        let over = hard_bytes > 0 && (self.pending_bytes() + output.len()) as u64 > hard_bytes;
         if over {
             self.log_over_limit(worker);
             self.handle.set_flag(flag::CLOSE_ASAP, true);
@@ -148,9 +171,8 @@ impl Connection {
 
     /// With `appendfsync always`, delays the replies until the changes of their requests are durable.
     #[inline]
-    fn wait_for_fsync_if_changed(&mut self, worker: &Worker) {
-        if worker.take_propagated()
-            && worker.config().appendfsync == AppendFsync::Always
+    pub(super) fn wait_for_fsync(&mut self, worker: &Worker) {
+        if worker.config().appendfsync == AppendFsync::Always
             && let Some(sink) = worker.effect_sink()
         {
             self.awaited_ticket = Some(sink.ticket());
@@ -179,6 +201,7 @@ impl Connection {
     pub(super) fn share_socket(&mut self) {
         let has_subscriptions = self.session.subscriptions().is_some() || self.session.tracking.is_some();
         let is_free = self.unsent.len() == 0
+            && self.held.is_none()
             && self.awaited_ticket.is_none()
             && self.session.blocked_on.is_none()
             && self.session.close_mode == CloseMode::KeepOpen;

@@ -1,0 +1,178 @@
+//! The state of `replica-acks`: which changes enough replicas have, and which clients wait for more.
+//!
+//! Each slot has the offset after its last change. So a command waits only for the changes of the slots that it has
+//! used. The offset of a slot changes under the lock of this slot. The term changes only while the global lock is held
+//! exclusively. One mutex guards the watermark and the clients, and no other lock is taken while it is held.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+use smallvec::SmallVec;
+
+use super::ReplicaState;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::engine::Engine;
+use crate::engine::clients::ClientHandle;
+use crate::replication::acks::{AckStatus, Dependency, Watermark, offset_of_enough};
+
+#[derive(Default)]
+pub struct Acks {
+    /// The offset after the last change of each slot. Empty until `replica-acks` is first used.
+    slot_offsets: OnceLock<Box<[AtomicU64]>>,
+    /// The offset after all changes that `slot_offsets` does not show.
+    floor: AtomicU64,
+    /// Copy of the term of the watermark.
+    term: AtomicU64,
+    /// The first offset that is above the watermark.
+    unacknowledged: AtomicU64,
+    /// The stream has a request for acknowledgements after all offsets below this one.
+    unrequested: AtomicU64,
+    state: Mutex<AckState>,
+}
+
+#[derive(Default)]
+struct AckState {
+    watermark: Watermark,
+    /// Value of `replica-acks`.
+    required_count: usize,
+    /// The waiting clients by their ids, each with the offset that it needs.
+    clients: HashMap<u64, (u64, Arc<ClientHandle>)>,
+}
+
+impl AckState {
+    fn status(&self, dependency: Dependency) -> AckStatus {
+        match self.watermark.status(dependency) {
+            AckStatus::Pending if self.required_count == 0 => AckStatus::Acknowledged,
+            status => status,
+        }
+    }
+
+    fn wake_all(&mut self) {
+        self.clients.drain().for_each(|(_, (_, client))| client.wake());
+    }
+}
+
+impl Acks {
+    /// Applies `replica-acks`. `end` returns the end of the stream.
+    pub fn set_required_count(&self, count: usize, end: impl FnOnce() -> u64) {
+        if count > 0 && self.slot_offsets.get().is_none() {
+            self.slot_offsets.get_or_init(|| (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect());
+            self.floor.fetch_max(end(), Ordering::Relaxed);
+        }
+        let mut state = self.state.lock();
+        state.required_count = count;
+        state.wake_all();
+    }
+
+    /// Called when this server becomes the source of its stream, which ends at `end`.
+    pub(super) fn begin_term(&self, end: u64) {
+        self.slot_offsets.get().into_iter().flatten().for_each(|offset| offset.store(0, Ordering::Relaxed));
+        self.floor.store(end, Ordering::Relaxed);
+        self.unrequested.store(0, Ordering::Relaxed);
+        self.state.lock().watermark.begin_term();
+    }
+
+    pub(super) fn end_term(&self) {
+        let mut state = self.state.lock();
+        state.watermark.end_term();
+        self.term.store(state.watermark.term(), Ordering::Relaxed);
+        self.unacknowledged.store(0, Ordering::Relaxed);
+        state.wake_all();
+    }
+
+    // ---- commands, which hold the global lock and their slots -------------------------------------------------------
+
+    /// Returns true if writes must record their offsets.
+    #[inline]
+    pub fn tracks_changes(&self) -> bool {
+        self.slot_offsets.get().is_some()
+    }
+
+    /// Records that the stream has the changes of these slots before `end`.
+    pub fn record_change(&self, slots: &[SlotId], end: u64) {
+        if let Some(offsets) = self.slot_offsets.get() {
+            slots.iter().for_each(|slot| offsets[slot.index()].store(end, Ordering::Relaxed));
+        }
+    }
+
+    /// Like [`Acks::record_change`], for a command that has locked all slots.
+    pub fn record_change_of_all(&self, end: u64) {
+        self.floor.fetch_max(end, Ordering::Relaxed);
+    }
+
+    /// Returns the offset after the last change of these slots.
+    pub fn last_change(&self, slots: &[SlotId]) -> u64 {
+        let offsets = self.slot_offsets.get().into_iter().flat_map(|all| slots.iter().map(|slot| &all[slot.index()]));
+        offsets.chain([&self.floor]).map(|offset| offset.load(Ordering::Relaxed)).fold(0, u64::max)
+    }
+
+    pub fn dependency_on(&self, offset: u64) -> Dependency {
+        Dependency { term: self.term.load(Ordering::Relaxed), offset }
+    }
+
+    pub fn is_acknowledged(&self, offset: u64) -> bool {
+        offset < self.unacknowledged.load(Ordering::Acquire)
+    }
+
+    // ---- connections ------------------------------------------------------------------------------------------------
+
+    pub fn status(&self, dependency: Dependency) -> AckStatus {
+        self.state.lock().status(dependency)
+    }
+
+    /// Like [`Acks::status`]. After `Pending`, the client is woken when the status changes.
+    pub fn poll(&self, dependency: Dependency, client: &Arc<ClientHandle>) -> AckStatus {
+        let mut state = self.state.lock();
+        let status = state.status(dependency);
+        if status == AckStatus::Pending {
+            state.clients.insert(client.id, (dependency.offset, client.clone()));
+        }
+        status
+    }
+
+    /// Ends the wait of a client before its status has changed.
+    pub fn remove_client(&self, client: &ClientHandle) {
+        self.state.lock().clients.remove(&client.id);
+    }
+
+    pub fn waiting_count(&self) -> usize {
+        self.state.lock().clients.len()
+    }
+}
+
+impl Engine {
+    /// Lets the replies be sent that depend on the stream up to `offset`.
+    pub fn acknowledge(&self, offset: u64) {
+        let stream = &self.feeds.replication_stream;
+        let AckState { watermark, clients, .. } = &mut *stream.acks.state.lock();
+        watermark.advance(offset.min(stream.end()));
+        let Some(acknowledged) = watermark.offset() else { return };
+        stream.acks.unacknowledged.store(acknowledged + 1, Ordering::Release);
+        clients.extract_if(|_, (needed, _)| *needed <= acknowledged).for_each(|(_, (_, client))| client.wake());
+    }
+
+    /// Advances the watermark after an acknowledgement. `required_count` is the value of `replica-acks`.
+    pub fn count_acknowledgements(&self, required_count: usize) {
+        self.report_acknowledgements();
+        let replicas = self.replication.replicas.connected();
+        let online = replicas.iter().filter(|replica| replica.state() == ReplicaState::Online && replica.has_acked());
+        let mut offsets: SmallVec<[u64; 4]> = online.map(|replica| replica.acked_offset()).collect();
+        if let Some(offset) = offset_of_enough(&mut offsets, required_count) {
+            self.acknowledge(offset);
+        }
+    }
+
+    /// Asks the replicas to acknowledge `offset`, unless the stream has such a request. Returns true if it has asked.
+    pub fn request_acks_for(&self, offset: u64) -> bool {
+        let stream = &self.feeds.replication_stream;
+        // A failover needs a final offset. It asks for acknowledgements itself.
+        if offset < stream.acks.unrequested.load(Ordering::Relaxed) || self.pause.is_by_server() {
+            return false;
+        }
+        stream.acks.unrequested.fetch_max(stream.end() + 1, Ordering::Relaxed);
+        stream.request_acks();
+        true
+    }
+}

@@ -1,0 +1,138 @@
+//! Holds replies back for the replicas, while the worker serves other clients.
+//!
+//! 1. The other clients that are ready run first. So one write to the socket of a replica has all their changes.
+//! 2. The sockets of the replicas get the stream (`engine/replicas/live_links.rs`).
+//! 3. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
+//!    an error takes the place of each reply that still waits.
+//!
+//! Meanwhile, no further request of the client runs, and all its new output is held, too.
+
+use std::pin::Pin;
+use std::task::Context;
+
+use tokio::time::Sleep;
+
+use super::{Connection, wake_at};
+use crate::base::clock;
+use crate::engine::Worker;
+use crate::engine::session::DependentReply;
+use crate::execution::Executor;
+use crate::replication::acks::AckStatus;
+
+const ERROR_CODE: &str = "NOACKS";
+const ERROR_TEXT: &str = "The result is unknown: too few replicas have acknowledged the data of this command";
+
+#[derive(Default)]
+pub(super) struct HeldReplies {
+    pub bytes: Vec<u8>,
+    /// The sockets of the replicas must get the stream up to this offset.
+    offset: u64,
+    /// The replies in `bytes` that wait for acknowledgements, in their order.
+    dependent: Vec<DependentReply>,
+    /// Value of `clock::steady_ms` at which the wait for acknowledgements ends. `None` means no limit.
+    deadline_ms: Option<u64>,
+    has_yielded: bool,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl HeldReplies {
+    pub fn waits_for_acks(&self) -> bool {
+        !self.dependent.is_empty()
+    }
+
+    pub fn may_wait_forever(&self) -> bool {
+        self.waits_for_acks() && self.deadline_ms.is_none()
+    }
+
+    /// Replaces each reply that is not acknowledged by an error.
+    #[cold]
+    fn replace_unacknowledged(&mut self, worker: &Worker) {
+        let acks = &worker.engine.feeds.replication_stream.acks;
+        let (mut bytes, mut copied) = (Vec::new(), 0);
+        for reply in self.dependent.iter().filter(|reply| acks.status(reply.dependency) != AckStatus::Acknowledged) {
+            bytes.extend_from_slice(&self.bytes[copied..reply.bytes.start]);
+            bytes.extend_from_slice(format!("-{ERROR_CODE} {ERROR_TEXT}\r\n").as_bytes());
+            worker.engine.statistics.count_error(ERROR_CODE);
+            copied = reply.bytes.end;
+        }
+        bytes.extend_from_slice(&self.bytes[copied..]);
+        self.bytes = bytes;
+    }
+}
+
+impl Connection {
+    /// Begins to hold the output if it must wait. The caller must then add the output, in which the dependent replies
+    /// of the session are. `has_changed` is true if its commands have changed the data set.
+    #[inline]
+    pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
+        let engine = &worker.engine;
+        let is_replicated = has_changed
+            && engine.replication.replicas.live_links.has_links()
+            && engine.feeds.replication_stream.accepts_effects();
+        if is_replicated || !self.session.unacknowledged.replies.is_empty() {
+            self.hold(worker);
+        }
+    }
+
+    fn hold(&mut self, worker: &Worker) {
+        let held = self.held.get_or_insert_default();
+        held.offset = worker.engine.feeds.replication_stream.end();
+        let replies = &mut self.session.unacknowledged.replies;
+        if replies.is_empty() {
+            return;
+        }
+        if !held.waits_for_acks() {
+            let timeout_ms = worker.config().replica_acks_timeout;
+            held.deadline_ms = (timeout_ms > 0).then(|| clock::steady_ms().saturating_add(timeout_ms));
+        }
+        let start = held.bytes.len();
+        replies.iter_mut().for_each(|reply| reply.bytes = start + reply.bytes.start..start + reply.bytes.end);
+        if held.waits_for_acks() { held.dependent.append(replies) } else { held.dependent = std::mem::take(replies) }
+    }
+
+    /// Returns true if the held replies must still wait. Otherwise sends them.
+    pub(super) fn must_hold_replies(&mut self, cx: &mut Context<'_>, executor: &Executor) -> bool {
+        let Some(held) = &mut self.held else { return false };
+        if !std::mem::replace(&mut held.has_yielded, true) {
+            cx.waker().wake_by_ref();
+            return true;
+        }
+        match self.release_replies(&executor.worker) {
+            Ok(bytes) => self.send_bytes(cx, &bytes, executor),
+            Err(retry_ms) => {
+                let held = self.held.as_mut().expect("the replies are still held");
+                wake_at(&mut held.timer, cx, retry_ms, clock::steady_ms());
+            }
+        }
+        self.held.is_some()
+    }
+
+    /// Returns the held output if its wait is over. Otherwise the error is the latest time for the next call. The client
+    /// is woken earlier if the wait ends.
+    pub(super) fn release_replies(&mut self, worker: &Worker) -> Result<Vec<u8>, Option<u64>> {
+        let Some(held) = &mut self.held else { return Ok(Vec::new()) };
+        let (engine, stream) = (&worker.engine, &worker.engine.feeds.replication_stream);
+        let dependencies = held.dependent.iter().map(|reply| reply.dependency);
+        let (first, last) = (dependencies.clone().min(), dependencies.max());
+        if last.is_some_and(|last| engine.request_acks_for(last.offset)) {
+            held.offset = stream.end();
+        }
+        // After a change of the role, the stream can have lower offsets.
+        let offset = held.offset.min(stream.end());
+        engine.replication.replicas.live_links.send_to_all(offset, &self.handle, &worker.stats).map_err(Some)?;
+        if let (Some(first), Some(last)) = (first, last) {
+            match stream.acks.poll(last, &self.handle) {
+                AckStatus::Acknowledged if first.term == last.term => {}
+                AckStatus::Pending if held.deadline_ms.is_none_or(|deadline_ms| clock::steady_ms() < deadline_ms) => {
+                    return Err(held.deadline_ms);
+                }
+                AckStatus::Acknowledged | AckStatus::Pending | AckStatus::Unknown => {
+                    stream.acks.remove_client(&self.handle);
+                    held.replace_unacknowledged(worker);
+                }
+            }
+            self.reset_idle_time();
+        }
+        Ok(self.held.take().map(|held| held.bytes).unwrap_or_default())
+    }
+}

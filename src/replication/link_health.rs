@@ -1,0 +1,101 @@
+//! Decides if replies wait until the socket of a replica has got their writes.
+//!
+//! ```text
+//! Behind --the replica has nearly caught up--> Level --the socket is full--> Full
+//!    ^                                           ^                            | |
+//!    |                                           +--- the socket took all ----+ |
+//!    +------------------------- the time for waiting is used up ----------------+
+//! ```
+//! Replies wait for links that are `Level` or `Full`. So a large value or a short pause of the replica loses nothing.
+//! The time in the state `Full` is limited, so a slow replica cannot set the pace of its primary.
+
+/// A link may be full for this time in each period.
+const FULL_MS_MAX: u64 = 50;
+const PERIOD_MS: u64 = 1000;
+/// A replica has nearly caught up if its socket lacks at most this many bytes.
+const LEVEL_LAG_BYTES_MAX: u64 = 64 << 10;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LinkCondition {
+    #[default]
+    Behind,
+    Level,
+    Full {
+        deadline_ms: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LinkHealth {
+    condition: LinkCondition,
+    period_end_ms: u64,
+    /// Time that the link may still be full in this period.
+    remaining_ms: u64,
+}
+
+impl LinkHealth {
+    pub fn condition(&self) -> LinkCondition {
+        self.condition
+    }
+
+    /// Reports how many bytes the socket of a link in the state `Behind` lacks.
+    pub fn on_lag(&mut self, bytes: u64) {
+        assert_eq!(self.condition, LinkCondition::Behind);
+        if bytes <= LEVEL_LAG_BYTES_MAX {
+            self.condition = LinkCondition::Level;
+        }
+    }
+
+    /// Reports that the socket has taken all bytes. `now_ms` is only called after a wait.
+    pub fn on_sent(&mut self, now_ms: impl FnOnce() -> u64) {
+        if let LinkCondition::Full { deadline_ms } = self.condition {
+            (self.remaining_ms, self.condition) = (deadline_ms.saturating_sub(now_ms()), LinkCondition::Level);
+        }
+    }
+
+    /// Reports that the socket takes no more bytes.
+    pub fn on_full(&mut self, now_ms: u64) {
+        if self.condition == LinkCondition::Level {
+            if now_ms >= self.period_end_ms {
+                (self.period_end_ms, self.remaining_ms) = (now_ms + PERIOD_MS, FULL_MS_MAX);
+            }
+            self.condition = LinkCondition::Full { deadline_ms: now_ms + self.remaining_ms };
+        }
+        if matches!(self.condition, LinkCondition::Full { deadline_ms } if now_ms >= deadline_ms) {
+            (self.remaining_ms, self.condition) = (0, LinkCondition::Behind);
+        }
+    }
+
+    /// Reports that the link cannot be used any more.
+    pub fn on_error(&mut self) {
+        self.condition = LinkCondition::Behind;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LinkCondition::{Behind, Full, Level};
+    use super::*;
+
+    #[test]
+    fn the_waits_of_a_period_share_one_limit() {
+        let mut health = LinkHealth::default();
+        health.on_lag(LEVEL_LAG_BYTES_MAX + 1);
+        assert_eq!(health.condition(), Behind);
+        health.on_lag(0);
+        health.on_full(5000);
+        assert_eq!(health.condition(), Full { deadline_ms: 5050 });
+        health.on_sent(|| 5030);
+        assert_eq!(health.condition(), Level);
+        health.on_full(5100);
+        health.on_full(5119);
+        assert_eq!(health.condition(), Full { deadline_ms: 5120 });
+        health.on_full(5120);
+        assert_eq!(health.condition(), Behind);
+        for (now_ms, condition) in [(5999, Behind), (6000, Full { deadline_ms: 6050 })] {
+            health.on_lag(0);
+            health.on_full(now_ms);
+            assert_eq!(health.condition(), condition);
+        }
+    }
+}
