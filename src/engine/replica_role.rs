@@ -164,6 +164,10 @@ impl ReplicaRole {
     /// exclusively since it read `before`.
     pub fn keep_earlier_data(&self, before: &ReplicaStatus) {
         let mut state = self.state.lock();
+        // The link thread needs no global lock for a partial sync. So it may have completed one already.
+        if state.data == ShardData::Synced {
+            return;
+        }
         state.data = if before.data == ShardData::Missing { ShardData::Missing } else { ShardData::Earlier };
         state.last_received_ms = before.last_received_ms;
     }
@@ -445,6 +449,18 @@ mod tests {
         assert_eq!((resume("def", 112), resume("def", 116), resume("abc", 110)), (Some(112), None, Some(110)));
         assert_eq!(resume("abc", 111), None);
         assert_eq!(resume(ids.current(), 115), Some(115));
+    }
+
+    #[test]
+    fn a_fast_partial_sync_with_a_new_primary_still_counts() {
+        let engine = engine();
+        let role = &engine.replication.role;
+        engine.become_replica_of(primary("one"));
+        let before = role.status().unwrap();
+        engine.become_replica_of(primary("two"));
+        assert!(engine.attach_link(role.link_target().generation, &Arc::new(ClientHandle::placeholder())));
+        role.keep_earlier_data(&before);
+        assert_eq!(role.status().unwrap().data, ShardData::Synced);
     }
 
     #[test]
