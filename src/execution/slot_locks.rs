@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 
 use super::context::Cx;
 use super::dispatch::{BatchRunner, NotRun};
-use super::registry::{self, CommandId};
-use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use super::registry::{self, Command, CommandId};
+use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use super::{keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
@@ -17,6 +17,12 @@ use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
 use crate::resp::ReplyError;
+
+/// Returns true for a command such as INFO or DBSIZE. It has all slots only if its first attempt found a slot busy.
+#[cold]
+fn is_scan(command: &Command, args: &[&[u8]]) -> bool {
+    command.has(SCANS_SLOTS) && !command.needs_all_slots(args)
+}
 
 impl<'e> BatchRunner<'e> {
     /// Locks the global lock shared. Returns `None` if a busy script holds it.
@@ -133,7 +139,7 @@ impl<'e> BatchRunner<'e> {
         let slots = &cx.keyspace.slots;
         let unserved_slot = slots.unserved_slot();
         // This wait comes before any redirection: the other node may not have the key yet.
-        let may_use_any_slot = slots.has_all_locked() || slots.has_serial_lock();
+        let may_use_any_slot = slots.has_all_locked() && !is_scan(cx.command, args) || slots.has_serial_lock();
         if (may_use_any_slot || unserved_slot.is_some() && slots.has_migrating_slot())
             && let Some(reason) = self.wait_for_migration(cx.session)
         {

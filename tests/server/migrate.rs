@@ -443,3 +443,18 @@ fn no_client_is_redirected_for_a_key_in_flight() {
         assert_eq!(client.reply().error(), format!("MOVED 5061 {}", target.address()));
     }
 }
+
+#[test]
+fn a_scan_that_finds_a_busy_slot_does_not_wait_for_a_key_in_flight() {
+    // The scan needs another worker than the script.
+    let source = Server::start_with(&["--io-threads", "2"]);
+    check(&mut source.client(), "SET key value");
+    let transfer = Transfer::begin(&source, "key", "");
+    let (mut script, mut scans) = (source.client(), [source.client(), source.client(), source.client()]);
+    script.send_line("EVAL \"redis.call('get', KEYS[1]) for i = 1, 2e7 do end\" 1 other");
+    while !script.has_received() {
+        scans.iter_mut().for_each(|client| client.send_line("DBSIZE"));
+        scans.iter_mut().for_each(|client| assert_eq!(client.reply(), Reply::Integer(1)));
+    }
+    transfer.end();
+}
