@@ -58,11 +58,6 @@ pub fn block_start(offset: u64) -> u64 {
     offset - offset % BLOCK_BYTES
 }
 
-/// Returns the checksum of the first bytes of a block. It includes the offset, so an older block in the ring is invalid.
-fn block_checksum(start: u64, bytes: &[u8]) -> u32 {
-    extend_checksum(crc32fast::hash(&start.to_le_bytes()), bytes)
-}
-
 fn extend_checksum(checksum: u32, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(checksum);
     hasher.update(bytes);
@@ -103,9 +98,20 @@ impl StreamEnd {
 pub struct BlockRing {
     file: Arc<dyn StorageFile>,
     blocks: u64,
+    salt: u64,
 }
 
 impl BlockRing {
+    fn new(file: Arc<dyn StorageFile>, header: &StreamHeader) -> BlockRing {
+        BlockRing { file, blocks: u64::from(header.blocks), salt: header.salt }
+    }
+
+    /// Returns the checksum of the first bytes of a block. It includes the offset and the salt. So an older block in the
+    /// ring is invalid, and so is a block of another stream.
+    fn checksum(&self, start: u64, bytes: &[u8]) -> u32 {
+        extend_checksum(crc32fast::hash(&(start ^ self.salt).to_le_bytes()), bytes)
+    }
+
     fn position(&self, start: u64) -> u64 {
         start / BLOCK_BYTES % self.blocks * BLOCK_FILE_BYTES as u64
     }
@@ -115,7 +121,7 @@ impl BlockRing {
         let mut block = vec![0; BLOCK_FILE_BYTES];
         self.file.read_at(&mut block, self.position(start))?;
         let checksum = block.split_off(BLOCK_BYTES as usize);
-        if checksum != block_checksum(start, &block).to_le_bytes() {
+        if checksum != self.checksum(start, &block).to_le_bytes() {
             return Err(io::Error::other(format!("the block at offset {start} is damaged or overwritten")));
         }
         Ok(block)

@@ -12,12 +12,12 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::base::{clock, process};
+use crate::base::{clock, process, random};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
 use crate::log::storage::Storage;
-use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamWriter, block_start};
+use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, block_start};
 use crate::replication::history::History;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
@@ -62,23 +62,23 @@ impl Engine {
         if stream.is_stored() || stream.backlog_info().is_none() {
             return;
         }
-        self.store_stream(|log, mut header, end| {
+        self.store_stream(|log, mut header, StreamMark { offset: end, database }| {
             let file = log.open_stream_file()?;
             file.clear()?;
-            header.first_offset = end;
+            (header.first_offset, header.salt) = (end, random::entropy_u64());
             let unused_bytes = vec![0; (end - block_start(end)) as usize];
-            let database = self.replication.role.selected_db.load(Ordering::Relaxed);
             StreamWriter::start(file, header, block_start(end), &unused_bytes, database)
         });
     }
 
     /// Calls `start` with the log, a header for the data set as it is now, and the end of the stream.
-    fn store_stream(&self, start: impl FnOnce(&dyn EffectSink, StreamHeader, u64) -> io::Result<StreamWriter>) {
+    fn store_stream(&self, start: impl FnOnce(&dyn EffectSink, StreamHeader, StreamMark) -> io::Result<StreamWriter>) {
         let Some(log) = self.effect_sink().filter(|_| !self.slots.has_refused()) else { return };
         let config = self.config.load();
         let Some(blocks) = ring_blocks(&*log, &config) else { return };
         self.resize_stored_stream(&config);
         let base_records = self.keyspace.sequences().iter().sum();
+        let libraries = self.scripting.libraries.current().digest();
         // Keep the ids locked, so that no change of them is missing in the file.
         let ids = self.replication.ids.lock();
         let header = StreamHeader {
@@ -86,6 +86,7 @@ impl Engine {
             base_records,
             boot_id: process::boot_id(),
             ids: ids.encode(),
+            libraries,
             ..StreamHeader::default()
         };
         if let Err(error) = self.feeds.replication_stream.store(|end| start(&*log, header, end)) {
@@ -98,7 +99,7 @@ impl Engine {
     pub fn resume_replication(&self, storage: &dyn Storage) {
         let _exclusive_guard = self.global_lock.lock_exclusive();
         match self.find_position(storage) {
-            Ok(Some((stream, blocks))) => return self.resume_stream(stream, blocks),
+            Ok(Some((stream, header))) => return self.resume_stream(stream, &header),
             Ok(None) => {}
             Err(doubt) => tracing::warn!("Replication needs a full sync, because {doubt}."),
         }
@@ -107,15 +108,16 @@ impl Engine {
         }
     }
 
-    /// Returns the stream and the number of blocks in its ring.
-    fn find_position(&self, storage: &dyn Storage) -> Result<Option<(ResumedStream, u32)>, Doubt> {
+    /// Returns the stream and the header with which it was stored.
+    fn find_position(&self, storage: &dyn Storage) -> Result<Option<(ResumedStream, StreamHeader)>, Doubt> {
         let Some(stored) = StoredStream::read(storage)? else { return Ok(None) };
         let (sequences, boot_id) = (self.keyspace.sequences(), process::boot_id());
-        let log = LoadedLog { sequences: &sequences, has_refused_slots: self.slots.has_refused(), boot_id: &boot_id };
-        Ok(Some((resume::resume(&stored, log)?, stored.header.blocks)))
+        let (has_refused_slots, libraries) = (self.slots.has_refused(), self.scripting.libraries.current().digest());
+        let log = LoadedLog { sequences: &sequences, has_refused_slots, libraries, boot_id: &boot_id };
+        Ok(Some((resume::resume(&stored, log)?, stored.header)))
     }
 
-    fn resume_stream(&self, mut stream: ResumedStream, stored_blocks: u32) {
+    fn resume_stream(&self, mut stream: ResumedStream, stored: &StreamHeader) {
         tracing::info!("The stored replication position is {}:{}", stream.ids.current(), stream.end());
         if self.is_replica() {
             stream.ids.undo_unused_branch(stream.end());
@@ -130,8 +132,8 @@ impl Engine {
             // This replaces the file `replication`. A power failure must not bring back its mark of a clean stop.
             let file = log.open_stream_file()?;
             file.sync_header()?;
-            header.first_offset = stream.first_offset;
-            if header.blocks != stored_blocks {
+            (header.first_offset, header.salt) = (stream.first_offset, stored.salt);
+            if header.blocks != stored.blocks {
                 // In a ring of another size, the blocks have other places.
                 file.clear()?;
                 header.first_offset = stream.first_offset.max(stream.start);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::flags::{self, ScriptFlags};
 use super::interface::{CodeKind, Isolation, ScriptEngine};
@@ -56,6 +57,11 @@ impl LibrarySet {
 
     pub fn codes(&self) -> impl Iterator<Item = &[u8]> {
         self.libraries().map(|library| &library.code.code[..])
+    }
+
+    /// Returns a hash of the code of all libraries. It is never 0.
+    pub fn digest(&self) -> u64 {
+        self.libraries().fold(0, |digest, library| xxh3_64_with_seed(&library.code.code, digest)) | 1
     }
 
     pub fn library(&self, name: &str) -> Option<&Library> {

@@ -24,6 +24,10 @@ pub struct StreamHeader {
     pub boot_id: Vec<u8>,
     /// The replication ids, in the encoding of the layer `replication`.
     pub ids: Vec<u8>,
+    /// A random number for the checksums of the blocks. It changes when the files get another stream.
+    pub salt: u64,
+    /// Digest of the function libraries of the data set. 0 if it is unknown.
+    pub libraries: u64,
 }
 
 impl StreamHeader {
@@ -39,6 +43,8 @@ impl StreamHeader {
             bytes.put_u16_le(text.len() as u16);
             bytes.put_slice(text);
         }
+        bytes.put_u64_le(self.salt);
+        bytes.put_u64_le(self.libraries);
         assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
         bytes.resize(CHECKSUM_AT, 0);
         bytes.put_u32_le(crc32fast::hash(&bytes));
@@ -61,6 +67,10 @@ impl StreamHeader {
             rest.split_off(..length).map(<[u8]>::to_vec)
         };
         let (boot_id, ids) = (text()?, text()?);
-        Some((StreamHeader { blocks, first_offset, base_records, synced_records, boot_id, ids }, lanes))
+        let (salt, libraries) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        Some((
+            StreamHeader { blocks, first_offset, base_records, synced_records, boot_id, ids, salt, libraries },
+            lanes,
+        ))
     }
 }

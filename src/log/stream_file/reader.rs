@@ -4,8 +4,8 @@ use std::{array, fmt, io};
 
 use super::{
     BACKLOG_FILE_NAME, BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, END_WORDS, ENDS_AT, HEADER_BYTES, LANE_BYTES,
-    LANES_AT, LaneState, MARKS_FILE_NAME, POSITION_FILE_NAME, StreamEnd, StreamHeader, StreamMark, block_checksum,
-    block_start, tail_at,
+    LANES_AT, LaneState, MARKS_FILE_NAME, POSITION_FILE_NAME, StreamEnd, StreamHeader, StreamMark, block_start,
+    tail_at,
 };
 use crate::log::storage::Storage;
 
@@ -77,7 +77,7 @@ impl StoredStream {
         let (end, unused_end) = selected.ok_or(StreamFileError::Damaged("the end"))?;
         let lane = |lane| LaneState::decode(array::from_fn(|index| word(LANES_AT + lane * LANE_BYTES, index)));
         let lanes = (0..lane_count).map(lane).collect::<Option<_>>().ok_or(StreamFileError::Damaged("a lane"))?;
-        let ring = BlockRing { file: storage.open(BACKLOG_FILE_NAME)?, blocks: u64::from(header.blocks) };
+        let ring = BlockRing::new(storage.open(BACKLOG_FILE_NAME)?, &header);
         // The position is valid without the marks.
         let marks = storage.open(MARKS_FILE_NAME).and_then(|file| StreamMark::read_all(&*file, header.blocks));
         Ok(Some(StoredStream { header, end, unused_end, lanes, marks: marks.unwrap_or_default(), tail, ring }))
@@ -90,7 +90,7 @@ impl StoredStream {
             bytes.extend(self.ring.read(start)?);
         }
         let length = (end.offset - last_start) as usize;
-        let is_valid = |block: &Vec<u8>| block_checksum(last_start, &block[..length]) == end.checksum;
+        let is_valid = |block: &Vec<u8>| self.ring.checksum(last_start, &block[..length]) == end.checksum;
         // If a write without a commit has completed the block, the block is in the ring.
         let last =
             Some(self.tail.clone()).filter(is_valid).or_else(|| self.ring.read(last_start).ok().filter(is_valid));

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::{
     BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, ENDS_AT, StreamEnd, StreamFile, StreamHeader, StreamMark, StreamWrite,
-    WriteOrigin, block_checksum, block_start, extend_checksum, tail_at,
+    WriteOrigin, block_start, extend_checksum, tail_at,
 };
 
 /// The ring needs a second block, because a write that is not committed can complete a block.
@@ -43,8 +43,8 @@ impl StreamWriter {
     ) -> io::Result<StreamWriter> {
         assert_eq!(start, block_start(start));
         file.lanes().for_each(|lane| lane.reset());
-        let ring = BlockRing { file: file.backlog.clone(), blocks: u64::from(header.blocks) };
-        let end = StreamEnd { offset: start, database, checksum: block_checksum(start, &[]) };
+        let ring = BlockRing::new(file.backlog.clone(), &header);
+        let end = StreamEnd { offset: start, database, checksum: ring.checksum(start, &[]) };
         let mut writer = StreamWriter { file, header, ring, committed: end, next: end, unused_end: 0 };
         writer.write(bytes)?;
         writer.commit(database);
@@ -87,6 +87,11 @@ impl StreamWriter {
 
     pub fn set_ids(&mut self, ids: Vec<u8>) -> io::Result<()> {
         self.header.ids = ids;
+        self.write_header()
+    }
+
+    pub fn set_libraries(&mut self, digest: u64) -> io::Result<()> {
+        self.header.libraries = digest;
         self.write_header()
     }
 
@@ -140,7 +145,7 @@ impl StreamWriter {
             if used + fitting.len() == BLOCK_BYTES as usize {
                 tail[BLOCK_BYTES as usize..].copy_from_slice(&next.checksum.to_le_bytes());
                 self.ring.file.write_at(tail, self.ring.position(next.offset - BLOCK_BYTES))?;
-                next.checksum = block_checksum(next.offset, &[]);
+                next.checksum = self.ring.checksum(next.offset, &[]);
             }
             bytes = rest;
         }

@@ -369,3 +369,48 @@ fn a_rolling_restart_of_a_shard_needs_no_full_sync() {
     wait_until("the node is a replica", || !replica.is_primary());
     wait_until_equal(&primary.server, &replica.server);
 }
+
+#[test]
+fn a_new_log_of_a_primary_knows_the_selected_database() {
+    let (mut primary, replica) = start_pair();
+    let mut client = primary.server.client();
+    check(&mut client, "SELECT 1\nSET a 1\nCONFIG SET appendonly no\nCONFIG SET appendonly yes");
+    wait_until("the log is on", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    check(&mut client, "CONFIG SET appendonly no\nSET b 2");
+    wait_until_level(&primary.server, &replica.server);
+    primary.stop(Stop::Kill);
+    check(&mut replica.server.client(), "REPLICAOF NO ONE");
+    primary.start_again(Some(&replica.server));
+    wait_until_equal(&replica.server, &primary.server);
+}
+
+#[test]
+fn files_of_another_time_cost_a_full_sync() {
+    let (mut primary, mut replica) = start_pair();
+    let file = |node: &Node, name: &str| node.directory.path(&format!("cairn-log/{name}"));
+    let old_functions = fs::read(file(&replica, "functions")).unwrap();
+    let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
+    assert_eq!(primary.server.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
+    wait_until_level(&primary.server, &replica.server);
+    replica.stop(Stop::Kill);
+    fs::write(file(&replica, "functions"), old_functions).unwrap();
+    replica.start_again(Some(&primary.server));
+    wait_until_level(&primary.server, &replica.server);
+    assert_eq!(replica.server.client().run("FUNCTION LIST").items().len(), 1);
+
+    // Without its position, the primary begins at the offset 0 again. So both backlogs have the same offsets.
+    let mut old_backlog = None;
+    for letter in ["a", "b"] {
+        primary.stop(Stop::Kill);
+        fs::remove_file(file(&primary, "replication")).unwrap();
+        primary.start_again(None);
+        follow(&replica.server, &primary.server);
+        wait_until_level(&primary.server, &replica.server);
+        check(&mut replica.server.client(), "CONFIG SET masterauth wrong\nCLIENT KILL TYPE master");
+        assert_eq!(primary.server.client().command(&["SET", "large", &letter.repeat(2 << 20)]), Reply::ok());
+        let backlog = old_backlog.get_or_insert_with(|| fs::read(file(&primary, "backlog")).unwrap());
+        fs::write(file(&primary, "backlog"), backlog).unwrap();
+        check(&mut replica.server.client(), "CONFIG SET masterauth \"\"");
+        wait_until_equal(&primary.server, &replica.server);
+    }
+}

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use super::{BacklogState, ReplicationSource, ReplicationStream};
-use crate::log::stream_file::{self, BlockRing, LaneEntry, StreamWriter, WriteOrigin, block_start};
+use crate::log::stream_file::{self, BlockRing, LaneEntry, StreamMark, StreamWriter, WriteOrigin, block_start};
 use crate::replication::resume::ResumedStream;
 use crate::store::DbIndex;
 
@@ -32,7 +32,7 @@ impl BacklogState {
     #[inline]
     pub(super) fn commit_own(&mut self, lane: Option<usize>) {
         let Some(writer) = &mut self.writer else { return };
-        let database = self.selected_db.unwrap_or(0);
+        let database = self.database;
         if let Some(lane) = lane {
             writer.open(lane, database, WriteOrigin::Own);
         }
@@ -60,11 +60,11 @@ impl ReplicationStream {
     }
 
     /// Stores the stream from now on, if it is on. `start` gets its end. The caller holds the global lock exclusively.
-    pub fn store(&self, start: impl FnOnce(u64) -> io::Result<StreamWriter>) -> io::Result<()> {
+    pub fn store(&self, start: impl FnOnce(StreamMark) -> io::Result<StreamWriter>) -> io::Result<()> {
         let mut state = self.state.lock();
         assert!(state.writer.is_none(), "a file has one writer");
         if state.source != ReplicationSource::Off {
-            state.writer = Some(start(state.end)?);
+            state.writer = Some(start(state.mark_at_end())?);
             state.store_marks();
             self.is_stored.store(state.writer.is_some(), Ordering::Relaxed);
         }
@@ -100,6 +100,14 @@ impl ReplicationStream {
 
     pub fn store_ids(&self, ids: Vec<u8>) {
         self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
+    }
+
+    /// Stores the digest of the function libraries, if the stream is stored.
+    pub fn store_libraries(&self, digest: impl FnOnce() -> u64) {
+        if self.is_stored() {
+            let digest = digest();
+            self.change(|state| state.with_writer(|writer| writer.set_libraries(digest)));
+        }
     }
 
     /// Sets the size of the ring. If `is_backlog` is false, no reader gets bytes from the ring.
