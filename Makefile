@@ -19,7 +19,7 @@ STARTED := $(shell date +%s)
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients fuzz sim bench clean setup-build setup-test
+.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients cluster-acks fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-15s %s\n", $$1, $$2 }'
@@ -76,6 +76,10 @@ clients: quick setup-test ## Run scripts with real client libraries
 cluster-clients: quick setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
 	$(STAGE) 'Real clients of a cluster with failures'
 	tests/clients/cluster $(QUICK_SERVER)
+
+cluster-acks: setup-build ## Kill nodes with replica-acks 50 times and pause them 10 times under load, which takes about 4 minutes
+	$(STAGE) 'Acknowledged writes in a cluster with failures'
+	cargo test --locked --test server cluster_acks -- --ignored --nocapture
 
 fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
 	$(STAGE) 'Fuzzing'

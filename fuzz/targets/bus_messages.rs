@@ -37,13 +37,30 @@ fn complete_message(input: &[u8], sender: &[u8]) -> Vec<u8> {
     bytes
 }
 
+/// Returns a heartbeat with one extension of `replica-acks`. Each input byte below 4 becomes the id of a known node.
+fn in_sync_heartbeat(input: &[u8], sender: &[u8]) -> Vec<u8> {
+    let input = [input, &[0; 3]].concat();
+    let id_or_byte = |byte: &u8| if *byte < 4 { vec![b'1' + byte % 3; 40] } else { vec![*byte] };
+    let mut data: Vec<u8> = input[3..].iter().flat_map(id_or_byte).collect();
+    data.truncate(data.len() / 8 * 8);
+    let mut bytes = complete_message(&[], sender);
+    bytes[SLOTS].fill(0);
+    // Version, ping or pong, one extension, the mark and the flags of Cairn, and the flag for extensions.
+    (bytes[9], bytes[13], bytes[2215], bytes[2222], bytes[2253]) = (1, input[0] % 2, 1, input[1], 4);
+    bytes[2216..2222].copy_from_slice(b"cairnL");
+    bytes.extend((data.len() as u32 + 8).to_be_bytes());
+    bytes.extend([0xCA, 6 + input[2] % 3, 0, 0]);
+    [bytes, data].concat()
+}
+
 fuzz_target!(|data: &[u8]| {
     for published in Published::read_all_light(&[b"RCmb", data].concat()) {
         let mut bytes = Vec::new();
         published.write_light(&mut bytes);
         assert_eq!((Published::read_light(&bytes), bytes.len()), (Some(published), published.light_len()));
     }
-    let mut state = ClusterState::from_config_text(NODES, Settings::default(), 1).expect("a valid file");
+    let settings = Settings { replica_acks: data.len() % 3, ..Settings::default() };
+    let mut state = ClusterState::from_config_text(NODES, settings, 1).expect("a valid file");
     let mut heartbeats = ShortHeartbeats::default();
     let link = LinkId { number: 1, is_inbound: true };
     let peer = PeerAddress { remote_ip: "10.0.0.2".into(), local_ip: "10.0.0.1".into() };
@@ -52,7 +69,8 @@ fuzz_target!(|data: &[u8]| {
         state.step(environment, Input::Tick);
         let senders = [STRANGER, &[b'1'; 40], &[b'2'; 40], &[b'3'; 40]];
         let mut bytes = match input[0] {
-            choice @ 0..=199 => complete_message(&input[1..], senders[usize::from(choice) % senders.len()]),
+            choice @ 0..=159 => complete_message(&input[1..], senders[usize::from(choice) % senders.len()]),
+            choice @ 160..=199 => in_sync_heartbeat(&input[1..], senders[usize::from(choice) % senders.len()]),
             _ => [SHORT_SIGNATURE, &[0; 4], &input[1..]].concat(),
         };
         let Ok(message) = heartbeats.decode(&mut bytes) else { continue };

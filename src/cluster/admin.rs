@@ -100,6 +100,7 @@ impl ClusterState {
     fn leave_primary(&mut self) {
         self.reset_manual_failover();
         self.set_primary(self.myself);
+        self.complete_own_data();
         self.actions.push(Action::BecomePrimary);
     }
 
@@ -220,6 +221,7 @@ impl ClusterState {
         others.into_iter().for_each(|key| self.remove_node(key));
         SlotId::all().for_each(|slot| self.set_owner(slot, None));
         self.forgotten.clear();
+        self.in_sync_sets.clear();
         self.leave_shard();
         if is_hard {
             (self.current_epoch, self.last_vote_epoch) = (0, 0);

@@ -28,9 +28,9 @@ use super::state::ClusterState;
 use super::step::{Action, LinkId};
 
 /// A replica that leaves a write unacknowledged for this time is no longer current.
-const LAG_MS_MAX: u64 = 400;
+pub(super) const LAG_MS_MAX: u64 = 400;
 /// A replica becomes current again if its lag is below this time. The difference avoids a change at each tick.
-const RETURN_LAG_MS_MAX: u64 = 200;
+pub(super) const RETURN_LAG_MS_MAX: u64 = 200;
 /// Time between two pings of a primary to a current replica.
 const PING_MS: u64 = 300;
 /// Maximum age of the last announcement when the primary ends. If the announcement is older, the replica does not
@@ -74,6 +74,15 @@ pub(super) struct ReplicaProgress {
 }
 
 impl ReplicaProgress {
+    pub fn set_links(&mut self, links: impl Iterator<Item = AckedLink>) {
+        self.links.clear();
+        self.links.extend(links);
+    }
+
+    pub fn written_offset(&self) -> u64 {
+        self.writes.back().map_or(0, |(offset, _)| *offset)
+    }
+
     fn add_write(&mut self, offset: u64, now_ms: u64) {
         if self.writes.back().is_none_or(|(last, _)| *last != offset) {
             self.writes.push_back((offset, now_ms));
@@ -99,6 +108,7 @@ impl ClusterState {
         let progress = &mut self.replica_progress;
         progress.add_write(written_offset, self.environment.now_ms);
         progress.links = links;
+        self.read_written_offset(written_offset);
         let is_needed = self.replicas_with_offsets().any(|(_, _, offset)| offset < written_offset);
         // The request itself advances the offset. So send no request while a manual failover needs a final offset.
         if is_needed
@@ -125,7 +135,7 @@ impl ClusterState {
     }
 
     /// Returns the replicas of this node that have an acknowledged offset.
-    fn replicas_with_offsets(&self) -> impl Iterator<Item = (NodeKey, &Node, u64)> {
+    pub(super) fn replicas_with_offsets(&self) -> impl Iterator<Item = (NodeKey, &Node, u64)> {
         self.replicas_of(self.myself).filter_map(|(key, node)| Some((key, node, self.acked_offset(node)?)))
     }
 
@@ -149,7 +159,7 @@ impl ClusterState {
 
     /// Forgets what was true only for the old role of this node.
     pub(super) fn reset_announcement(&mut self) {
-        self.replica_progress = ReplicaProgress::default();
+        (self.replica_progress, self.term) = (ReplicaProgress::default(), None);
         self.node_mut(self.myself).announcement = Announcement::default();
     }
 
@@ -195,8 +205,11 @@ impl ClusterState {
 
     /// Returns true if `replica` may replace its primary before the node timeout. A replica that is not current must
     /// wait: a failover would lose writes that the primary still has after a restart. If the primary has no log, a
-    /// restart loses these writes too, so no replica waits.
+    /// restart loses these writes too, so no replica waits. With `replica-acks`, the in-sync set decides instead.
     pub(super) fn may_take_over_early(&self, replica: &Node) -> bool {
+        if let Some(is_in_sync) = self.is_in_sync(replica) {
+            return is_in_sync;
+        }
         let Some(primary) = replica.primary.map(|key| self.node(key)) else { return false };
         let ended_ms = primary.refused_since_ms.unwrap_or(primary.failed_ms);
         let is_recent = !replica.has(flag::MYSELF) || ended_ms <= primary.announced_ms + ANNOUNCEMENT_AGE_MS_MAX;

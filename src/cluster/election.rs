@@ -40,6 +40,8 @@ pub(super) struct Election {
     /// The epoch in which this node has asked for votes.
     epoch: Option<u64>,
     votes: BTreeSet<NodeKey>,
+    /// True if the votes must include that of the primary. See `in_sync_votes`.
+    needs_primary: bool,
     /// Deadline for the votes. Without a majority at this time, the election fails and starts again.
     retry_ms: u64,
     attempts: u32,
@@ -52,6 +54,10 @@ impl Election {
     pub fn is_asking(&self) -> bool {
         self.epoch.is_some()
     }
+
+    pub fn is_handover(&self) -> bool {
+        self.is_asking() && self.needs_primary
+    }
 }
 
 impl ClusterState {
@@ -63,8 +69,13 @@ impl ClusterState {
             self.election = Election::default();
             return;
         };
-        if !is_manual && (self.settings.no_failover || self.data_forbids_election(primary)) {
-            return;
+        let is_forced = is_manual && !self.manual_failover.is_agreed();
+        let is_stopped = !is_manual && self.settings.no_failover;
+        match self.is_in_sync(self.myself()).filter(|_| !is_forced) {
+            Some(true) if !is_stopped && self.environment.data != ShardData::Missing => {}
+            Some(_) => return self.withdraw_from_election(),
+            None if is_stopped || !is_manual && self.data_forbids_election(primary) => return,
+            None => {}
         }
         let now_ms = self.environment.now_ms;
         let rank = if is_manual { 0 } else { self.rank(primary) };
@@ -78,7 +89,7 @@ impl ClusterState {
         } else if now_ms < start_ms {
         } else if self.election.epoch.is_none() {
             self.ask_for_votes(primary, is_manual);
-        } else if self.election.votes.len() >= self.majority() {
+        } else if self.has_enough_votes(primary) {
             self.replace_primary(primary);
         } else if now_ms >= self.election.retry_ms {
             tracing::warn!("The election has failed: {} votes.", self.election.votes.len());
@@ -89,6 +100,19 @@ impl ClusterState {
                 self.clear_suspicion(primary);
             }
         }
+    }
+
+    fn has_enough_votes(&self, primary: NodeKey) -> bool {
+        let Election { votes, needs_primary, .. } = &self.election;
+        votes.len() >= self.majority() && (!needs_primary || votes.contains(&primary))
+    }
+
+    /// Ends the election in a shard with `replica-acks`. The voters then confirm the primary again.
+    fn withdraw_from_election(&mut self) {
+        if !self.election.has_logged_old_data && !self.settings.no_failover {
+            tracing::warn!("This node cannot replace its primary, because it may lack acknowledged writes.");
+        }
+        self.election = Election { has_logged_old_data: true, ..Election::default() };
     }
 
     /// Returns true if this node must not ask for votes now. Its data may belong to another shard, be too old for
@@ -154,6 +178,12 @@ impl ClusterState {
         (self.election.epoch, self.election.retry_ms) = (Some(epoch), self.environment.now_ms + retry_ms);
         self.election.votes.clear();
         tracing::warn!("This node asks for votes in epoch {epoch}.");
+        let has_set = self.in_sync_set(self.myself()).is_some();
+        self.election.needs_primary = has_set && self.manual_failover.is_agreed() && self.node(primary).is_voter();
+        if has_set {
+            // A voter may have missed that this node has entered the set.
+            self.broadcast_pong(|_, node| node.is_voter());
+        }
         if !is_manual {
             // A primary only votes if it knows of the failure. So the FAIL message is sent before the vote request.
             let failed = self.node(primary).id;
@@ -190,6 +220,7 @@ impl ClusterState {
                 // The vote must be on the disk before it is sent. Otherwise this node could vote again after a crash.
                 self.changes.commitment = true;
                 tracing::warn!("Vote for the node {} in epoch {}.", self.node(sender).id, self.current_epoch);
+                self.open_vote(link, sender, header);
                 self.send(link, Body::Vote);
             }
         }
@@ -218,10 +249,12 @@ impl ClusterState {
         if !is_forced && self.is_rejoining() && !has_ended(self.node(primary), self.environment.now_ms) {
             return Err("the network has just returned, so its primary may answer soon");
         }
+        self.check_in_sync_vote(sender, header, is_forced)?;
         if !is_forced && self.may_return(primary) && !self.may_take_over_early(node) {
             return Err("it lacks data of its primary, which may start again within the node timeout");
         }
-        if !is_forced && self.has_old_history(node) && self.expects_better_candidate(primary) {
+        let is_outdated = self.has_old_history(node) && self.in_sync_set(node).is_none();
+        if !is_forced && is_outdated && self.expects_better_candidate(primary) {
             return Err("another replica has the writes since the last start of its primary");
         }
         let has_newer_owner = |owner: NodeKey| self.node(owner).config_epoch > header.config_epoch;
@@ -262,6 +295,8 @@ impl ClusterState {
         slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));
         self.inherit_open_slots();
         self.check_inherited_keys();
+        self.inherit_in_sync_set();
+        self.promoted_ms = self.environment.now_ms;
         self.election = Election::default();
         self.reset_manual_failover();
         self.changes.commitment = true;

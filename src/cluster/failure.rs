@@ -46,7 +46,7 @@ impl ClusterState {
         let handshake_end_ms = node.inbound_created_ms + HANDSHAKE_MS_MIN;
         let is_new = handshake_end_ms < now_ms && node.answered_ping_ms <= handshake_end_ms;
         let is_due = is_quiet || is_new || node.is_failed() || self.must_repeat_announcement(node);
-        node.ping_sent_ms == 0 && is_due || self.manual_failover.is_for(key)
+        node.ping_sent_ms == 0 && (is_due || self.has_voted_for(node)) || self.manual_failover.is_for(key)
     }
 
     fn check_node(&mut self, key: NodeKey) {

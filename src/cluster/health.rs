@@ -10,6 +10,7 @@
 //!   timeout. So the permission of the old primary has expired.
 //!
 //! This needs all nodes to count the same primaries. A node that has missed a failover still counts the old primary.
+//! With `replica-acks`, `in_sync_votes` closes this gap.
 
 use super::failure::{VOTE_MS, has_ended};
 use super::heartbeat::TICK_MS;
@@ -96,6 +97,9 @@ impl ClusterState {
     /// Returns true if this node accepts requests, and false if it refuses them because the cluster is down. An
     /// accepted request may wait a moment for the permission to write. This is `cluster_state` in CLUSTER INFO.
     pub fn serves_clients(&self, now_ms: u64) -> bool {
+        if self.is_withholding_slots() {
+            return self.is_ok && self.expects_slots(now_ms);
+        }
         let expects_permission = now_ms < self.claimed_ms.max(self.unrivaled_until_ms) + CONFIRMATION_MS;
         self.is_ok && (expects_permission || now_ms < self.write_permission_until_ms())
     }
@@ -105,7 +109,9 @@ impl ClusterState {
     pub(super) fn may_accept_writes(&self, primary: NodeKey) -> bool {
         let (node, now_ms) = (self.node(primary), self.environment.now_ms);
         let started_ms = if self.started_ms > 0 { self.started_ms } else { now_ms };
-        let answered_ms = node.data_received_ms.max(started_ms);
+        // The predecessor of this node may have sent a confirmation.
+        let promoted_ms = if self.in_sync_set(node).is_some() { self.promoted_ms } else { 0 };
+        let answered_ms = node.data_received_ms.max(started_ms).max(promoted_ms);
         now_ms.saturating_sub(answered_ms) <= self.settings.node_timeout_ms && !has_ended(node, now_ms)
     }
 
@@ -144,11 +150,14 @@ impl ClusterState {
 
     /// Returns the time until which the last answers of a majority are valid.
     fn confirmed_until_ms(&self) -> u64 {
+        self.majority_until_ms(|node| self.permitting_ping_ms(node))
+    }
+
+    /// Like [`ClusterState::confirmed_until_ms`]. `answered_ms` returns the time of the last ping that counts.
+    pub(super) fn majority_until_ms(&self, answered_ms: impl Fn(&Node) -> u64) -> u64 {
         let others = self.nodes.iter().filter(|(key, node)| **key != self.myself && node.is_voter());
-        let mut answered_ms: Vec<u64> = others
-            .map(|(_, node)| node.answered_ping_ms)
-            .filter(|ping_ms| *ping_ms >= self.claimed_ms.max(1))
-            .collect();
+        let mut answered_ms: Vec<u64> =
+            others.map(|(_, node)| answered_ms(node)).filter(|ping_ms| *ping_ms >= self.claimed_ms.max(1)).collect();
         // A voter is part of the majority itself.
         let needed = self.majority() - usize::from(self.myself().is_voter());
         if needed == 0 {
@@ -188,7 +197,8 @@ impl ClusterState {
         }
         // Skip voters with a recent answer. Otherwise a node without a majority would ping them at each tick.
         let recent_ms = self.claimed_ms.max(now_ms.saturating_sub(self.settings.node_timeout_ms / 4));
-        let needs_ping = |node: &Node| node.is_voter() && node.ping_sent_ms == 0 && node.answered_ping_ms < recent_ms;
+        let needs_ping =
+            |node: &Node| node.is_voter() && node.ping_sent_ms == 0 && self.permitting_ping_ms(node) < recent_ms;
         let links = self.connected_links(|_, node| needs_ping(node));
         for link in links.into_iter().take(self.majority()) {
             self.send_heartbeat(link, HeartbeatKind::Ping);

@@ -27,7 +27,9 @@ impl ClusterState {
             self.started_ms = self.environment.now_ms;
         }
         self.forget_expired();
+        self.check_own_data();
         self.update_announcement();
+        self.update_in_sync_set();
         self.repeat_meets();
         self.connect_nodes();
         if self.tick_count.is_multiple_of(TICKS_PER_SECOND) {
@@ -144,6 +146,12 @@ impl ClusterState {
 
     /// Sends a heartbeat, with extensions if the receiver understands them.
     fn send_heartbeat_with(&mut self, link: LinkId, kind: HeartbeatKind, understands_extensions: bool) {
+        let receiver = self.links.get(&link).copied();
+        let extensions = if understands_extensions { self.extensions(receiver) } else { Extensions::default() };
+        self.send_heartbeat_of(link, kind, extensions);
+    }
+
+    pub(super) fn send_heartbeat_of(&mut self, link: LinkId, kind: HeartbeatKind, extensions: Extensions) {
         let (receiver, now_ms) = (self.links.get(&link).copied(), self.environment.now_ms);
         if let Some(key) = receiver.filter(|_| !link.is_inbound && kind != HeartbeatKind::Pong) {
             let node = self.node_mut(key);
@@ -155,17 +163,16 @@ impl ClusterState {
             node.unanswered_pings.push_back(now_ms);
         }
         let gossip = self.gossip_entries(receiver);
-        let extensions = if understands_extensions { self.extensions(receiver) } else { Extensions::default() };
         self.send(link, Body::Heartbeat { kind, gossip, extensions: Box::new(extensions) });
     }
 
-    fn extensions(&self, receiver: Option<NodeKey>) -> Extensions {
+    pub(super) fn extensions(&self, receiver: Option<NodeKey>) -> Extensions {
         let (myself, now_ms) = (self.myself(), self.environment.now_ms);
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let forgotten =
             self.forgotten.iter().map(|(id, until_ms)| (*id, until_ms.saturating_sub(now_ms).div_ceil(1000)));
         let is_to_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
-        Extensions {
+        let mut extensions = Extensions {
             hostname: some(&myself.hostname),
             human_name: some(&myself.human_name),
             forgotten: forgotten.collect(),
@@ -175,7 +182,11 @@ impl ClusterState {
             asks_for_takeover: is_to_cairn && receiver.is_some_and(|key| self.manual_failover.is_offered_to(key)),
             open_slots: self.open_slots_for(receiver),
             ..Extensions::default()
+        };
+        if let Some(key) = receiver {
+            self.add_in_sync_extensions(self.node(key), &mut extensions);
         }
+        extensions
     }
 
     // ---- received heartbeats ------------------------------------------------------------------------------------
@@ -223,16 +234,23 @@ impl ClusterState {
         if kind == HeartbeatKind::Ping && !self.node(sender).has(flag::HANDSHAKE) {
             self.update_address(sender, header, peer);
         }
-        if kind == HeartbeatKind::Pong && !link.is_inbound {
+        let is_answer = kind == HeartbeatKind::Pong && !link.is_inbound;
+        if is_answer {
             self.on_pong(sender);
         }
         self.read_identity(sender, header, extensions);
+        self.read_in_sync_sets(sender, &extensions.in_sync_sets);
+        self.read_open_votes(&extensions.open_votes);
+        self.close_votes(header, extensions, is_answer);
         if !self.is_from_before_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_slots(link, sender, header);
             self.follow_successors();
             self.report_successor(link, sender, header);
             self.report_slots_of_predecessor(link, sender);
+        }
+        if is_answer {
+            self.read_confirmation(link, sender, extensions.confirmation);
         }
         // A node announces changes on the connection that it has opened. A message on the other connection could be older.
         if link.is_inbound {
@@ -272,6 +290,7 @@ impl ClusterState {
             node.set(flag::EXTENSIONS, true);
         }
         (node.is_cairn, node.has_no_log) = (header.is_cairn, extensions.has_no_log);
+        node.cairn_flags = Some(header.cairn_flags);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
         // The first message of a Cairn node has no extensions. This does not mean that its names are empty.
         if !header.is_cairn || extensions.shard_id.is_some() {

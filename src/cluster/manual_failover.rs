@@ -13,7 +13,7 @@
 //! With FORCE, the replica does not ask the primary first, and writes can be lost. If the failover takes too long, both
 //! nodes give up, and the primary accepts writes again. The time of a full sync does not count.
 
-use super::message::{Body, Extensions, Header, HeartbeatKind, message_flag};
+use super::message::{Body, Extensions, Header, HeartbeatKind, cairn_flag, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::position::{Position, ReplicationId};
@@ -46,7 +46,7 @@ enum Phase {
         /// The replication id of the primary at its pause. `None` with FORCE, or if the primary announces none.
         id: Option<ReplicationId>,
     },
-    /// This node is a primary that stops. It asks the replica to start a manual failover.
+    /// This node is a primary that stops, or has lost writes. It asks the replica to start a manual failover.
     Offering { replica: NodeKey },
     /// This node is a primary, and the replica wants to replace it. Writes continue until the replica has completed a
     /// sync with this process.
@@ -63,6 +63,8 @@ pub(super) struct ManualFailover {
     deadline_ms: u64,
     /// Time of the next request to the primary.
     retry_ms: u64,
+    /// Offset at which the writes of this primary have paused.
+    paused_offset: u64,
 }
 
 impl ManualFailover {
@@ -72,6 +74,11 @@ impl ManualFailover {
 
     pub fn can_start(&self) -> bool {
         matches!(self.phase, Phase::CanStart { .. })
+    }
+
+    /// Returns true if this replica can start, and its primary is Cairn and has agreed.
+    pub fn is_agreed(&self) -> bool {
+        matches!(self.phase, Phase::CanStart { id: Some(_) })
     }
 
     /// Returns true if the offset of this primary does not change.
@@ -113,7 +120,8 @@ impl ClusterState {
 
     /// Sets the phase, and starts the time limit again.
     fn enter_phase(&mut self, phase: Phase) {
-        self.manual_failover = ManualFailover { phase, deadline_ms: self.environment.now_ms + TIMEOUT_MS, retry_ms: 0 };
+        self.manual_failover =
+            ManualFailover { phase, deadline_ms: self.environment.now_ms + TIMEOUT_MS, ..ManualFailover::default() };
     }
 
     /// Asks the primary to pause writes, if this is due.
@@ -140,7 +148,10 @@ impl ClusterState {
         if self.node(sender).primary != Some(self.myself) || !self.myself().is_primary() {
             return;
         }
-        if self.manual_failover.paused_for().is_some_and(|replica| replica != sender) {
+        if self.must_refuse_replicas() {
+            // The heartbeat tells the replica that it need not catch up.
+            self.broadcast_pong(|key, _| key == sender);
+        } else if self.manual_failover.paused_for().is_some_and(|replica| replica != sender) {
             tracing::warn!(
                 "The replica {} wants to replace this node, but another replica was first.",
                 self.node(sender).id
@@ -172,19 +183,38 @@ impl ClusterState {
     pub(super) fn on_writes_paused(&mut self) {
         let Phase::Pausing { replica } = self.manual_failover.phase else { return };
         self.manual_failover.phase = Phase::Paused { replica };
+        self.manual_failover.paused_offset = self.environment.offset;
+        if !self.is_successor_ready() {
+            self.actions.push(Action::RequestAcks);
+        }
         if let Some(link) = self.node(replica).link.filter(|_| self.node(replica).is_connected) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }
     }
 
+    /// Returns true if the replica may learn of the pause. With `replica-acks`, it must be in sync, because it needs the
+    /// vote of this node. It must also have acknowledged the last writes, so that their clients get replies.
+    pub(super) fn is_successor_ready(&self) -> bool {
+        let successor = self.manual_failover.paused_for().and_then(|key| self.nodes.get(&key));
+        !self.needs_acks()
+            || successor.is_some_and(|node| {
+                self.is_in_sync(node) == Some(true)
+                    && self.acked_offset(node) >= Some(self.manual_failover.paused_offset)
+            })
+    }
+
     /// Reads what a heartbeat of the primary says about a manual failover.
     pub(super) fn read_handover(&mut self, header: &Header, extensions: &Extensions) {
         if extensions.asks_for_takeover && !self.manual_failover.is_running() {
-            tracing::warn!("The primary stops, and asks this node to take over.");
+            tracing::warn!("The primary asks this node to take over.");
             self.begin_manual_failover(false);
         }
         let (id, offset) = (extensions.announcement.replication_id, header.offset);
+        let has_lost_writes = header.has(cairn_flag::LACKS_WRITES) && header.primary.is_none() && id.is_some();
         match self.manual_failover.phase {
+            Phase::WaitingForOffset if has_lost_writes && self.is_in_sync(self.myself()) == Some(true) => {
+                self.manual_failover.phase = Phase::CanStart { id };
+            }
             Phase::WaitingForOffset if header.message_flags & message_flag::PAUSED != 0 => {
                 tracing::info!("The primary has paused writes at offset {offset}.");
                 self.manual_failover.phase = Phase::CatchingUp { id, offset };
@@ -211,6 +241,12 @@ impl ClusterState {
             }
             Phase::CatchingUp { id, offset } if self.has_stream_until(id, offset) => {
                 self.manual_failover.phase = Phase::CanStart { id };
+            }
+            // A failed primary cannot vote, so only a normal election can succeed.
+            Phase::CanStart { id: Some(_) }
+                if self.election.is_handover() && self.my_primary().is_some_and(|key| self.node(key).is_failed()) =>
+            {
+                self.reset_manual_failover();
             }
             Phase::Offering { replica } | Phase::Syncing { replica } if !self.nodes.contains_key(&replica) => {
                 self.reset_manual_failover();
@@ -278,10 +314,14 @@ impl ClusterState {
         };
         let handover = Handover { replica: node.id, address: node.address.clone(), request };
         if !self.manual_failover.pauses_writes() {
-            self.enter_phase(Phase::Offering { replica });
-            self.ping_replicas();
+            self.offer_handover(replica);
         }
         Some(handover)
+    }
+
+    pub(super) fn offer_handover(&mut self, replica: NodeKey) {
+        self.enter_phase(Phase::Offering { replica });
+        self.ping_replicas();
     }
 
     /// Returns true while this node is still a primary and is connected to the chosen replica. The connection ends if

@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::in_sync_set::InSyncSet;
+use super::in_sync_votes::{Confirmation, OpenVote};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
@@ -17,6 +19,20 @@ pub mod message_flag {
     pub const FORCE_VOTE: u8 = 2;
     /// The sender understands extensions.
     pub const EXTENSIONS: u8 = 4;
+}
+
+/// Bits of [`Header::cairn_flags`]. Redis, Valkey and earlier versions of Cairn send none, and ignore them.
+pub mod cairn_flag {
+    /// The sender follows the rules of `in_sync_set`.
+    pub const IN_SYNC_SETS: u8 = 1;
+    /// The sender still counts votes.
+    pub const ASKS_FOR_VOTES: u8 = 2;
+    /// The sender cannot win its election without the vote of its primary.
+    pub const HANDOVER: u8 = 4;
+    /// The sender may have lost writes that it has acknowledged.
+    pub const LACKS_WRITES: u8 = 8;
+    /// A majority has confirmed the in-sync set of the sender.
+    pub const SET_CONFIRMED: u8 = 16;
 }
 
 /// What a node says about itself in each message.
@@ -40,9 +56,15 @@ pub struct Header {
     pub message_flags: u8,
     /// The sender is Cairn, which understands short heartbeats.
     pub is_cairn: bool,
+    /// Bits of [`cairn_flag`].
+    pub cairn_flags: u8,
 }
 
 impl Header {
+    pub fn has(&self, cairn_flag: u8) -> bool {
+        self.cairn_flags & cairn_flag != 0
+    }
+
     pub fn understands_extensions(&self) -> bool {
         self.message_flags & message_flag::EXTENSIONS != 0
     }
@@ -76,6 +98,11 @@ pub struct Extensions {
     pub announcement: Announcement,
     /// True if the sender stops, and the receiver must replace it by a manual failover.
     pub asks_for_takeover: bool,
+    /// Only in heartbeats to nodes with [`cairn_flag::IN_SYNC_SETS`], as the next two fields.
+    pub in_sync_sets: Vec<InSyncSet>,
+    pub confirmation: Option<Confirmation>,
+    /// Only in the heartbeat before a vote.
+    pub open_votes: Vec<OpenVote>,
     /// The addresses and the port that a Valkey node announces only to clients.
     pub client_ips: Vec<IpAddr>,
     pub client_port: Option<u16>,

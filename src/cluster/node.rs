@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::message::Announcement;
+use super::in_sync_votes::Confirmations;
+use super::message::{Announcement, cairn_flag};
 use super::node_id::NodeId;
 use super::slot_set::SlotSet;
 use super::step::LinkId;
@@ -113,6 +114,9 @@ pub struct Node {
     /// Time when `announcement` last arrived.
     pub announced_ms: u64,
     pub is_cairn: bool,
+    /// The bits of [`cairn_flag`] in the last heartbeat of the node. `None` before its first heartbeat.
+    pub cairn_flags: Option<u8>,
+    pub confirmations: Confirmations,
     /// True if the node has announced `appendonly no`.
     pub has_no_log: bool,
     /// Time from which the node has had slots but no working replica, or 0.
@@ -164,6 +168,8 @@ impl Node {
             announcement: Announcement::default(),
             announced_ms: 0,
             is_cairn: false,
+            cairn_flags: None,
+            confirmations: Confirmations::default(),
             has_no_log: false,
             orphaned_since_ms: 0,
             failure_reports: Vec::new(),
@@ -223,6 +229,15 @@ impl Node {
 
     pub fn is_valkey(&self) -> bool {
         self.has(flag::SHORT_HEADER)
+    }
+
+    pub fn has_announced(&self, cairn_flag: u8) -> bool {
+        self.cairn_flags.is_some_and(|flags| flags & cairn_flag != 0)
+    }
+
+    /// Returns true if the node is known to be Redis, Valkey or a version of Cairn without `replica-acks`.
+    pub fn lacks_in_sync_sets(&self) -> bool {
+        self.cairn_flags.is_some() && !self.has_announced(cairn_flag::IN_SYNC_SETS)
     }
 
     /// Records that the process of the node does not listen at its address.

@@ -7,14 +7,23 @@
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
 //!
+//! With `replica-acks`, the last line also has these variables. Redis, Valkey and earlier versions of Cairn skip them.
+//!
+//! ```text
+//! inSyncSet primary,shard,epoch,number[,member]...     openVote candidate,shard,epoch     lacksWrites 1
+//! ```
+//!
 //! The format has no quotes. So the configuration and the decoder of the bus refuse names and addresses that it cannot
 //! hold.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use super::in_sync_set::InSyncSet;
+use super::in_sync_votes::OpenVote;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
+use super::own_data::OwnData;
 use super::settings::Settings;
 use super::state::ClusterState;
 use super::wire::is_valid_name;
@@ -52,7 +61,10 @@ impl ClusterState {
         for (key, _) in self.nodes().filter(|(_, node)| !node.has(flag::HANDSHAKE)) {
             self.write_node(&mut text, key, true);
         }
-        let _ = writeln!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
+        let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
+        let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
+        let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
+        text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
         text
     }
 
@@ -117,6 +129,7 @@ impl ClusterState {
         let mine = lines.iter().filter(is_node).find(|line| line.get(2).is_some_and(|flags| flags.contains("myself")));
         let id = mine.and_then(|line| NodeId::parse(line[0].as_bytes())).ok_or("the line of this node is missing")?;
         let mut state = ClusterState::with_id(settings, Rng::from_seed(seed), id);
+        state.own_data = OwnData::Unchecked;
         for (at, line) in lines.iter().enumerate().filter(|(_, line)| is_node(line)) {
             state.read_node(line).ok_or_else(|| fail(at, "invalid node"))?;
         }
@@ -211,6 +224,12 @@ impl ClusterState {
             match *name {
                 "currentEpoch" => self.current_epoch = value.parse().ok()?,
                 "lastVoteEpoch" => self.last_vote_epoch = value.parse().ok()?,
+                "inSyncSet" => {
+                    let set = InSyncSet::parse(value)?;
+                    self.in_sync_sets.insert(set.primary, set);
+                }
+                "openVote" => self.open_votes.push(OpenVote::parse(value)?),
+                "lacksWrites" => self.own_data = OwnData::Doubtful,
                 _ => {}
             }
         }

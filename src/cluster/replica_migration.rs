@@ -44,10 +44,19 @@ impl ClusterState {
         };
         let richest = counts.iter().filter(|(_, count)| *count == most);
         let candidates = richest.flat_map(|(key, _)| self.replicas_of(*key)).filter(|(_, node)| works(node));
-        if candidates.min_by_key(|(_, node)| node.id).is_some_and(|(key, _)| key == self.myself) {
+        if candidates.min_by_key(|(_, node)| node.id).is_some_and(|(key, _)| key == self.myself)
+            && !self.is_needed_for_acks(my_primary)
+        {
             tracing::warn!("The primary {} has no replica. This node becomes one.", self.node(orphan).id);
             self.follow(orphan);
         }
+    }
+
+    /// Returns true if `primary` would have too few in-sync replicas for `replica-acks` without this node.
+    fn is_needed_for_acks(&self, primary: NodeKey) -> bool {
+        let others = self.replicas_of(primary).filter(|(key, node)| *key != self.myself && works(node));
+        let count = others.filter(|(_, node)| self.is_in_sync(node) == Some(true)).count();
+        self.in_sync_set(self.myself()).is_some() && count < self.settings.replica_acks.max(1)
     }
 }
 

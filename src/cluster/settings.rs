@@ -20,6 +20,8 @@ pub struct Settings {
     pub no_failover: bool,
     /// `appendonly`
     pub has_log: bool,
+    /// `replica-acks`
+    pub replica_acks: usize,
     /// The address that other nodes and clients get. Its `ip` is empty if `cluster-announce-ip` is not set: then others
     /// use the address from which this node connects.
     pub announced: NodeAddress,
@@ -40,6 +42,7 @@ impl Default for Settings {
             require_full_coverage: true,
             no_failover: false,
             has_log: true,
+            replica_acks: 0,
             announced: NodeAddress::default(),
             hostname: String::new(),
             human_name: String::new(),

@@ -3,6 +3,7 @@
 use super::message::OpenSlot;
 use super::node::NodeKey;
 use super::node_id::NodeId;
+use super::own_data::OwnData;
 use super::position::ShardData;
 use super::slot_set::SlotSet;
 use super::state::ClusterState;
@@ -118,8 +119,10 @@ impl ClusterState {
             self.importing_from.clear();
             self.replaced_ms = 0;
         }
-        let is_same_shard = [self.my_primary(), self.promoted_sibling].contains(&Some(primary));
+        let stays_member = self.keeps_acknowledged_writes() && self.node(primary).shard_id == self.myself().shard_id;
+        let is_same_shard = stays_member || [self.my_primary(), self.promoted_sibling].contains(&Some(primary));
         if !is_same_shard {
+            self.set_own_data(OwnData::Doubtful);
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
         }

@@ -10,10 +10,14 @@ use std::sync::Arc;
 
 use super::current_replicas::ReplicaProgress;
 use super::election::Election;
+use super::in_sync_primary::Term;
+use super::in_sync_set::InSyncSet;
+use super::in_sync_votes::OpenVote;
 use super::manual_failover::ManualFailover;
-use super::message::{Header, MESSAGE_TYPES, OpenSlot, message_flag};
+use super::message::{Header, MESSAGE_TYPES, OpenSlot, cairn_flag, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
+use super::own_data::OwnData;
 use super::position::ShardData;
 use super::settings::Settings;
 use super::slot_set::SlotSet;
@@ -122,6 +126,14 @@ pub struct ClusterState {
     pub(super) election: Election,
     pub(super) manual_failover: ManualFailover,
     pub(super) replica_progress: ReplicaProgress,
+    /// The last set that each node has announced as a primary with `replica-acks`.
+    pub(super) in_sync_sets: BTreeMap<NodeId, InSyncSet>,
+    /// At most one vote for each candidate.
+    pub(super) open_votes: Vec<OpenVote>,
+    pub(super) term: Option<Term>,
+    pub(super) own_data: OwnData,
+    /// Time when this node last replaced its primary, or 0.
+    pub(super) promoted_ms: u64,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
     pub(super) forgotten: BTreeMap<NodeId, u64>,
     /// True if a saved change is not in nodes.conf itself yet. That file is replaced at most once a second.
@@ -181,6 +193,11 @@ impl ClusterState {
             election: Election::default(),
             manual_failover: ManualFailover::default(),
             replica_progress: ReplicaProgress::default(),
+            in_sync_sets: BTreeMap::new(),
+            open_votes: Vec::new(),
+            term: None,
+            own_data: OwnData::Complete,
+            promoted_ms: 0,
             forgotten: BTreeMap::new(),
             has_recent_config: false,
             tick_count: 0,
@@ -197,7 +214,9 @@ impl ClusterState {
     /// Replaces the settings after CONFIG SET.
     pub fn set_settings(&mut self, settings: Settings) {
         if self.settings != settings {
+            let stored_doubt = self.must_store_doubt();
             self.settings = settings;
+            self.changes.commitment |= self.must_store_doubt() != stored_doubt;
             self.apply_settings();
         }
     }
@@ -291,6 +310,8 @@ impl ClusterState {
         }
         let Some(node) = self.nodes.remove(&key) else { return };
         self.keys_by_id.remove(&node.id);
+        self.in_sync_sets.remove(&node.id);
+        self.open_votes.retain(|vote| vote.candidate != node.id);
         for other in self.nodes.values_mut() {
             other.failure_reports.retain(|report| report.reporter != key);
             other.replaced_by.take_if(|successor| *successor == key);
@@ -467,6 +488,17 @@ impl ClusterState {
             cluster_is_ok: self.is_ok,
             message_flags: message_flag::EXTENSIONS,
             is_cairn: true,
+            cairn_flags: self.cairn_flags(),
         }
+    }
+
+    fn cairn_flags(&self) -> u8 {
+        let flags = [
+            (cairn_flag::ASKS_FOR_VOTES, self.election.is_asking()),
+            (cairn_flag::HANDOVER, self.election.is_handover()),
+            (cairn_flag::LACKS_WRITES, self.announces_lack_of_writes()),
+            (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
+        ];
+        flags.iter().filter(|(_, is_set)| *is_set).fold(cairn_flag::IN_SYNC_SETS, |flags, (bit, _)| flags | bit)
     }
 }

@@ -30,6 +30,8 @@ pub struct Environment {
     pub replication_age_ms: u64,
     /// On a primary, always [`ShardData::Synced`].
     pub data: ShardData,
+    /// True if this replica has no data set of its shard. `data` is also missing if the replica only cannot use it now.
+    pub has_lost_data: bool,
     pub primary_link: PrimaryLink,
 }
 
@@ -112,7 +114,7 @@ pub enum Action {
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
     /// Become a replica of this primary, or follow it at its new address. If `is_same_shard` is true, this node
-    /// was already a replica in the shard of this primary. See [`ShardData::Earlier`].
+    /// has data of the shard of this primary. See [`ShardData::Earlier`].
     Follow {
         address: NodeAddress,
         is_same_shard: bool,
@@ -159,6 +161,7 @@ impl ClusterState {
         self.promoted_sibling = None;
         self.advance_manual_failover();
         self.advance_election();
+        self.update_term();
         if self.changes.health {
             self.update_health();
         }
@@ -219,7 +222,7 @@ impl ClusterState {
         self.count_sent(body.type_number(), links.len() as u64);
         let mut header = self.header();
         let is_to_successor = |link| self.links.get(link).copied() == self.manual_failover.paused_for();
-        if self.manual_failover.is_paused() && links.iter().all(is_to_successor) {
+        if self.manual_failover.is_paused() && self.is_successor_ready() && links.iter().all(is_to_successor) {
             header.message_flags |= message_flag::PAUSED;
         }
         self.actions.push(Action::Send { links, message: Arc::new(Message { header, body }) });

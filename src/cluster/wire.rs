@@ -17,6 +17,7 @@
 //! 2168  ip[46], zeros if it is not announced                94  u16  client port
 //! 2214  u16  number of extensions                           96  u16  bus port
 //! 2216  "cairnL" if the sender is Cairn ("cairn" without light headers), or zeros
+//! 2222  u8   flags of Cairn
 //! 2246  u16  other client port                              98  u16  flags
 //! 2248  u16  bus port                                      100  u16  other client port
 //! 2250  u16  flags of the sender
@@ -28,6 +29,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::in_sync_set::{InSyncSet, SetVersion};
+use super::in_sync_votes::{Confirmation, OpenVote};
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
@@ -78,6 +81,12 @@ mod extension {
     pub const CURRENT_REPLICA: u16 = 0xCA04;
     /// Only between Cairn nodes. Has no data.
     pub const TAKE_OVER: u16 = 0xCA05;
+    /// Only between Cairn nodes: id[40] of the primary, id[40] of the shard, u64 epoch, u64 number, id[40] of each member.
+    pub const IN_SYNC_SET: u16 = 0xCA06;
+    /// Only between Cairn nodes: u64 epoch and u64 number of the set, u8 1 if the sender has its seat.
+    pub const CONFIRMATION: u16 = 0xCA07;
+    /// Only between Cairn nodes: id[40] of the candidate, id[40] of the shard, u64 epoch.
+    pub const OPEN_VOTE: u16 = 0xCA08;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -136,7 +145,8 @@ pub fn encode(message: &Message) -> Vec<u8> {
     out.extend_from_slice(header.primary.as_ref().map_or(&[0; NodeId::BYTES][..], |id| id.as_bytes()));
     put_padded(&mut out, header.address.ip.as_bytes(), IP_BYTES);
     put_u16(&mut out, extension_count as u16);
-    put_padded(&mut out, if header.is_cairn { CAIRN_LIGHT_MARK } else { b"" }, UNUSED_BYTES);
+    let mark = [&CAIRN_LIGHT_MARK[..], &[header.cairn_flags]].concat();
+    put_padded(&mut out, if header.is_cairn { &mark } else { b"" }, UNUSED_BYTES);
     put_u16(&mut out, header.address.other_port);
     put_u16(&mut out, header.address.bus_port);
     put_u16(&mut out, header.node_flags);
@@ -210,6 +220,23 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
         let data = [peer.as_bytes(), &slot.number().to_be_bytes()[..], &[u8::from(*is_import)]].concat();
         put_extension(out, extension::OPEN_SLOT, &data);
     }
+    encode_in_sync_extensions(extensions, out);
+}
+
+fn encode_in_sync_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
+    let bytes_of = |version: &SetVersion| [version.epoch, version.number].map(u64::to_be_bytes).concat();
+    for InSyncSet { primary, shard_id, version, members } in &extensions.in_sync_sets {
+        let mut data = [primary.as_bytes(), shard_id.as_bytes(), &bytes_of(version)[..]].concat();
+        data.extend(members.iter().flat_map(NodeId::as_bytes));
+        put_extension(out, extension::IN_SYNC_SET, &data);
+    }
+    if let Some(Confirmation { version, has_seat }) = &extensions.confirmation {
+        put_extension(out, extension::CONFIRMATION, &[bytes_of(version), vec![u8::from(*has_seat)]].concat());
+    }
+    for OpenVote { candidate, shard_id, epoch } in &extensions.open_votes {
+        let data = [candidate.as_bytes(), shard_id.as_bytes(), &epoch.to_be_bytes()[..]].concat();
+        put_extension(out, extension::OPEN_VOTE, &data);
+    }
 }
 
 fn put_extension(out: &mut Vec<u8>, kind: u16, data: &[u8]) {
@@ -244,9 +271,10 @@ impl Extensions {
             self.has_no_log,
             self.announcement.replication_id.is_some(),
             self.asks_for_takeover,
+            self.confirmation.is_some(),
         ];
         let listed = self.forgotten.len() + self.open_slots.len() + self.announcement.current_replicas.len();
-        single.iter().filter(|is_there| **is_there).count() + listed
+        single.iter().filter(|is_there| **is_there).count() + listed + self.in_sync_sets.len() + self.open_votes.len()
     }
 }
 
@@ -283,6 +311,10 @@ impl<'m> FieldReader<'m> {
 
     fn node_id(&mut self) -> Option<NodeId> {
         NodeId::parse(self.take(NodeId::BYTES)?)
+    }
+
+    fn set_version(&mut self) -> Option<SetVersion> {
+        Some(SetVersion { epoch: self.u64()?, number: self.u64()? })
     }
 
     fn slots(&mut self) -> Option<Arc<SlotSet>> {
@@ -326,7 +358,9 @@ fn decode_fields(bytes: &[u8]) -> Option<Message> {
     let primary = fields.take(NodeId::BYTES)?;
     let primary = if primary == [0; NodeId::BYTES] { None } else { Some(NodeId::parse(primary)?) };
     let (ip, extension_count) = (fields.ip()?, fields.u16()?);
-    let is_cairn = fields.take(UNUSED_BYTES)?.starts_with(CAIRN_MARK);
+    let mark = fields.take(UNUSED_BYTES)?;
+    let is_cairn = mark.starts_with(CAIRN_MARK);
+    let cairn_flags = mark.strip_prefix(CAIRN_LIGHT_MARK).map_or(0, |rest| rest[0]);
     let (other_port, bus_port, node_flags) = (fields.u16()?, fields.u16()?, fields.u16()?);
     let [state, message_flags, _, _] = fields.array()?;
     let header = Header {
@@ -341,6 +375,7 @@ fn decode_fields(bytes: &[u8]) -> Option<Message> {
         cluster_is_ok: state == 0,
         message_flags,
         is_cairn,
+        cairn_flags,
     };
     let extension_count = if message_flags & message_flag::EXTENSIONS != 0 { extension_count } else { 0 };
     let body = match kind {
@@ -421,6 +456,22 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 let (peer, slot) = (data.node_id()?, SlotId::new(data.u16()?)?);
                 extensions.open_slots.push(OpenSlot { slot, is_import: data.array()? == [1], peer });
             }
+            extension::IN_SYNC_SET => {
+                let mut data = FieldReader { bytes: data };
+                let (primary, shard_id, version) = (data.node_id()?, data.node_id()?, data.set_version()?);
+                let members = data.bytes.chunks(NodeId::BYTES).map(NodeId::parse).collect::<Option<_>>()?;
+                extensions.in_sync_sets.push(InSyncSet { primary, shard_id, version, members });
+            }
+            extension::CONFIRMATION => {
+                let mut data = FieldReader { bytes: data };
+                extensions.confirmation =
+                    Some(Confirmation { version: data.set_version()?, has_seat: data.array()? == [1] });
+            }
+            extension::OPEN_VOTE => {
+                let mut data = FieldReader { bytes: data };
+                let (candidate, shard_id) = (data.node_id()?, data.node_id()?);
+                extensions.open_votes.push(OpenVote { candidate, shard_id, epoch: data.u64()? });
+            }
             _ => {}
         }
     }
@@ -449,6 +500,7 @@ mod tests {
             cluster_is_ok: false,
             message_flags: message_flag::EXTENSIONS,
             is_cairn: true,
+            cairn_flags: 0x15,
         };
         Message { header, body }
     }
@@ -512,10 +564,55 @@ mod tests {
         assert!(cairn_takes_light_header(&bytes));
     }
 
+    fn random_in_sync_heartbeat(rng: &mut Rng) -> Body {
+        let version = |rng: &mut Rng| SetVersion { epoch: rng.next_u64(), number: rng.next_u64() };
+        let set = |rng: &mut Rng| InSyncSet {
+            primary: NodeId::random(rng),
+            shard_id: NodeId::random(rng),
+            version: version(rng),
+            members: (0..rng.below(5)).map(|_| NodeId::random(rng)).collect(),
+        };
+        let vote = |rng: &mut Rng| OpenVote {
+            candidate: NodeId::random(rng),
+            shard_id: NodeId::random(rng),
+            epoch: rng.next_u64(),
+        };
+        let extensions = Extensions {
+            in_sync_sets: (0..rng.below(4)).map(|_| set(rng)).collect(),
+            confirmation: (rng.below(3) > 0)
+                .then(|| Confirmation { version: version(rng), has_seat: rng.below(2) == 0 }),
+            open_votes: (0..rng.below(3)).map(|_| vote(rng)).collect(),
+            ..Extensions::default()
+        };
+        Body::Heartbeat { kind: HeartbeatKind::Pong, gossip: vec![], extensions: Box::new(extensions) }
+    }
+
+    #[test]
+    fn random_in_sync_sets_and_votes_survive_the_bus_and_the_file() {
+        let mut rng = Rng::from_seed(6);
+        for _ in 0..500 {
+            let mut message = message(random_in_sync_heartbeat(&mut rng));
+            message.header.cairn_flags = rng.next_u64() as u8;
+            assert_eq!(decode(&encode(&message)).as_ref(), Ok(&message));
+            let Body::Heartbeat { extensions, .. } = message.body else { unreachable!() };
+            for set in extensions.in_sync_sets {
+                let text = set.to_string();
+                let cut = InSyncSet::parse(&text[..rng.below(text.len() as u64) as usize]);
+                assert!(cut.as_ref() != Some(&set) && InSyncSet::parse(&text) == Some(set), "{text}");
+            }
+            for vote in extensions.open_votes {
+                let text = vote.to_string();
+                let cut = OpenVote::parse(&text[..rng.below(text.len() as u64) as usize]);
+                assert!(cut != Some(vote) && OpenVote::parse(&text) == Some(vote), "{text}");
+            }
+        }
+    }
+
     #[test]
     fn changed_bytes_never_panic() {
         let mut rng = Rng::from_seed(5);
-        for body in bodies() {
+        let in_sync_bodies: Vec<Body> = (0..4).map(|_| random_in_sync_heartbeat(&mut rng)).collect();
+        for body in bodies().into_iter().chain(in_sync_bodies) {
             let valid = encode(&message(body));
             for _ in 0..2000 {
                 let mut bytes = valid.clone();

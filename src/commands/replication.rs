@@ -67,6 +67,9 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.engine().persistence.restrictions() & restriction::PRIMARY_DOWN != 0 {
         return Err(ReplyError::new("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
+    if cx.engine().cluster.read(|state| state.must_refuse_replicas()) == Some(true) {
+        return Err(ReplyError::new("NOMASTERLINK Can't SYNC while an in-sync replica may have newer data"));
+    }
     // Ignore a repeated SYNC or PSYNC from a connected replica.
     if cx.session.is_connected_replica() {
         return Ok(());

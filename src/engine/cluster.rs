@@ -29,7 +29,6 @@ use super::notify;
 use super::persistence_state::restriction;
 use super::pubsub::SubscriptionKind;
 use super::replica_role::LinkState;
-use super::replicas::Replica;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -67,7 +66,7 @@ pub struct Cluster {
     is_topology_new: AtomicBool,
     /// The slots that have the state `NOT_OWNED`. Only `apply_topology` locks this set, before it locks slots.
     not_owned: Mutex<SlotSet>,
-    /// See [`ClusterState::write_permission_until_ms`].
+    /// See [`ClusterState::serving_until_ms`].
     write_permission_until_ms: AtomicU64,
     driver: OnceLock<Box<dyn ClusterDriver>>,
     /// Queue of actions for the driver. Actions are added while `state` is locked, so they keep their order.
@@ -108,6 +107,11 @@ impl Cluster {
         self.is_topology_new.load(Ordering::Acquire)
     }
 
+    /// Returns true if this node may serve its slots now, even if the cluster is down.
+    pub fn has_permission(&self) -> bool {
+        clock::steady_ms() < self.write_permission_until_ms.load(Ordering::Acquire)
+    }
+
     /// Carries out all actions that wait. The caller must not hold a lock of this struct.
     fn run_actions(&self) {
         if let Some(driver) = self.driver.get() {
@@ -143,6 +147,7 @@ pub fn cluster_settings(config: &Config) -> Settings {
         require_full_coverage: config.cluster_require_full_coverage,
         no_failover: config.cluster_replica_no_failover,
         has_log: config.appendonly,
+        replica_acks: config.replica_acks as usize,
         announced: NodeAddress {
             ip: config.cluster_announce_ip.clone(),
             port: or(config.cluster_announce_port, config.port),
@@ -172,14 +177,14 @@ impl Engine {
         // Another thread applies a new role. Until then, `status` describes the old role.
         let primary = state.my_primary().map(|key| &state.node(key).address);
         let status = status.filter(|status| {
-            let is_current = |NodeAddress { ip, port, .. }: &NodeAddress| {
+            primary.is_some_and(|NodeAddress { ip, port, .. }| {
                 ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port)
-            };
-            // A replica that cannot write its log or run a command of its primary no longer receives changes.
-            primary.is_some_and(is_current)
-                && !self.is_replication_stopped()
-                && self.effect_sink().is_none_or(|log| log.is_running())
+            })
         });
+        let has_lost_data = status.as_ref().is_some_and(|status| status.data == ShardData::Missing);
+        // A replica that cannot write its log or run a command of its primary no longer receives changes.
+        let status =
+            status.filter(|_| !self.is_replication_stopped() && self.effect_sink().is_none_or(|log| log.is_running()));
         let data = match &status {
             _ if primary.is_none() => ShardData::Synced,
             Some(status) if !self.persistence.is_loading() => status.data,
@@ -190,7 +195,15 @@ impl Engine {
             Some(LinkState::Sync) => PrimaryLink::ReceivingFullSync,
             None | Some(LinkState::Connect | LinkState::Connecting | LinkState::Handshake) => PrimaryLink::Down,
         };
-        Environment { now_ms: clock::steady_ms(), replication_id, offset, replication_age_ms, data, primary_link }
+        Environment {
+            now_ms: clock::steady_ms(),
+            replication_id,
+            offset,
+            replication_age_ms,
+            data,
+            has_lost_data,
+            primary_link,
+        }
     }
 
     /// Returns the origin of the data set of this node.
@@ -205,15 +218,31 @@ impl Engine {
         }
         // Read the offsets while the state is locked. Otherwise an older report could replace a newer one.
         self.change_cluster(|state, environment| {
-            let link = |replica: &Arc<Replica>| {
-                let node_id = replica.options.lock().node_id;
-                AckedLink { node_id, address: replica.address(), offset: replica.acked_offset() }
-            };
             let written_offset = self.feeds.replication_stream.written_offset();
-            let links =
-                self.replication.replicas.all().iter().filter(|replica| replica.has_acked()).map(link).collect();
+            let links = self.acked_links().collect();
             ((), state.step(environment, Input::Acknowledgements(Acknowledgements { written_offset, links })))
         });
+    }
+
+    /// Like [`Engine::report_acknowledgements`], for each acknowledgement with `replica-acks`. Usually needs no step.
+    pub(super) fn count_cluster_acknowledgements(&self) {
+        let count = |state: &mut ClusterState| {
+            let offset = state.has_acknowledged().then(|| state.on_frequent_acknowledgement(self.acked_links()))?;
+            // The state is still locked, so the offset cannot arrive after a change of the role.
+            offset.into_iter().for_each(|offset| self.acknowledge(offset));
+            Some(())
+        };
+        if self.cluster.read(count).flatten().is_none() {
+            self.report_acknowledgements();
+        }
+    }
+
+    fn acked_links(&self) -> impl Iterator<Item = AckedLink> {
+        self.replication.replicas.all().into_iter().filter(|replica| replica.has_acked()).map(|replica| {
+            let node_id = replica.options.lock().node_id;
+            let address = if node_id.is_none() { replica.address() } else { Default::default() };
+            AckedLink { node_id, address, offset: replica.acked_offset() }
+        })
     }
 
     /// Handles an input of the cluster bus.
@@ -233,7 +262,10 @@ impl Engine {
         // as the final offset of this primary.
         let environment = self.cluster_environment(state);
         let (result, actions) = change(state, environment);
-        let permission_ms = state.write_permission_until_ms();
+        if let Some(offset) = state.acknowledged_offset() {
+            self.acknowledge(offset);
+        }
+        let permission_ms = state.serving_until_ms();
         self.cluster.write_permission_until_ms.store(permission_ms, Ordering::Release);
         if actions.iter().any(|action| matches!(action, Action::UpdateTopology)) {
             // The topology is replaced while the state is locked, so that an older topology cannot replace a newer one.

@@ -238,7 +238,8 @@ fn check_health(engine: &Engine, config: &Config, routed: &RoutedKeys<'_>) -> Re
     if routed.are_channels {
         return if config.cluster_allow_pubsubshard_when_down { Ok(()) } else { Err(DOWN) };
     }
-    match config.cluster_allow_reads_when_down {
+    // A primary without its permission may have old data.
+    match config.cluster_allow_reads_when_down && (config.replica_acks == 0 || engine.cluster.has_permission()) {
         false => Err(DOWN),
         true if routed.writes => Err(DOWN_FOR_WRITES),
         true => Ok(()),

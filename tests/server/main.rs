@@ -4,6 +4,7 @@
 mod bitmaps;
 mod clocks;
 mod cluster;
+mod cluster_acks;
 mod cluster_bus;
 mod cluster_commands;
 mod cluster_directives;

@@ -19,14 +19,17 @@ pub fn sample_slots() -> impl Iterator<Item = SlotId> {
 impl World {
     /// Returns true if a client could write to a slot of this node now.
     pub fn accepts_writes(&self, id: MachineId) -> bool {
-        let (machine, now_ms) = (&self.machines[id], self.clock_ms(id));
+        let machine = &self.machines[id];
+        machine.stop.is_none() && self.clock_ms(id) >= machine.writes_paused_until_ms && self.accepts_reads(id)
+    }
+
+    pub fn accepts_reads(&self, id: MachineId) -> bool {
+        let machine = &self.machines[id];
         machine.state.as_ref().is_some_and(|state| {
             !machine.is_paused
-                && machine.stop.is_none()
                 && state.is_ok()
                 && state.has_slots_or_imports()
-                && now_ms >= machine.writes_paused_until_ms
-                && now_ms < state.write_permission_until_ms()
+                && self.clock_ms(id) < state.serving_until_ms()
         })
     }
 
@@ -64,8 +67,8 @@ impl World {
                 continue;
             }
             let may_overlap = self.has_forced_failover
-                || self.counts_replaced_voter(one, other)
-                || self.counts_replaced_voter(other, one);
+                || self.machines[one].settings.replica_acks == 0
+                    && (self.counts_replaced_voter(one, other) || self.counts_replaced_voter(other, one));
             if may_overlap && self.with_older_epoch(one, other).is_some() {
                 continue;
             }
@@ -146,6 +149,10 @@ impl World {
         assert!(machine.data.shard_data != ShardData::Missing, "{id} becomes a primary without data at {now_ms}");
         if old.lost_disk_ms.is_some() && old.lost_disk_ms >= machine.data.received_ms {
             // The machine has the data of a new node. The writes of the old primary are gone with its disk.
+            return;
+        }
+        if old.settings.replica_acks > 0 {
+            // The old primary can have many writes without a reply. The module `clients` checks the others.
             return;
         }
         let lost_ms = self.writes.missing(old.data.content, machine.data.content);

@@ -1,5 +1,6 @@
 //! The data sets of the simulated machines, and replication between them. It follows the server:
-//! - A start keeps the writes if the machine has a log. It always loses the replication id and the offset.
+//! - A start keeps the writes if the machine has a log. It loses the replication id and the offset, except in the runs
+//!   with `replica-acks`. These runs also model a power failure, which loses the position and the last writes.
 //! - The stream of a new process is off until its first full sync begins. Writes then do not change the offset.
 //! - A full sync begins after a delay, and takes some time. A partial sync is immediate.
 //! - A replica acknowledges its offset once a second, and if the stream asks for it.
@@ -56,8 +57,14 @@ pub struct Data {
     pub content: Content,
     /// `None` before the first start.
     pub id: Option<ReplicationId>,
-    /// The replication id before the promotion of this machine, and the offset at the promotion.
-    previous: Option<(ReplicationId, u64)>,
+    /// The replication ids before the promotions and starts of this machine, each with its last offset.
+    previous: Vec<(ReplicationId, u64)>,
+    /// True from a loss of writes until the next sync.
+    pub has_lost_writes: bool,
+    /// True if a power failure has made the stored position invalid.
+    has_lost_position: bool,
+    /// The offset after the last write to each key, since the start or the promotion.
+    pub key_offsets: BTreeMap<usize, u64>,
     pub offset: u64,
     /// The offset after the last write.
     pub written_offset: u64,
@@ -76,7 +83,10 @@ impl Default for Data {
         Data {
             content: None,
             id: None,
-            previous: None,
+            previous: Vec::new(),
+            has_lost_writes: false,
+            has_lost_position: false,
+            key_offsets: BTreeMap::new(),
             offset: 0,
             written_offset: 0,
             is_stream_on: false,
@@ -96,9 +106,10 @@ impl Data {
 
     /// Returns true if a partial sync with `primary` is possible.
     fn can_continue(&self, primary: &Data) -> bool {
-        let has_history = |(id, end): (ReplicationId, u64)| self.id == Some(id) && self.offset <= end;
+        let is_at = |id| self.id == Some(id) || self.previous.contains(&(id, self.offset));
+        let has_history = |(id, end): (ReplicationId, u64)| is_at(id) && self.offset <= end;
         primary.is_stream_on
-            && primary.id.map(|id| (id, primary.offset)).into_iter().chain(primary.previous).any(has_history)
+            && primary.id.map(|id| (id, primary.offset)).into_iter().chain(primary.previous.clone()).any(has_history)
     }
 }
 
@@ -117,7 +128,29 @@ impl World {
             Some(_) if content.is_some() && machine.data.shard_data != ShardData::Missing => ShardData::Earlier,
             Some(_) => ShardData::Missing,
         };
-        machine.data = Data { content, id: replication_id, primary, shard_data, ..Data::default() };
+        let fresh = Data { content, id: replication_id, primary, shard_data, ..Data::default() };
+        let (old, data) = (std::mem::replace(&mut machine.data, fresh), &mut machine.data);
+        let Some(state) = machine.state.as_mut().filter(|_| machine.settings.replica_acks > 0) else { return };
+        data.has_lost_writes = old.has_lost_writes || old.content != content;
+        if machine.settings.has_log && old.is_stream_on && !old.has_lost_position {
+            state.on_position_found();
+            (data.offset, data.written_offset, data.is_stream_on) = (old.offset, old.offset, true);
+            data.previous = old.previous;
+            if primary.is_none() {
+                data.previous.extend(old.id.map(|id| (id, old.offset)));
+            } else {
+                data.id = old.id;
+                data.shard_data = if state.keeps_acknowledged_writes() { ShardData::Earlier } else { shard_data };
+            }
+        }
+    }
+
+    /// Cuts the power of a machine. It loses its position and some of its last writes.
+    pub fn lose_cache(&mut self, id: MachineId) {
+        self.cut_power(id);
+        let (count, data) = (self.rng.below(60) as usize, &mut self.machines[id].data);
+        data.content = self.writes.all_of(data.content).nth(count);
+        (data.has_lost_writes, data.has_lost_position) = (true, true);
     }
 
     /// Closes the links of a machine to its primary and to its replicas.
@@ -131,15 +164,17 @@ impl World {
                 self.receive(replica, id);
             }
         }
+        self.drop_held_replies(id);
         let data = &mut self.machines[id].data;
         data.feeds.clear();
+        data.key_offsets.clear();
         data.link = Link::Down { retry_ms: 0 };
     }
 
     pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>, is_same_shard: bool) {
         let data = &self.machines[id].data;
         if data.primary != primary {
-            let has_data = is_same_shard && data.primary.is_some() && data.shard_data != ShardData::Missing;
+            let has_data = is_same_shard && data.shard_data != ShardData::Missing;
             self.close_replication_links(id);
             let data = &mut self.machines[id].data;
             data.primary = primary;
@@ -151,7 +186,7 @@ impl World {
         self.close_replication_links(id);
         let next_id = self.new_replication_id();
         let data = &mut self.machines[id].data;
-        data.previous = std::mem::replace(&mut data.id, next_id).map(|id| (id, data.offset));
+        data.previous.extend(std::mem::replace(&mut data.id, next_id).map(|id| (id, data.offset)));
         (data.primary, data.shard_data) = (None, ShardData::Synced);
         (data.is_stream_on, data.written_offset) = (true, data.offset);
     }
@@ -165,7 +200,7 @@ impl World {
             None => {
                 self.begin_due_full_syncs(id);
                 if self.accepts_writes(id) {
-                    self.write(id);
+                    self.write(id, None);
                 }
             }
         }
@@ -177,10 +212,10 @@ impl World {
 
     // ---- the primary --------------------------------------------------------------------------------------------
 
-    fn write(&mut self, id: MachineId) {
+    pub fn write(&mut self, id: MachineId, key: Option<usize>) {
         let bytes = 1 + self.rng.below(100);
         let data = &mut self.machines[id].data;
-        data.content = self.writes.add(data.content, self.now_ms);
+        data.content = self.writes.add(data.content, self.now_ms, key);
         if data.is_stream_on {
             data.written_offset = data.offset + bytes;
             self.append(id, bytes, false);
@@ -257,7 +292,8 @@ impl World {
         // A replica refuses a new node at the address of its primary.
         let primary_id = self.machines[id].state.as_ref().and_then(|state| Some(state.node(state.my_primary()?).id));
         let is_expected = source.state.as_ref().is_some_and(|state| Some(state.myself().id) == primary_id);
-        if !is_expected || source.is_paused || source.data.primary.is_some() {
+        let refuses = source.state.as_ref().is_some_and(|state| state.must_refuse_replicas());
+        if !is_expected || refuses || source.is_paused || source.data.primary.is_some() {
             self.machines[id].data.link = Link::Down { retry_ms: self.now_ms + PERIOD_MS };
             return;
         }
@@ -290,8 +326,11 @@ impl World {
             data.link = Link::ReceivingFullSync;
         }
         while let Some(chunk) = feed.chunks.pop_front_if(|chunk| chunk.arrival_ms <= now_ms) {
+            if data.link == Link::ReceivingFullSync {
+                data.previous.clear();
+            }
             (data.content, data.id, data.offset) = (chunk.content, source.data.id, chunk.offset);
-            (data.shard_data, data.is_stream_on) = (ShardData::Synced, true);
+            (data.shard_data, data.is_stream_on, data.has_lost_writes) = (ShardData::Synced, true, false);
             if chunk.wants_ack {
                 data.link = Link::Up { ack_ms: now_ms };
             }

@@ -7,6 +7,8 @@
 //! - A handover loses no write. A failover before the node timeout loses only the last writes, if the primary has a log.
 //! - A node votes at most once in an epoch, also after a restart.
 //!
+//! With `replica-acks`, a replaced primary is no exception, and the history of each key must be linearizable.
+//!
 //! Soon after the last failure, all nodes must agree on the owners of all slots, and the cluster must serve clients.
 //!
 //! | file | content |
@@ -15,18 +17,21 @@
 //! | `network` | connections, delays and interruptions |
 //! | `writes` | the acknowledged writes, each with an id |
 //! | `data` | restarts and replication, with lag, full syncs and partial syncs |
+//! | `clients` | reads and writes with `replica-acks`, and the check that they are linearizable |
 //! | `stop` | SIGTERM |
 //! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `slot_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `slot_moves`, `single_node`, `large_clusters` | the tests |
 
 mod checks;
+mod clients;
 mod data;
 mod joining;
 mod large_clusters;
 mod network;
 mod operator;
 mod random_failures;
+mod replica_acks;
 mod scenarios;
 mod single_node;
 mod slot_moves;

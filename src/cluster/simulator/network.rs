@@ -44,12 +44,14 @@ pub struct Network {
     pub duplicates: bool,
     /// If true, no machine says that it is Cairn. So the others treat it like a node of Redis.
     pub looks_like_redis: bool,
+    /// If true, all messages are only cloned. The run is then several times faster.
+    pub skips_encoding: bool,
 }
 
 impl Network {
     /// Returns the message as the receiver decodes it.
     fn transfer(&mut self, from: End, to: End, message: &Message) -> Message {
-        if from.0.min(to.0) >= ENCODING_MACHINES {
+        if self.skips_encoding || from.0.min(to.0) >= ENCODING_MACHINES {
             return message.clone();
         }
         let mut bytes = self.heartbeats.entry(from).or_default().shorten(&Arc::new(wire::encode(message))).to_vec();
@@ -149,6 +151,9 @@ impl World {
         message.header.is_cairn = !self.network.looks_like_redis;
         if let Some(valkey) = &self.machines[from].valkey {
             valkey.rewrite(&mut message);
+        }
+        if !message.header.is_cairn {
+            message.header.cairn_flags = 0;
         }
         let is_repeated = self.network.duplicates && !matches!(message.body, Body::Heartbeat { .. });
         for link in links.iter().chain(if is_repeated { links } else { &[] }) {

@@ -116,7 +116,7 @@ fn replace_soon(world: &mut World, id: MachineId) -> String {
 }
 
 /// Cuts off some machines, in one direction or in both.
-fn cut_network(world: &mut World, first: MachineId) {
+pub fn cut_network(world: &mut World, first: MachineId) {
     let count = world.machines.len();
     let both = world.rng.below(2) == 0;
     let size = 1 + world.rng.below(count as u64 - 1) as usize;
@@ -131,7 +131,7 @@ fn cut_network(world: &mut World, first: MachineId) {
     }
 }
 
-fn log_fault(world: &World, fault: &str) {
+pub fn log_fault(world: &World, fault: &str) {
     let state = |(id, machine): (MachineId, &super::world::Machine)| match machine.state {
         None => '-',
         _ if machine.is_paused => 'p',
@@ -183,16 +183,20 @@ pub fn break_and_heal(world: &mut World) {
     }
 }
 
-/// CAIRN_CLUSTER_SEEDS sets the number of runs, and CAIRN_CLUSTER_SEED the first seed. For a single run, the test
-/// prints what the nodes log.
 #[test]
 fn random_failures() {
+    for_each_seed(SEEDS, run_seed);
+}
+
+/// CAIRN_CLUSTER_SEEDS sets the number of runs, and CAIRN_CLUSTER_SEED the first seed. For a single run, the test
+/// prints what the nodes log.
+pub fn for_each_seed(default_count: u64, run_seed: fn(u64)) {
     let number = |name: &str, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
     let first = number("CAIRN_CLUSTER_SEED", 0);
-    if number("CAIRN_CLUSTER_SEEDS", SEEDS) == 1 {
+    if number("CAIRN_CLUSTER_SEEDS", default_count) == 1 {
         let _ = tracing_subscriber::fmt().without_time().with_target(false).with_test_writer().try_init();
     }
-    for seed in first..first + number("CAIRN_CLUSTER_SEEDS", SEEDS) {
+    for seed in first..first + number("CAIRN_CLUSTER_SEEDS", default_count) {
         let result = std::panic::catch_unwind(|| run_seed(seed));
         assert!(result.is_ok(), "repeat this run with CAIRN_CLUSTER_SEED={seed} CAIRN_CLUSTER_SEEDS=1");
     }

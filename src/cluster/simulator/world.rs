@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::Range;
 
+use super::clients::Clients;
 use super::data::{Data, FULL_SYNC_MS, Link};
 use super::network::{End, Network};
 use super::operator::SlotMove;
@@ -13,6 +14,7 @@ use super::writes::Writes;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::cluster::node::NodeAddress;
+use crate::cluster::position::ShardData;
 use crate::cluster::step::{Action, Environment, Input, PrimaryLink};
 use crate::cluster::{ClusterState, NodeId, Settings, SlotSet};
 
@@ -35,6 +37,8 @@ pub enum Event {
     },
     /// The operator continues to move a slot.
     MoveSlot(SlotMove),
+    /// A client sends a request.
+    Request,
 }
 
 pub struct Machine {
@@ -84,6 +88,7 @@ pub struct World {
     pub machines: Vec<Machine>,
     pub network: Network,
     pub writes: Writes,
+    pub clients: Clients,
     /// Limits for the duration of a full sync.
     pub full_sync_ms: Range<u64>,
     events: BinaryHeap<Reverse<(u64, u64, usize)>>,
@@ -109,6 +114,7 @@ impl World {
             machines: Vec::new(),
             network: Network::default(),
             writes: Writes::default(),
+            clients: Clients::default(),
             full_sync_ms: FULL_SYNC_MS,
             events: BinaryHeap::new(),
             pending: BTreeMap::new(),
@@ -231,6 +237,7 @@ impl World {
             offset: data.offset,
             replication_age_ms: data.received_ms.map_or(u64::MAX, |received_ms| self.now_ms - received_ms),
             data: data.shard_data,
+            has_lost_data: data.shard_data == ShardData::Missing,
             primary_link: match data.link {
                 Link::Down { .. } | Link::WaitingForFullSync => PrimaryLink::Down,
                 Link::ReceivingFullSync => PrimaryLink::ReceivingFullSync,
@@ -259,6 +266,7 @@ impl World {
         if let Some(state) = &mut self.machines[id].state {
             let actions = state.step(environment, input);
             self.run_actions(id, actions);
+            self.release_replies(id);
         }
     }
 
@@ -323,7 +331,7 @@ impl World {
             let event = self.pending.remove(&number).expect("each event runs once");
             let changed = match event {
                 Event::Tick(id) | Event::Input(id, _) => Some(id),
-                Event::Arrive { .. } | Event::MoveSlot(_) => None,
+                Event::Arrive { .. } | Event::MoveSlot(_) | Event::Request => None,
             };
             match event {
                 Event::Tick(id) => {
@@ -343,6 +351,7 @@ impl World {
                 Event::Input(..) => {}
                 Event::Arrive { from, to } => self.arrive(from, to),
                 Event::MoveSlot(step) => self.continue_move(step),
+                Event::Request => self.send_request(),
             }
             self.check_owners(changed);
         }

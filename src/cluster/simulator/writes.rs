@@ -1,8 +1,8 @@
-//! The writes that the simulated primaries have acknowledged. Each write has an id and refers to the previous write in
+//! The writes that the simulated primaries have made. Each write has an id and refers to the previous write in
 //! the same data set. So the id of its last write describes a whole data set.
 
 /// Later writes have higher ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(usize);
 
 /// The last write of a data set. `None` if the data set is empty.
@@ -11,6 +11,8 @@ pub type Content = Option<WriteId>;
 struct Write {
     previous: Content,
     time_ms: u64,
+    /// `None` unless a client of the module `clients` has written.
+    key: Option<usize>,
 }
 
 #[derive(Default)]
@@ -18,9 +20,19 @@ pub struct Writes(Vec<Write>);
 
 impl Writes {
     /// Returns `content` with one more write.
-    pub fn add(&mut self, content: Content, time_ms: u64) -> Content {
-        self.0.push(Write { previous: content, time_ms });
+    pub fn add(&mut self, content: Content, time_ms: u64, key: Option<usize>) -> Content {
+        self.0.push(Write { previous: content, time_ms, key });
         Some(WriteId(self.0.len() - 1))
+    }
+
+    /// Returns the writes of `content`, the newest first.
+    pub fn all_of(&self, content: Content) -> impl Iterator<Item = WriteId> {
+        std::iter::successors(content, |WriteId(at)| self.0[*at].previous)
+    }
+
+    /// Returns the last write to `key`. Its id is the value of the key.
+    pub fn value_of(&self, content: Content, key: usize) -> Option<WriteId> {
+        self.all_of(content).find(|WriteId(at)| self.0[*at].key == Some(key))
     }
 
     /// Returns the times of the writes that `source` has and `copy` lacks, the newest first.

@@ -119,6 +119,9 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         field("cluster_current_epoch", &state.current_epoch());
         field("cluster_my_epoch", &state.my_epoch());
         field("cluster_my_current_replicas", &state.myself().announcement.current_replicas.len());
+        if let Some(count) = state.in_sync_replica_count() {
+            field("cluster_my_in_sync_replicas", &count);
+        }
         let counts = state.message_counts();
         for (direction, counts) in [("sent", &counts.sent), ("received", &counts.received)] {
             for (name, count) in TYPE_NAMES.iter().zip(counts).filter(|(_, count)| **count > 0) {

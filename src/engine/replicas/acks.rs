@@ -155,7 +155,9 @@ impl Engine {
 
     /// Advances the watermark after an acknowledgement. `required_count` is the value of `replica-acks`.
     pub fn count_acknowledgements(&self, required_count: usize) {
-        self.report_acknowledgements();
+        if self.cluster.is_enabled() {
+            return self.count_cluster_acknowledgements();
+        }
         let replicas = self.replication.replicas.connected();
         let online = replicas.iter().filter(|replica| replica.state() == ReplicaState::Online && replica.has_acked());
         let mut offsets: SmallVec<[u64; 4]> = online.map(|replica| replica.acked_offset()).collect();

@@ -13,6 +13,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use crate::base::{clock, process, random};
+use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
@@ -99,7 +100,10 @@ impl Engine {
     pub fn resume_replication(&self, storage: &dyn Storage) {
         let _exclusive_guard = self.global_lock.lock_exclusive();
         match self.find_position(storage) {
-            Ok(Some((stream, header))) => return self.resume_stream(stream, &header),
+            Ok(Some((stream, header))) => {
+                self.cluster.read(ClusterState::on_position_found);
+                return self.resume_stream(stream, &header);
+            }
             Ok(None) => {}
             Err(doubt) => tracing::warn!("Replication needs a full sync, because {doubt}."),
         }

@@ -1,6 +1,7 @@
 //! Carries out the actions of the cluster state, on the thread that changed the state.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc as blocking};
 
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ use crate::persistence::cluster_config::ClusterConfigFile;
 pub struct BusDriver {
     engine: Arc<Engine>,
     file: Mutex<ClusterConfigFile>,
+    /// True from a failed write of nodes.conf until the next write that reaches the disk.
+    is_file_outdated: AtomicBool,
     links: mpsc::UnboundedSender<LinkTask>,
     role: blocking::Sender<RoleTask>,
 }
@@ -33,17 +36,26 @@ impl BusDriver {
         links: mpsc::UnboundedSender<LinkTask>,
     ) -> Result<BusDriver, String> {
         let role = role::start(engine).map_err(|error| format!("Can't start a thread for the cluster: {error}"))?;
-        Ok(BusDriver { engine: engine.clone(), file: Mutex::new(file), links, role })
+        Ok(BusDriver {
+            engine: engine.clone(),
+            file: Mutex::new(file),
+            is_file_outdated: AtomicBool::new(false),
+            links,
+            role,
+        })
     }
 
     /// Calls `write` with the text of nodes.conf. Returns false if that fails.
-    fn save(&self, write: impl FnOnce(&mut ClusterConfigFile, String) -> io::Result<()>) -> bool {
+    fn save(&self, is_synced: bool, write: impl FnOnce(&mut ClusterConfigFile, String) -> io::Result<()>) -> bool {
         // The text is read under the lock, so an older text never replaces a newer one.
         let mut file = self.file.lock();
         let saved = write(&mut file, self.engine.cluster.read(|state| state.config_text()).unwrap_or_default());
         if let Err(error) = &saved {
             tracing::error!("Can't write the cluster configuration: {error}. This node may be unable to vote.");
             self.engine.cluster.read(ClusterState::on_save_failed);
+        }
+        if is_synced || saved.is_err() {
+            self.is_file_outdated.store(saved.is_err(), Ordering::Relaxed);
         }
         saved.is_ok()
     }
@@ -66,11 +78,11 @@ impl ClusterDriver for BusDriver {
             // The threads run until the process ends, so these channels are never closed.
             let _ = match action {
                 Action::SaveConfig { sync } => {
-                    is_saved &= self.save(|file, text| file.append(&text, sync));
+                    is_saved &= self.save(sync, |file, text| file.append(&text, sync));
                     continue;
                 }
                 Action::ReplaceConfigFile => {
-                    self.save(ClusterConfigFile::replace);
+                    self.save(true, ClusterConfigFile::replace);
                     continue;
                 }
                 // Do not send a vote that is not on the disk. After a crash, this node could vote again in the same
@@ -99,7 +111,15 @@ impl ClusterDriver for BusDriver {
                     self.links.send(LinkTask::Connect { link, address, hostname }).map_err(drop)
                 }
                 Action::Disconnect(link) => self.links.send(LinkTask::Disconnect(link)).map_err(drop),
-                Action::Send { links, message } => self.links.send(LinkTask::Send { links, message }).map_err(drop),
+                Action::Send { links, mut message } => {
+                    // Like a vote, a confirmation must survive a crash.
+                    if self.is_file_outdated.load(Ordering::Relaxed)
+                        && let Body::Heartbeat { extensions, .. } = &mut Arc::make_mut(&mut message).body
+                    {
+                        extensions.confirmation = None;
+                    }
+                    self.links.send(LinkTask::Send { links, message }).map_err(drop)
+                }
                 Action::UpdateTopology => self.role.send(RoleTask::ApplyTopology).map_err(drop),
                 Action::DropKeys(slots) => self.role.send(RoleTask::DropKeys(slots)).map_err(drop),
                 Action::CheckExports(slots) => self.role.send(RoleTask::CheckExports(slots)).map_err(drop),

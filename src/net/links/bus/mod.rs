@@ -100,7 +100,8 @@ fn wait_for_takeover(state: &ClusterState, config: &Config) {
 /// stopped before its first sync.
 fn recognize_loaded_data(engine: &Engine) {
     let slots = engine.cluster.read(|state| Some(state.node(state.my_primary()?).slots.clone())).flatten();
-    if slots.is_some_and(|slots| !engine.slots_with_keys(&slots).is_empty()) {
+    let is_complete = engine.cluster.read(|state| state.keeps_acknowledged_writes()) == Some(true);
+    if slots.is_some_and(|slots| is_complete || !engine.slots_with_keys(&slots).is_empty()) {
         engine.replication.role.keep_loaded_data();
     }
 }

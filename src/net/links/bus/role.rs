@@ -7,9 +7,10 @@ use std::sync::mpsc::{self, Receiver, Sender};
 
 use crate::base::supervisor;
 use crate::cluster::node::NodeAddress;
+use crate::cluster::position::ShardData;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
-use crate::engine::replica_role::PrimaryAddress;
+use crate::engine::replica_role::{PrimaryAddress, ReplicaStatus};
 
 #[derive(Debug)]
 pub enum RoleTask {
@@ -60,8 +61,9 @@ pub(super) fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool)
     if before.as_ref().is_none_or(|status| status.primary != primary) {
         tracing::warn!("This node is a replica of {}:{} from now on.", primary.host, primary.port);
         engine.become_replica_of(primary);
-        if let Some(before) = before.filter(|_| is_same_shard) {
-            engine.replication.role.keep_earlier_data(&before);
+        if is_same_shard {
+            let as_primary = ReplicaStatus { data: ShardData::Earlier, ..ReplicaStatus::default() };
+            engine.replication.role.keep_earlier_data(&before.unwrap_or(as_primary));
         }
     }
 }

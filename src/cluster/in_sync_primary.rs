@@ -1,0 +1,268 @@
+//! A primary with `replica-acks N` keeps its in-sync set, and decides which replies it may send. See `in_sync_set`.
+//!
+//! ```text
+//!          it keeps up             it has all acknowledged writes      it lags, and N      a majority
+//!                                                                      others keep up      confirms this
+//! OUTSIDE ------------> JOINING ------------------------------> MEMBER -------------> LEAVING ---------> OUTSIDE
+//! ```
+//! A reply waits for all replicas that are not outside. So each replica that a majority may elect has the write.
+//! The last N replicas never leave. Without them no reply is possible anyway, and they can still be elected.
+//!
+//! A new primary takes over the set of its predecessor, which stays a member. So if the new primary fails at once,
+//! another member can replace it. A primary can begin with writes that were never acknowledged. Therefore it serves no
+//! reads before the members have all of its data.
+
+use std::collections::VecDeque;
+
+use super::current_replicas::{AckedLink, LAG_MS_MAX, RETURN_LAG_MS_MAX};
+use super::heartbeat::TICK_MS;
+use super::in_sync_set::{InSyncSet, SetVersion};
+use super::message::HeartbeatKind;
+use super::node::Node;
+use super::node_id::NodeId;
+use super::state::ClusterState;
+
+/// Requests wait for this time after the start of a term, and after the vote for a successor. Later they get an error.
+const WAIT_MS: u64 = 2000;
+
+/// The time in which this process is a primary with `replica-acks`, without an interruption.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Term {
+    started_ms: u64,
+    /// Offset after the data with which the term began. `None` until the server reports it.
+    first_offset: Option<u64>,
+    /// Offset up to which replies may be sent. It is at least `first_offset`, and `None` while a link is missing.
+    acknowledged_offset: Option<u64>,
+    /// The highest value of `acknowledged_offset`.
+    promised_offset: Option<u64>,
+    /// The last set of this term that a majority has confirmed, with the number of its replicas.
+    confirmed: Option<(SetVersion, usize)>,
+    /// The replicas of the confirmed set and of all later sets.
+    electable: Vec<NodeId>,
+    joining: Vec<NodeId>,
+    /// The offset that N replicas had at each of the last ticks. The newest is first.
+    recent_offsets: VecDeque<u64>,
+}
+
+impl Term {
+    pub fn confirmed_count(&self) -> usize {
+        self.confirmed.map_or(0, |(_, count)| count)
+    }
+
+    /// Returns the offset that N replicas had `age_ms` ago.
+    fn offset_before(&self, age_ms: u64) -> u64 {
+        self.recent_offsets.get((age_ms / TICK_MS) as usize).copied().unwrap_or(0)
+    }
+}
+
+impl ClusterState {
+    /// Returns true if this node is a primary that serves keys with `replica-acks`.
+    pub(super) fn needs_acks(&self) -> bool {
+        self.settings.replica_acks > 0 && self.has_slots_or_imports()
+    }
+
+    /// Returns the offset of the replication stream up to which this primary may send replies. Returns `None` on a
+    /// replica, without `replica-acks`, and while a needed replica has no link.
+    pub fn acknowledged_offset(&self) -> Option<u64> {
+        match &self.term {
+            Some(term) => term.acknowledged_offset,
+            None if self.settings.replica_acks == 0 || self.needs_acks() => None,
+            // No replica can replace a primary without slots.
+            None => self.offset_of_enough_replicas(),
+        }
+    }
+
+    /// Returns the time until which this node may serve reads and writes of its slots.
+    pub fn serving_until_ms(&self) -> u64 {
+        if self.is_withholding_slots() { 0 } else { self.write_permission_until_ms() }
+    }
+
+    /// Returns true if a successor may lack data that this primary would show, or may already serve the slots.
+    pub(super) fn is_withholding_slots(&self) -> bool {
+        self.needs_acks() && (!self.has_acknowledged() || self.has_open_vote(self.myself()))
+    }
+
+    /// Returns true if the in-sync replicas have got the data with which the term began.
+    pub fn has_acknowledged(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| term.promised_offset.is_some())
+    }
+
+    /// Returns true if [`ClusterState::is_withholding_slots`] will probably end soon.
+    pub(super) fn expects_slots(&self, now_ms: u64) -> bool {
+        self.term.as_ref().is_some_and(|term| now_ms < term.started_ms.max(self.myself().voted_ms) + WAIT_MS)
+    }
+
+    // ---- the term -----------------------------------------------------------------------------------------------
+
+    /// Begins or ends the term, if the role, the slots or the directive have changed.
+    pub(super) fn update_term(&mut self) {
+        if !self.needs_acks() {
+            self.term = None;
+        }
+        let is_turned_off =
+            self.settings.replica_acks == 0 && self.has_slots_or_imports() && self.in_sync_set(self.myself()).is_some();
+        if is_turned_off || self.term.is_none() && self.needs_acks() {
+            let (myself, newest) = (self.myself(), self.newest_set(self.myself()));
+            let epoch = match newest {
+                Some(set) if set.primary == myself.id => set.version.epoch,
+                // This node was replaced, and will learn it soon.
+                Some(set) if set.version.epoch >= myself.config_epoch => return,
+                _ => myself.config_epoch,
+            };
+            self.begin_term(epoch);
+            self.confirm_ownership();
+        }
+    }
+
+    /// Takes over the set of the shard after a failover. The caller tells the other nodes.
+    pub(super) fn inherit_in_sync_set(&mut self) {
+        self.complete_own_data();
+        let newest = self.newest_set(self.myself());
+        if self.needs_acks() || newest.is_some_and(|set| !set.members.is_empty()) {
+            self.begin_term(newest.map_or(0, |set| set.version.epoch).max(self.myself().config_epoch));
+        }
+    }
+
+    /// Announces the known set again, with this node as its primary. Without `replica-acks`, announces an empty set.
+    fn begin_term(&mut self, epoch: u64) {
+        let id = self.myself().id;
+        let known = self.newest_set(self.myself()).into_iter().flat_map(|set| &set.members);
+        let replicas: Vec<NodeId> = known.copied().filter(|member| *member != id).collect();
+        if self.needs_acks() {
+            self.term = Some(Term { started_ms: self.environment.now_ms, ..Term::default() });
+            self.announce_set(epoch, [vec![id], replicas].concat());
+        } else {
+            self.announce_set(epoch, Vec::new());
+        }
+    }
+
+    fn announce_set(&mut self, epoch: u64, members: Vec<NodeId>) {
+        let myself = self.myself();
+        let known = self.newest_set(myself).into_iter().chain(self.in_sync_sets.get(&myself.id));
+        let number = known.map(|set| set.version.number.saturating_add(1)).fold(self.environment.now_ms, u64::max);
+        let version = SetVersion { epoch, number };
+        let set = InSyncSet { primary: myself.id, shard_id: myself.shard_id, version, members };
+        tracing::info!("The in-sync replicas are now {:?}.", set.replicas().collect::<Vec<_>>());
+        if let Some(term) = &mut self.term {
+            term.electable.retain(|id| !set.members.contains(id));
+            term.electable.extend(set.replicas());
+        }
+        self.store_set(set);
+    }
+
+    /// Returns the set of the running term.
+    pub(super) fn own_set(&self) -> Option<&InSyncSet> {
+        self.in_sync_sets.get(&self.myself().id).filter(|_| self.term.is_some())
+    }
+
+    // ---- acknowledgements ---------------------------------------------------------------------------------------
+
+    /// Handles an acknowledgement between two ticks, without the cost of a step. Returns the new value of
+    /// [`ClusterState::acknowledged_offset`]. Needs [`ClusterState::has_acknowledged`].
+    pub fn on_frequent_acknowledgement(&mut self, links: impl Iterator<Item = AckedLink>) -> Option<u64> {
+        debug_assert!(self.has_acknowledged(), "the first acknowledgement of a term needs a step");
+        self.replica_progress.set_links(links);
+        self.advance_acknowledged_offset();
+        self.acknowledged_offset()
+    }
+
+    /// Handles a report of the server. Its first report comes after it has stopped following an earlier primary.
+    pub(super) fn read_written_offset(&mut self, written_offset: u64) {
+        if let Some(term) = &mut self.term {
+            term.first_offset.get_or_insert(written_offset);
+            self.advance_acknowledged_offset();
+        }
+    }
+
+    fn advance_acknowledged_offset(&mut self) {
+        let Some(term) = self.term.as_ref().filter(|_| self.own_data.is_complete()) else { return };
+        let lowest = term.electable.iter().chain(&term.joining).map(|id| self.offset_of(id)).min().flatten();
+        let is_enough = term.confirmed_count() >= self.settings.replica_acks;
+        let offset = lowest.filter(|lowest| is_enough && term.first_offset.is_some_and(|first| *lowest >= first));
+        if let Some(term) = &mut self.term {
+            (term.acknowledged_offset, term.promised_offset) = (offset, term.promised_offset.max(offset));
+        }
+    }
+
+    fn offset_of(&self, replica: &NodeId) -> Option<u64> {
+        self.acked_offset(self.node(self.find(replica)?))
+    }
+
+    /// Returns the highest offset that N replicas have acknowledged.
+    fn offset_of_enough_replicas(&self) -> Option<u64> {
+        let mut offsets: Vec<u64> = self.replicas_with_offsets().map(|(_, _, offset)| offset).collect();
+        offsets.sort_unstable();
+        offsets.len().checked_sub(self.settings.replica_acks).and_then(|at| offsets.get(at).copied())
+    }
+
+    // ---- changes of the set -------------------------------------------------------------------------------------
+
+    /// Changes the set if this is due, and asks the voters that have not confirmed it. Called at each tick.
+    pub(super) fn update_in_sync_set(&mut self) {
+        // The set of an earlier step is on the disk now. This matters if this node is the only voter.
+        self.count_confirmations();
+        if let (Some(members), Some(set)) = (self.next_members(), self.own_set()) {
+            self.announce_set(set.version.epoch, members);
+            self.connected_links(|_, _| true)
+                .into_iter()
+                .for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
+        } else if self.term.is_some() && !self.is_set_confirmed() {
+            let links = self.connected_links(|_, node| node.is_voter() && node.ping_sent_ms == 0);
+            links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
+        }
+    }
+
+    /// Updates the joining replicas. Returns the members of the next set, or `None` if they stay the same.
+    fn next_members(&mut self) -> Option<Vec<NodeId>> {
+        self.term.as_mut()?.joining.clear();
+        // A replica lags if it is behind N others. So slow links alone change nothing.
+        let offset = self.offset_of_enough_replicas()?.min(self.replica_progress.written_offset());
+        let term = self.term.as_mut().filter(|_| self.own_data.is_complete())?;
+        term.recent_offsets.truncate((LAG_MS_MAX / TICK_MS) as usize);
+        term.recent_offsets.push_front(offset);
+        let (term, set) = (self.term.as_ref()?, self.own_set()?);
+        let promised = Some(term.promised_offset.unwrap_or(term.first_offset?));
+        let keeps_up = |id: &NodeId, lag_ms| self.offset_of(id) >= Some(term.offset_before(lag_ms));
+        let outside = self.replicas_of(self.myself).map(|(_, node)| node.id).filter(|id| !set.members.contains(id));
+        let (entering, joining): (Vec<NodeId>, _) =
+            outside.filter(|id| keeps_up(id, RETURN_LAG_MS_MAX)).partition(|id| self.offset_of(id) >= promised);
+        let mut replicas: Vec<NodeId> = set.replicas().filter(|id| keeps_up(id, LAG_MS_MAX)).collect();
+        if replicas.len() + entering.len() < self.settings.replica_acks {
+            replicas = set.replicas().collect();
+        }
+        let members = [vec![set.primary], replicas, entering].concat();
+        let is_changed = members != set.members;
+        self.term.as_mut()?.joining = joining;
+        is_changed.then_some(members)
+    }
+
+    pub(super) fn is_set_confirmed(&self) -> bool {
+        let confirmed = self.term.as_ref().and_then(|term| term.confirmed);
+        confirmed.zip(self.own_set()).is_some_and(|((version, _), set)| version == set.version)
+    }
+
+    /// Lets the leaving replicas leave, if a majority has confirmed the set.
+    pub(super) fn count_confirmations(&mut self) {
+        let is_due = !self.is_set_confirmed() && !self.has_open_vote(self.myself());
+        let Some(set) = self.own_set().filter(|_| is_due) else { return };
+        let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.lacks_in_sync_sets();
+        let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();
+        let majority = self.majority() - usize::from(self.myself().is_voter());
+        // There must be one moment at which a majority had the set, and none of these voters was replaced yet. Then
+        // the successor of each voter gets the set in its election.
+        let spans: Vec<_> = voters.iter().filter_map(|node| node.confirmations.span_of(set.version)).collect();
+        let needed = majority.min(voters.len());
+        let is_majority_at = |time_ms: &u64| spans.iter().filter(|span| span.contains(time_ms)).count() >= needed;
+        if needed > 0 && (spans.len() < needed || !spans.iter().any(|span| is_majority_at(span.start()))) {
+            return;
+        }
+        if needed < majority && self.voter_count > 0 {
+            tracing::warn!("Most primaries do not know replica-acks. They may elect a replica that lacks writes.");
+        }
+        let (version, replicas) = (set.version, set.replicas().collect::<Vec<_>>());
+        if let Some(term) = &mut self.term {
+            (term.confirmed, term.electable) = (Some((version, replicas.len())), replicas);
+        }
+        self.advance_acknowledged_offset();
+    }
+}

@@ -1,0 +1,122 @@
+//! Decides if this node still has the writes that it has acknowledged. See `in_sync_set`.
+//!
+//! ```text
+//!                 it finds its stored position            it gets another shard, or its data set is removed
+//! start: UNCHECKED --------------------------> COMPLETE -------------------------------------------------> DOUBTFUL
+//!            |                                     ^       a sync, or a failover to this node                |  ^
+//!            |                                     +---------------------------------------------------------+  |
+//!            +------------ no log, a power failure, damage ------------------------------------------------------+
+//! ```
+//! A doubtful replica does not ask for votes. A doubtful primary with `replica-acks` serves neither clients nor
+//! replicas, and hands over to an in-sync replica. If all of these are doubtful too, the primary continues.
+
+use super::message::cairn_flag;
+use super::node::{Node, NodeKey};
+use super::position::ShardData;
+use super::state::ClusterState;
+use super::step::PrimaryLink;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum OwnData {
+    /// The server loads its data set.
+    Unchecked,
+    Complete,
+    /// The last tick found no data set. This also happens for a moment while a replica changes its primary.
+    Missing,
+    Doubtful,
+}
+
+impl OwnData {
+    pub fn is_complete(self) -> bool {
+        matches!(self, OwnData::Complete | OwnData::Missing)
+    }
+}
+
+impl ClusterState {
+    /// Records that the loaded data set has all changes of the earlier process. Call this before the first tick.
+    pub fn on_position_found(&mut self) {
+        if self.own_data == OwnData::Unchecked {
+            self.own_data = OwnData::Complete;
+        }
+    }
+
+    /// Returns true if this node is in a shard with `replica-acks`, and has the writes that it has acknowledged there.
+    pub fn keeps_acknowledged_writes(&self) -> bool {
+        self.own_data.is_complete() && self.in_sync_set(self.myself()).is_some()
+    }
+
+    /// Returns true if a sync with this primary could remove acknowledged writes from a replica.
+    pub fn must_refuse_replicas(&self) -> bool {
+        self.needs_acks() && !self.own_data.is_complete()
+    }
+
+    /// Returns true if the next process must not trust its stored position. An old log can still have a valid one.
+    pub(super) fn must_store_doubt(&self) -> bool {
+        (self.own_data == OwnData::Doubtful || !self.settings.has_log) && self.in_sync_set(self.myself()).is_some()
+    }
+
+    /// Returns true if the primary need not wait for this node. A running full sync may still bring the writes.
+    pub(super) fn announces_lack_of_writes(&self) -> bool {
+        !self.own_data.is_complete() && self.environment.primary_link != PrimaryLink::ReceivingFullSync
+    }
+
+    pub(super) fn complete_own_data(&mut self) {
+        self.set_own_data(OwnData::Complete);
+    }
+
+    pub(super) fn set_own_data(&mut self, own_data: OwnData) {
+        let is_changed = (self.own_data == OwnData::Doubtful) != (own_data == OwnData::Doubtful);
+        self.own_data = own_data;
+        self.changes.commitment |= is_changed && self.in_sync_set(self.myself()).is_some();
+    }
+
+    /// Called at each tick.
+    pub(super) fn check_own_data(&mut self) {
+        let is_replica = self.myself().is_replica();
+        let next = match self.own_data {
+            _ if self.my_primary().is_some() && self.environment.data == ShardData::Synced => OwnData::Complete,
+            OwnData::Complete | OwnData::Missing if !self.environment.has_lost_data => OwnData::Complete,
+            OwnData::Complete => OwnData::Missing,
+            OwnData::Doubtful if !is_replica && self.may_continue_as_primary() => {
+                if self.needs_acks() {
+                    tracing::warn!("No in-sync replica has kept its data. This primary continues with its own.");
+                }
+                OwnData::Complete
+            }
+            OwnData::Unchecked | OwnData::Missing | OwnData::Doubtful => OwnData::Doubtful,
+        };
+        self.set_own_data(next);
+        if self.must_refuse_replicas() && !self.manual_failover.is_running() {
+            self.offer_slots();
+        }
+    }
+
+    fn may_continue_as_primary(&self) -> bool {
+        let is_needed = self.settings.replica_acks == 0 || self.term.is_some() && self.data_holders().next().is_none();
+        // Without the permission, this node may have been replaced. Then it needs the data of its successor.
+        is_needed && self.environment.now_ms < self.write_permission_until_ms()
+    }
+
+    /// Returns the in-sync replicas that may have writes which this primary has lost.
+    fn data_holders(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
+        let members = self.own_set().into_iter().flat_map(|set| set.replicas()).filter_map(|id| self.find(&id));
+        members.map(|key| (key, self.node(key))).filter(|(_, node)| {
+            let has_left = node.shard_id != self.myself().shard_id;
+            !has_left && !node.lacks_in_sync_sets() && !node.has_announced(cairn_flag::LACKS_WRITES)
+        })
+    }
+
+    /// Asks an in-sync replica to take over. The choice is random, because a replica may be unable to win.
+    fn offer_slots(&mut self) {
+        let is_ready = |node: &Node| {
+            let is_known = node.has_announced(cairn_flag::IN_SYNC_SETS) && node.primary == Some(self.myself);
+            is_known && node.is_connected && node.is_candidate()
+        };
+        let ready: Vec<NodeKey> = self.data_holders().filter(|(_, node)| is_ready(node)).map(|(key, _)| key).collect();
+        if !ready.is_empty() && self.environment.now_ms < self.write_permission_until_ms() {
+            let replica = ready[self.rng.below(ready.len() as u64) as usize];
+            tracing::warn!("This primary may have lost writes. It hands over to {}.", self.node(replica).id);
+            self.offer_handover(replica);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Clients that read and write one key in each shard, and the check that the history of each key is linearizable.
+//!
+//! A request goes to any machine that would serve it, also to a replaced primary. As in the server, a write waits for
+//! [`ClusterState::acknowledged_offset`](crate::cluster::ClusterState::acknowledged_offset). A read waits only for the
+//! writes that this primary has made since its start or promotion. A request without a reply has an unknown result.
+
+use std::collections::BTreeMap;
+
+use todc_utils::specifications::register::{RegisterOperation, RegisterSpecification};
+use todc_utils::{Action, History, WGLChecker};
+
+use super::world::{Event, MachineId, World};
+use super::writes::WriteId;
+use crate::base::key_slot::SlotId;
+
+/// `replica-acks-timeout`
+const TIMEOUT_MS: u64 = 1000;
+/// Maximum time between two requests.
+const PAUSE_MS_MAX: u64 = 120;
+
+type Value = Option<WriteId>;
+
+#[derive(Clone, Copy, Debug)]
+struct Request {
+    key: usize,
+    is_write: bool,
+    value: Value,
+    /// The numbers order all calls and replies of a run.
+    call: u64,
+    reply: Option<u64>,
+    time_ms: u64,
+}
+
+/// A reply that waits for the replicas.
+struct HeldReply {
+    request: usize,
+    machine: MachineId,
+    offset: u64,
+}
+
+#[derive(Default)]
+pub struct Clients {
+    /// The slot of each key.
+    slots: Vec<SlotId>,
+    requests: Vec<Request>,
+    held: Vec<HeldReply>,
+    last_number: u64,
+}
+
+impl Clients {
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Returns true if a write and a read of `key` that were sent after `time_ms` have got their replies.
+    pub fn is_served_since(&self, key: usize, time_ms: u64) -> bool {
+        let recent = || self.requests.iter().rev().take_while(|request| request.time_ms > time_ms);
+        let is_served = |is_write| recent().any(|it| it.key == key && it.is_write == is_write && it.reply.is_some());
+        is_served(true) && is_served(false)
+    }
+
+    pub fn are_all_served_since(&self, time_ms: u64) -> bool {
+        (0..self.slots.len()).all(|key| self.is_served_since(key, time_ms))
+    }
+
+    /// Returns the requests of a key that the checker needs, each with a reply. All values differ. So a write without a
+    /// reply has happened before the first read of its value has ended. If nobody has read it, it does not matter.
+    fn complete_requests(&self, key: usize) -> Vec<Request> {
+        let requests = || self.requests.iter().filter(|request| request.key == key);
+        let mut first_reads = BTreeMap::new();
+        for (value, reply) in requests().filter(|it| !it.is_write).filter_map(|it| Some((it.value, it.reply?))) {
+            first_reads.entry(value).and_modify(|first| *first = reply.min(*first)).or_insert(reply);
+        }
+        let complete = |request: &Request| {
+            let reply = request.reply.or(first_reads.get(&request.value).copied().filter(|_| request.is_write))?;
+            Some(Request { reply: Some(reply), ..*request })
+        };
+        requests().filter_map(complete).collect()
+    }
+
+    pub fn assert_linearizable(&self) {
+        for key in 0..self.slots.len() {
+            let requests = self.complete_requests(key);
+            let mut actions = Vec::new();
+            // The checker allows one request at a time for each process. So each request is a process.
+            for (process, Request { is_write, value, call, reply, .. }) in requests.iter().copied().enumerate() {
+                let operation =
+                    if is_write { RegisterOperation::Write(value) } else { RegisterOperation::Read(Some(value)) };
+                actions.extend([
+                    (Some(call), process, Action::Call(operation)),
+                    (reply, process, Action::Response(operation)),
+                ]);
+            }
+            actions.sort_by_key(|(number, process, action)| (*number, matches!(action, Action::Response(_)), *process));
+            let history =
+                History::from_actions(actions.into_iter().map(|(_, process, action)| (process, action)).collect());
+            if !WGLChecker::<RegisterSpecification<Value>>::is_linearizable(history) {
+                requests.iter().for_each(|request| tracing::info!("{request:?}"));
+                panic!("the history of the key {key} is not linearizable");
+            }
+        }
+    }
+}
+
+impl World {
+    /// Starts the clients, with a key in the first slot of each primary.
+    pub fn start_clients(&mut self) {
+        self.clients.slots = self.running().filter_map(|(_, state)| state.myself().slots.iter().next()).collect();
+        self.schedule(0, Event::Request);
+    }
+
+    pub fn send_request(&mut self) {
+        let pause_ms = self.rng.below(PAUSE_MS_MAX);
+        self.schedule(pause_ms, Event::Request);
+        // Most faults hit the first shard.
+        let key = self.rng.below(2 * self.clients.slots.len() as u64).saturating_sub(self.clients.slots.len() as u64)
+            as usize;
+        let (slot, is_write) = (self.clients.slots[key], self.rng.below(3) == 0);
+        let serves = |id: &MachineId| if is_write { self.accepts_writes(*id) } else { self.accepts_reads(*id) };
+        let owners = self.running().filter(|(_, state)| state.is_mine(slot)).map(|(id, _)| id);
+        for machine in owners.filter(serves).collect::<Vec<_>>() {
+            self.run_request(machine, key, is_write);
+        }
+    }
+
+    fn run_request(&mut self, machine: MachineId, key: usize, is_write: bool) {
+        if is_write {
+            self.write(machine, Some(key));
+            let data = &mut self.machines[machine].data;
+            data.key_offsets.insert(key, data.written_offset);
+            self.request_acks(machine);
+        }
+        let data = &self.machines[machine].data;
+        let (value, call) = (self.writes.value_of(data.content, key), self.clients.next_number());
+        let mut request = Request { key, is_write, value, call, reply: None, time_ms: self.now_ms };
+        match data.key_offsets.get(&key).copied() {
+            Some(offset) => self.clients.held.push(HeldReply { request: self.clients.requests.len(), machine, offset }),
+            None => request.reply = Some(self.clients.next_number()),
+        }
+        self.clients.requests.push(request);
+        self.release_replies(machine);
+    }
+
+    pub fn release_replies(&mut self, id: MachineId) {
+        if self.clients.held.is_empty() {
+            return;
+        }
+        let acknowledged = self.machines[id].state.as_ref().and_then(|state| state.acknowledged_offset());
+        let (number, Clients { held, requests, .. }) = (self.clients.next_number(), &mut self.clients);
+        held.retain(|reply| self.now_ms < requests[reply.request].time_ms + TIMEOUT_MS);
+        for reply in held.extract_if(.., |reply| reply.machine == id && Some(reply.offset) <= acknowledged) {
+            requests[reply.request].reply = Some(number);
+        }
+    }
+
+    /// Gives up the replies of a machine whose process or role has ended.
+    pub fn drop_held_replies(&mut self, id: MachineId) {
+        self.clients.held.retain(|reply| reply.machine != id);
+    }
+}
