@@ -93,6 +93,7 @@ pub fn load(arguments: &CommandLine, stdin: &mut dyn Read) -> Result<LoadedConfi
     if let Some(file) = &file {
         loader.read_file(&file.path, 0)?;
     }
+    let mut users = std::mem::take(&mut loader.config.user);
     if arguments.from_stdin {
         let mut content = Vec::new();
         let reason = |error| format!("Can't read standard input: {}", text::os_error_text(&error));
@@ -100,6 +101,9 @@ pub fn load(arguments: &CommandLine, stdin: &mut dyn Read) -> Result<LoadedConfi
         loader.read_text(&ConfigSource::StandardInput, &content, 0)?;
     }
     loader.read_text(&ConfigSource::CommandLine, &arguments.directives, 0)?;
+    // CONFIG REWRITE copies the users of the later sources to the file. So these sources override a user of the file.
+    users.retain(|user| loader.config.user.iter().all(|later| later.first() != user.first()));
+    loader.config.user.splice(0..0, users);
     let (config, warnings) = loader.finish()?;
     Ok(LoadedConfig { config, file, warnings })
 }

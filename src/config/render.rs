@@ -180,7 +180,9 @@ pub fn render_directives_page() -> String {
          CONFIG REWRITE never changes included files. If they would change a value, it writes this value at the end \
          of the main file. Users of included files get no line. If such a user was changed or deleted, the command \
          fails until the included file has the same change. It also fails if the server could not start with the new \
-         file. After an error, the file is unchanged.\n",
+         file. After an error, the file is unchanged.\n\n\
+         CONFIG REWRITE also writes the values and users of the command line and of standard input to the main file. \
+         At a start, a user of these sources overrides the user with the same name in the file.\n",
     );
     out
 }

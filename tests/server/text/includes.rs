@@ -97,3 +97,18 @@ fn a_changed_user_of_an_included_file_stops_the_rewrite() {
     fs::write(&included, "").unwrap();
     assert_eq!(client.run("CONFIG REWRITE"), Reply::ok());
 }
+
+#[test]
+fn users_of_the_command_line_override_their_copies_in_the_file() {
+    let directory = DataDirectory::new();
+    let included = directory.path("included.conf");
+    let arguments = ["--include", included.to_str().unwrap(), "--user", "b", "on"];
+    fs::write(&included, "user a on ~old\n").unwrap();
+    let server = Server::start_with_file("user c on\n", &arguments);
+    check(&mut server.client(), "CONFIG REWRITE => +OK\nACL SETUSER a resetkeys ~new => +OK");
+    fs::write(&included, "user a on ~new\n").unwrap();
+    let text = fs::read_to_string(server.path("test.conf")).unwrap().replace("\ndir ", "\n#");
+    let restarted = Server::start_with_file(&text, &arguments);
+    assert_eq!(restarted.client().run("ACL LIST"), server.client().run("ACL LIST"));
+    assert_eq!(restarted.client().run("CONFIG REWRITE"), Reply::ok());
+}
