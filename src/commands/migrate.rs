@@ -158,7 +158,7 @@ fn transferred_keys<'a>(keys: &'a [MigratedKey], result: &'a MigrateResult) -> i
 pub fn finish_migration(executor: &mut Executor, mut job: MigrateJob, mut result: MigrateResult) -> MigrateProgress {
     let engine = executor.worker.engine.clone();
     let shared_guard = executor.lock_shared(&engine);
-    if shared_guard.is_none() || engine.pause.is_by_server() {
+    if shared_guard.is_none() || engine.pause.holds_migration() {
         return MigrateProgress::FinishLater(Box::new(job), result);
     }
     if engine.cluster.is_enabled() && engine.is_replica() && !job.is_copy {

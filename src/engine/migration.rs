@@ -22,6 +22,15 @@
 //! A script cannot wait after it has begun. So MIGRATE takes the serial lock for its first step: then no script that
 //! could reach a marked slot is running.
 //!
+//! A migration is a running write until it has deleted its keys. Otherwise the next primary, or the next start, would
+//! have a second copy of them.
+//!
+//! | step | how it waits for the migration |
+//! |---|---|
+//! | FAILOVER, REPLICAOF | as a command for all slots |
+//! | a manual failover in a cluster | the final offset follows [`Engine::have_writes_ended`] |
+//! | a shutdown | for at most `shutdown-timeout`. After that, the migration deletes nothing |
+//!
 //! The marks are described in `engine/slots.rs`.
 
 use std::sync::Arc;
@@ -29,6 +38,7 @@ use std::time::Duration;
 
 use super::clients::ClientHandle;
 use super::slots::MigratingSlots;
+use super::state::Engine;
 use crate::base::clock::Ticks;
 use crate::rdb::RdbDialect;
 use crate::resp::Protocol;
@@ -114,4 +124,17 @@ pub trait MigrateTransport: Send + Sync {
     fn idle_connections(&self) -> usize;
     /// Closes connections that have not been used for a long time. Called about once a second.
     fn close_idle(&self);
+}
+
+impl Engine {
+    /// Waits for the running batches, and returns true if no write runs any more. Returns false while a migration may
+    /// still delete its keys. Writes must be paused, and the caller must not hold the global lock.
+    pub fn have_writes_ended(&self) -> bool {
+        let may_delete = || self.slots.has_migration() && !self.pause.holds_migration();
+        // A running batch can begin a migration. So check again under the lock.
+        !may_delete() && {
+            let _exclusive_guard = self.global_lock.lock_exclusive();
+            !may_delete()
+        }
+    }
 }

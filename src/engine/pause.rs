@@ -34,9 +34,15 @@ struct PauseState {
     /// End of the failover pause, as a value of [`clock::steady_ms`]. Until then, writes are delayed, because they
     /// would be lost if a replica takes over.
     by_failover_until_ms: Option<u64>,
+    /// True if the shutdown no longer waits for the running migration. Valid until the server ends its pause.
+    holds_migration: bool,
 }
 
 impl PauseState {
+    fn is_by_server(&self) -> bool {
+        self.by_shutdown || self.by_failover_until_ms.is_some_and(|until_ms| clock::steady_ms() < until_ms)
+    }
+
     fn is_active(&self) -> bool {
         self.by_client.is_some() || self.by_shutdown || self.by_failover_until_ms.is_some()
     }
@@ -65,16 +71,26 @@ impl Pause {
 
     /// Returns true while a failover or a shutdown delays writes.
     pub fn is_by_server(&self) -> bool {
-        self.active.load(Ordering::SeqCst) && {
-            let state = self.state.lock();
-            state.by_shutdown || state.by_failover_until_ms.is_some_and(|until_ms| clock::steady_ms() < until_ms)
-        }
+        self.active.load(Ordering::SeqCst) && self.state.lock().is_by_server()
+    }
+
+    /// Also delays the last step of a running migration, until the server ends its pause. The caller must wait for the
+    /// batches that run now.
+    pub fn hold_migration(&self) {
+        self.state.lock().holds_migration = true;
+    }
+
+    /// Returns true if a running migration must not delete its keys now.
+    pub fn holds_migration(&self) -> bool {
+        let state = self.state.lock();
+        state.holds_migration && state.is_by_server()
     }
 
     /// Delays writes until `until_ms`, because of a failover. `None` ends the delay. The caller must wait for the
     /// batches that run now.
     pub fn set_failover(&self, until_ms: Option<u64>) {
         let mut state = self.state.lock();
+        state.holds_migration &= state.is_by_server();
         state.by_failover_until_ms = until_ms;
         self.active.store(state.is_active(), Ordering::SeqCst);
     }
@@ -83,6 +99,7 @@ impl Pause {
     /// wait for the batches that run now.
     pub fn set_shutdown(&self, on: bool) {
         let mut state = self.state.lock();
+        state.holds_migration &= state.is_by_server();
         state.by_shutdown = on;
         // Sequentially consistent, like the global lock. So a batch either sees this value, or the caller waits for
         // the batch.

@@ -74,7 +74,7 @@ pub struct Shutdown {
     request_notify: tokio::sync::Notify,
     /// True while SHUTDOWN ABORT can cancel a shutdown.
     scheduled: AtomicBool,
-    /// End of the wait for replicas, on the steady clock. 0 if the server does not wait.
+    /// End of the wait for writes and replicas, on the steady clock. 0 if the server does not wait.
     pub deadline_ms: AtomicU64,
     /// Set by DEBUG PAUSE-CRON. While this is true, a signal schedules a shutdown, but the shutdown does not start.
     pub paused: AtomicBool,

@@ -84,6 +84,10 @@ impl Slots {
         Some(self.migration_generation.load(Ordering::Acquire))
     }
 
+    pub fn has_migration(&self) -> bool {
+        !self.migrating.lock().slots.is_empty()
+    }
+
     /// Returns true if the running migration has keys in this slot. The caller does not have to hold the slot.
     pub fn is_migrating(&self, id: SlotId) -> bool {
         self.migrating.lock().slots.binary_search(&id).is_ok()

@@ -1,7 +1,7 @@
 //! Stops the server after a signal or the command SHUTDOWN. This runs on the main thread.
 //!
-//! 1. Delay writes, and wait until the replicas have all changes. This includes full syncs, which begin without their
-//!    delay. SHUTDOWN ABORT can cancel this step.
+//! 1. Delay writes. Wait until a running MIGRATE has ended, and the replicas have all changes. This includes full
+//!    syncs, which begin without their delay. SHUTDOWN ABORT can cancel this step.
 //! 2. In a cluster, hand over to a replica.
 //! 3. Save the data set and close the log. If this fails, the server continues.
 //!
@@ -45,6 +45,9 @@ pub async fn wait_and_shut_down(
             }
         };
         if outcome.map_err(|panic| format!("The shutdown has panicked: {panic}"))? {
+            if engine.slots.has_migration() {
+                tracing::warn!("A MIGRATE has not ended. Its keys may be on both servers.");
+            }
             engine.administer_cluster(|state| state.save());
             return Ok(());
         }
@@ -58,18 +61,27 @@ async fn shut_down(
     service: &Arc<PersistenceService>,
     request: &ShutdownRequest,
 ) -> Result<bool, JoinError> {
-    let has_replicas = engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, clock::steady_ms());
-    if !request.is_urgent && !engine.is_replica() && has_replicas {
-        engine.shutdown.schedule();
-        engine.pause.set_shutdown(true);
-        wait_for_replicas(engine).await;
-        if !engine.shutdown.take_scheduled() {
-            engine.pause.set_shutdown(false);
-            return Ok(false);
-        }
-        if !engine.shutdown.has_request(|request| request.is_urgent) && !engine.scripting.busy.is_busy() {
-            bus::hand_over(engine).await;
-        }
+    engine.pause.set_shutdown(true);
+    if request.is_urgent {
+        engine.pause.hold_migration();
+        return close_data_set(service, request.kind).await;
+    }
+    let (shutdown, started_ms) = (&engine.shutdown, clock::steady_ms());
+    let has_replicas = !engine.is_replica()
+        && (engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, started_ms));
+    shutdown.schedule();
+    shutdown.deadline_ms.store(started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000, Ordering::Relaxed);
+    wait_for_writes(engine).await;
+    if has_replicas {
+        wait_for_replicas(engine, started_ms).await;
+    }
+    shutdown.deadline_ms.store(0, Ordering::Relaxed);
+    if !shutdown.take_scheduled() {
+        engine.pause.set_shutdown(false);
+        return Ok(false);
+    }
+    if has_replicas && !shutdown.has_request(|request| request.is_urgent) && !engine.scripting.busy.is_busy() {
+        bus::hand_over(engine).await;
     }
     close_data_set(service, request.kind).await
 }
@@ -79,24 +91,36 @@ fn is_waiting_for_candidate(engine: &Engine, started_ms: u64) -> bool {
     engine.cluster.read(|state| state.is_waiting_for_candidate(started_ms)) == Some(true)
 }
 
-/// Waits until the replicas have all changes, for at most `shutdown-timeout`. Writes must be delayed.
-async fn wait_for_replicas(engine: &Arc<Engine>) {
-    let (shutdown, stream) = (&engine.shutdown, &engine.feeds.replication_stream);
-    let started_ms = clock::steady_ms();
-    let deadline_ms = started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000;
-    shutdown.deadline_ms.store(deadline_ms, Ordering::Relaxed);
-    let may_wait = || {
-        clock::steady_ms() < deadline_ms
-            && shutdown.is_scheduled()
-            && !shutdown.has_request(|request| request.is_urgent)
-            && !engine.scripting.busy.is_busy()
-    };
-    // Batches that started before the delay can still write.
-    let shared_engine = engine.clone();
-    let batches = spawn_blocking(move || shared_engine.global_lock.wait_for_batches());
-    while !batches.is_finished() && may_wait() {
+/// Returns true if `shutdown-timeout` is not over, and nothing else ends the first step.
+fn may_wait(engine: &Engine) -> bool {
+    let shutdown = &engine.shutdown;
+    clock::steady_ms() < shutdown.deadline_ms.load(Ordering::Relaxed)
+        && shutdown.is_scheduled()
+        && !shutdown.has_request(|request| request.is_urgent)
+        && !engine.scripting.busy.is_busy()
+}
+
+/// Waits for the writes that started before the delay: batches, and a migration.
+async fn wait_for_writes(engine: &Arc<Engine>) {
+    wait_for_batches(engine).await;
+    while engine.slots.has_migration() && may_wait(engine) {
+        engine.start_full_syncs_now();
         tokio::time::sleep(POLL).await;
     }
+    engine.pause.hold_migration();
+    // The last step of a migration is a batch, too.
+    wait_for_batches(engine).await;
+}
+
+async fn wait_for_batches(engine: &Arc<Engine>) {
+    let shared_engine = engine.clone();
+    let mut batches = spawn_blocking(move || shared_engine.global_lock.wait_for_batches());
+    while may_wait(engine) && tokio::time::timeout(POLL, &mut batches).await.is_err() {}
+}
+
+/// Waits until the replicas have all changes. Writes must be delayed.
+async fn wait_for_replicas(engine: &Arc<Engine>, started_ms: u64) {
+    let stream = &engine.feeds.replication_stream;
     let end = stream.end();
     stream.request_acks();
     let lagging = || {
@@ -104,11 +128,10 @@ async fn wait_for_replicas(engine: &Arc<Engine>) {
         replicas.retain(|replica| replica.lacks(end));
         replicas
     };
-    while (!lagging().is_empty() || is_waiting_for_candidate(engine, started_ms)) && may_wait() {
+    while (!lagging().is_empty() || is_waiting_for_candidate(engine, started_ms)) && may_wait(engine) {
         engine.start_full_syncs_now();
         tokio::time::sleep(POLL).await;
     }
-    shutdown.deadline_ms.store(0, Ordering::Relaxed);
     for replica in lagging() {
         let (host, port) = replica.address();
         match replica.has_acked() {

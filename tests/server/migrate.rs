@@ -5,7 +5,10 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use crate::support::{Client, DataDirectory, Reply, Server, check, free_port, start_cluster, wait_until};
+use crate::replication::wait_for_link;
+use crate::support::{
+    Client, DataDirectory, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
+};
 
 /// Writes a key of every type.
 fn fill(client: &mut Client) {
@@ -457,4 +460,72 @@ fn a_scan_that_finds_a_busy_slot_does_not_wait_for_a_key_in_flight() {
         scans.iter_mut().for_each(|client| assert_eq!(client.reply(), Reply::Integer(1)));
     }
     transfer.end();
+}
+
+#[test]
+fn a_handover_in_a_cluster_waits_for_the_migration() {
+    let mut nodes = start_cluster_with("cc", 1, &["--repl-diskless-sync-delay", "0"]);
+    assert_eq!(nodes[0].run("MSET {k}first 1 {k}second 2"), Reply::ok());
+    let transfer = Transfer::begin(&nodes[0].server, "{k}first", "");
+    assert_eq!(nodes[1].run("CLUSTER FAILOVER"), Reply::ok());
+    wait_until("writes are paused", || nodes[0].server.log().contains("Writes are paused"));
+    transfer.end();
+    wait_until("the replica is the primary", || nodes[1].is_primary() && !nodes[0].is_primary());
+    assert_eq!(nodes[1].run("DBSIZE"), Reply::Integer(1));
+
+    wait_for_link(&mut nodes[0].server.client());
+    let mut transfer = Transfer::begin(&nodes[1].server, "{k}second", "");
+    begin_shutdown(&nodes[1].server);
+    send(&mut transfer.connection, "+OK\r\n");
+    assert_eq!(nodes[1].server.wait_exit(), Some(0));
+    wait_until("the replica is the primary", || nodes[0].is_primary());
+    assert_eq!(nodes[0].run("DBSIZE"), Reply::Integer(0));
+}
+
+fn begin_shutdown(server: &Server) {
+    let mut client = server.client();
+    server.signal("TERM");
+    wait_until("the shutdown waits", || client.run("INFO server").text().contains("shutdown_in_milliseconds"));
+}
+
+#[test]
+fn a_shutdown_waits_for_the_migration_until_its_timeout() {
+    let directory = DataDirectory::new();
+    let mut source = Server::start_on(&directory, &[]);
+    source.client().run("MSET a 1 b 2 c 3");
+    let transfer = Transfer::begin(&source, "a", "");
+    begin_shutdown(&source);
+    assert_eq!(source.client().run("SHUTDOWN ABORT"), Reply::ok());
+    assert_eq!(source.client().run("SET c 4"), Reply::ok());
+    transfer.end();
+
+    let mut transfer = Transfer::begin(&source, "b", "");
+    begin_shutdown(&source);
+    send(&mut transfer.connection, "+OK\r\n");
+    assert_eq!(source.wait_exit(), Some(0));
+
+    let mut source = Server::start_on(&directory, &["--shutdown-timeout", "0"]);
+    let _transfer = Transfer::begin(&source, "c", "");
+    source.signal("TERM");
+    assert_eq!(source.wait_exit(), Some(0));
+    check(&mut Server::start_on(&directory, &[]).client(), "KEYS * => [\"c\"]");
+}
+
+#[test]
+fn failover_and_replicaof_wait_for_the_migration() {
+    let (source, replica) = (Server::start(), Server::start());
+    let (mut here, mut there) = (source.client(), replica.client());
+    check(&mut here, "CONFIG SET repl-diskless-sync-delay 0 => +OK\nMSET a 1 b 2 => +OK");
+    there.run(&format!("REPLICAOF 127.0.0.1 {}", source.port()));
+    wait_for_link(&mut there);
+    for (server, key, line) in
+        [(&source, "a", "FAILOVER"), (&replica, "b", &format!("REPLICAOF 127.0.0.1 {}", free_port()))]
+    {
+        wait_until("the server is the primary", || server.client().info("replication", "role") == "master");
+        let transfer = Transfer::begin(server, key, "");
+        let mut waiting = send_and_wait(server, &[line]);
+        transfer.end();
+        assert_eq!(waiting.reply(), Reply::ok());
+    }
+    check(&mut there, "DBSIZE => :0");
 }

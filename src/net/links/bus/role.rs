@@ -3,7 +3,8 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
 
 use crate::base::supervisor;
 use crate::cluster::node::NodeAddress;
@@ -11,6 +12,9 @@ use crate::cluster::position::ShardData;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
 use crate::engine::replica_role::{PrimaryAddress, ReplicaStatus};
+
+/// Time between two checks if a migration has ended.
+const MIGRATION_POLL: Duration = Duration::from_millis(5);
 
 #[derive(Debug)]
 pub enum RoleTask {
@@ -33,7 +37,17 @@ pub fn start(engine: &Arc<Engine>) -> io::Result<Sender<RoleTask>> {
 }
 
 fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
-    while let Ok(task) = tasks.recv() {
+    // True if writes are paused, but a migration still runs. Other tasks do not wait for it.
+    let mut is_pausing = false;
+    loop {
+        let task = match tasks.recv_timeout(if is_pausing { MIGRATION_POLL } else { Duration::MAX }) {
+            Ok(task) => task,
+            Err(RecvTimeoutError::Timeout) => {
+                is_pausing = !report_pause(engine);
+                continue;
+            }
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
         match task {
             RoleTask::ApplyTopology => engine.apply_topology(),
             RoleTask::DropKeys(slots) => engine.drop_lost_keys(&slots),
@@ -48,8 +62,14 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
                     engine.become_primary();
                 }
             }
-            RoleTask::PauseWrites { until_ms } => pause_writes(engine, until_ms),
-            RoleTask::ResumeWrites => engine.pause.set_failover(None),
+            RoleTask::PauseWrites { until_ms } => {
+                engine.pause.set_failover(Some(until_ms));
+                is_pausing = !report_pause(engine);
+            }
+            RoleTask::ResumeWrites => {
+                engine.pause.set_failover(None);
+                is_pausing = false;
+            }
         }
     }
 }
@@ -68,9 +88,12 @@ pub(super) fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool)
     }
 }
 
-/// Pauses writes, waits until the running writes have ended, and reports this to the cluster state.
-fn pause_writes(engine: &Engine, until_ms: u64) {
-    engine.pause.set_failover(Some(until_ms));
-    drop(engine.global_lock.lock_exclusive());
-    engine.step_cluster(Input::WritesPaused);
+/// Waits for the running commands, and tells the cluster state that writes are paused. Returns false, and reports
+/// nothing, while a migration runs.
+fn report_pause(engine: &Engine) -> bool {
+    let have_ended = engine.have_writes_ended();
+    if have_ended {
+        engine.step_cluster(Input::WritesPaused);
+    }
+    have_ended
 }
