@@ -93,6 +93,7 @@ impl ClusterState {
     }
 
     fn leave_shard(&mut self) {
+        self.open_slots_of_primary.clear();
         self.node_mut(self.myself).shard_id = NodeId::random(&mut self.rng);
         self.changes.commitment = true;
     }
@@ -144,7 +145,7 @@ impl ClusterState {
         }
     }
 
-    /// Updates the slot states after a start or after a move. `slots` are the slots with keys. A primary takes such a
+    /// Updates the slot states after a start. `slots` are the slots with keys. A primary takes such a
     /// slot if it has no owner, and marks it as importing if another node owns it.
     pub fn claim_used_slots(&mut self, slots: &SlotSet) {
         if self.myself().is_replica() || slots.is_empty() {
@@ -163,13 +164,7 @@ impl ClusterState {
                     );
                     self.set_owner(slot, Some(self.myself));
                 }
-                Some(owner) => {
-                    tracing::warn!(
-                        "There are keys for the slot {} of another node. It is marked as importing.",
-                        slot.number()
-                    );
-                    self.importing_from.insert(slot, owner);
-                }
+                Some(owner) => self.mark_as_importing(slot, owner),
             }
         }
         self.ping_replicas();

@@ -4,6 +4,8 @@
 //! id ip:port@bus-port[,hostname[,key=value]...] flags primary|- ping pong epoch connected|disconnected slots...
 //! vars currentEpoch 5 lastVoteEpoch 4
 //! ```
+//! On a replica, the last line can also have `primaryOpenSlots`, with the list that `open_slots.rs` describes.
+//!
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
 //!
@@ -21,6 +23,7 @@ use std::fmt::Write;
 
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
+use super::message::OpenSlot;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
@@ -62,6 +65,9 @@ impl ClusterState {
             self.write_node(&mut text, key, true);
         }
         let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
+        if !self.open_slots_of_primary.is_empty() {
+            let _ = write!(text, " primaryOpenSlots {}", OpenSlot::list_text(&self.open_slots_of_primary));
+        }
         let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
         let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
         text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
@@ -222,6 +228,7 @@ impl ClusterState {
         for pair in words.chunks(2) {
             let [name, value] = pair else { return None };
             match *name {
+                "primaryOpenSlots" => self.open_slots_of_primary = OpenSlot::parse_list(value)?,
                 "currentEpoch" => self.current_epoch = value.parse().ok()?,
                 "lastVoteEpoch" => self.last_vote_epoch = value.parse().ok()?,
                 "inSyncSet" => {

@@ -5,10 +5,16 @@
 //! failover, the replica opens these slots, and the other primary continues the move with this replica.
 //!
 //! Valkey uses the replication stream for the same purpose. So between Valkey and Cairn, the primary sends each
-//! CLUSTER SETSLOT in this stream.
+//! CLUSTER SETSLOT in this stream. A full sync from Valkey lists the open slots. A partial sync does not repeat them,
+//! so a replica stores them in nodes.conf. Both lists have this format, here with an export and an import:
+//!
+//! ```text
+//! 7>id,8<id,
+//! ```
 
 use super::message::{Header, OpenSlot};
 use super::node::{Node, NodeKey};
+use super::node_id::NodeId;
 use super::slot_change::SlotChange;
 use super::slot_set::SlotSet;
 use super::state::{Changes, ClusterState};
@@ -20,6 +26,22 @@ impl OpenSlot {
     fn has_moved(&self, primary_is_owner: bool) -> bool {
         self.is_import == primary_is_owner
     }
+
+    /// Returns `None` if the text is not a list of open slots.
+    pub(super) fn parse_list(text: &str) -> Option<Vec<OpenSlot>> {
+        let parse = |item: &str| {
+            let (number, id) = item.split_once(['<', '>'])?;
+            let slot = SlotId::new(number.parse().ok()?)?;
+            Some(OpenSlot { slot, is_import: item.contains('<'), peer: NodeId::parse(id.as_bytes())? })
+        };
+        text.split_terminator(',').map(parse).collect()
+    }
+
+    pub(super) fn list_text(list: &[OpenSlot]) -> String {
+        let item =
+            |open: &OpenSlot| format!("{}{}{},", open.slot.number(), if open.is_import { '<' } else { '>' }, open.peer);
+        list.iter().map(item).collect()
+    }
 }
 
 impl ClusterState {
@@ -28,11 +50,20 @@ impl ClusterState {
         if !receiver.map(|key| self.node(key)).is_some_and(|node| node.is_cairn && node.primary == Some(self.myself)) {
             return Vec::new();
         }
+        self.own_open_slots().chain(self.unchecked_exports.iter().copied()).collect()
+    }
+
+    fn own_open_slots(&self) -> impl Iterator<Item = OpenSlot> {
         let exports = self.migrating_to.iter().map(|entry| (entry, false));
         let entries = exports.chain(self.importing_from.iter().map(|entry| (entry, true)));
-        let open_slots =
-            entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id });
-        open_slots.chain(self.unchecked_exports.iter().copied()).collect()
+        entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id })
+    }
+
+    /// Returns the open slots that `primary` has taken over from this node, and does not list in its heartbeats.
+    pub(super) fn open_slots_of_successor(&self, primary: NodeKey) -> Vec<OpenSlot> {
+        let node = self.node(primary);
+        let is_successor = self.myself().is_primary() && node.shard_id == self.myself().shard_id;
+        self.own_open_slots().filter(|_| is_successor && !node.is_cairn).collect()
     }
 
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
@@ -47,15 +78,37 @@ impl ClusterState {
         for open in listed {
             self.exported_by_primary.remove(open.slot);
         }
+        // Redis would never report that a slot is closed.
+        let is_redis = !header.is_cairn && !self.my_primary().is_some_and(|key| self.node(key).is_valkey());
         open_slots.retain(|open| {
             // Only Cairn lists open slots, and only until their move is complete.
             let cannot_be_listed = !header.is_cairn || open.has_moved(header.slots.contains(open.slot));
             let knows_new_owner = open.has_moved(self.owner(open.slot) == self.my_primary());
-            cannot_be_listed && !knows_new_owner
+            cannot_be_listed && !knows_new_owner && !is_redis
         });
         open_slots.extend_from_slice(listed);
-        self.changes.topology |= self.open_slots_of_primary != open_slots;
+        self.set_open_slots_of_primary(open_slots);
+    }
+
+    /// Returns true if the list has changed.
+    fn set_open_slots_of_primary(&mut self, open_slots: Vec<OpenSlot>) -> bool {
+        let has_changed = self.open_slots_of_primary != open_slots;
+        self.changes.topology |= has_changed;
+        self.changes.config |= has_changed;
         self.open_slots_of_primary = open_slots;
+        has_changed
+    }
+
+    /// Replaces the open slots of the primary after a full sync. `list` is empty if the full sync had none.
+    pub fn read_open_slots_of_full_sync(&mut self, list: &[u8]) {
+        if self.my_primary().is_none_or(|key| self.node(key).is_cairn) {
+            return;
+        }
+        let open_slots = str::from_utf8(list).ok().and_then(OpenSlot::parse_list).unwrap_or_else(|| {
+            tracing::warn!("The full sync has an invalid list of moving slots. This replica treats no slot as moving.");
+            Vec::new()
+        });
+        self.changes.commitment |= self.set_open_slots_of_primary(open_slots);
     }
 
     /// Returns the slots that the primary of this replica is moving to another node. With each slot, returns the node
@@ -85,12 +138,14 @@ impl ClusterState {
         // Keep a completed move until the bus confirms the new owner.
         let is_completed =
             |open: &OpenSlot| matches!(change, SlotChange::OwnedBy(owner) if open.has_moved(owner == primary_id));
-        self.open_slots_of_primary.retain(|open| open.slot != slot || is_completed(open));
+        let mut open_slots = self.open_slots_of_primary.clone();
+        open_slots.retain(|open| open.slot != slot || is_completed(open));
         if let SlotChange::ImportingFrom(peer) | SlotChange::MigratingTo(peer) = change {
             let is_import = matches!(change, SlotChange::ImportingFrom(_));
-            self.open_slots_of_primary.push(OpenSlot { slot, is_import, peer });
+            open_slots.push(OpenSlot { slot, is_import, peer });
         }
-        self.changes.topology = true;
+        // After a restart, the stream may continue behind this command.
+        self.changes.commitment |= self.set_open_slots_of_primary(open_slots);
     }
 
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
@@ -199,5 +254,28 @@ impl ClusterState {
         // The limit ends loops, which outdated messages can cause.
         let last = std::iter::successors(next(&key), next).take(self.nodes.len()).last();
         last.filter(|last| next(last).is_none() && *last != self.myself && self.node(*last).is_primary())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+
+    #[test]
+    fn lists_are_read_back_equal_and_damaged_lists_are_refused() {
+        let mut rng = Rng::from_seed(1);
+        for length in 0..50 {
+            let open = |_| OpenSlot {
+                slot: SlotId::new(rng.below(16_384) as _).unwrap(),
+                is_import: rng.below(2) == 0,
+                peer: NodeId::random(&mut rng),
+            };
+            let list: Vec<OpenSlot> = (0..length).map(open).collect();
+            assert_eq!(OpenSlot::parse_list(&OpenSlot::list_text(&list)), Some(list));
+        }
+        for text in [",", "7", "7>", ">ID,", "16384>ID,", "7=ID,", "7><ID,", "7>ID,,", "7>IDa,"] {
+            assert_eq!(OpenSlot::parse_list(&text.replace("ID", &"a".repeat(40))), None, "{text}");
+        }
     }
 }

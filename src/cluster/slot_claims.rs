@@ -6,7 +6,7 @@ use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
 use super::slot_set::SlotSet;
-use super::state::ClusterState;
+use super::state::{Changes, ClusterState};
 use super::step::Action;
 use crate::base::key_slot::SlotId;
 
@@ -23,7 +23,7 @@ impl ClusterState {
         self.complete_inherited_imports(claimant, epoch, slots);
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
-        let mut exported = SlotSet::default();
+        let (mut exported, targets) = (SlotSet::default(), self.migrating_to.clone());
         for slot in SlotId::all() {
             let owner = self.owner(slot);
             if !slots.contains(slot) {
@@ -59,6 +59,10 @@ impl ClusterState {
         let shard_is_empty = my_shard.is_some_and(|key| self.node(key).slot_count == 0);
         let may_follow = self.settings.allow_replica_migration || claimed == taken_from_my_shard;
         let successor = my_shard.and_then(|key| self.successor_of(key));
+        if successor.is_some() {
+            // The successor continues these moves. This node follows it in the same step.
+            self.migrating_to = targets;
+        }
         // A node discards its keys when it becomes a replica. So after a move, it first checks that no keys are left.
         let may_have_only_copy = successor.is_none() && lost.is_empty() && !exported.is_empty();
         if taken_from_my_shard > 0 && shard_is_empty && may_follow && !may_have_only_copy {
@@ -92,13 +96,32 @@ impl ClusterState {
         self.actions.push(Action::CheckExports(Box::new(slots)));
     }
 
-    /// Completes [`Action::CheckExports`] for the `exported` slots.
+    /// Completes [`Action::CheckExports`] for the `exported` slots. Marks the slots with keys as importing.
+    ///
+    /// An operator may have removed the owner of such a slot meanwhile. This node must not take the slot then: it would
+    /// lose the slot again to the real owner, and remove the keys.
     pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
         self.running_export_checks -= 1;
+        for slot in slots_with_keys.iter() {
+            let target = || self.find(&self.unchecked_exports.iter().rfind(|open| open.slot == slot)?.peer);
+            if let Some(owner) = self.owner(slot).or_else(target) {
+                self.mark_as_importing(slot, owner);
+            }
+        }
         self.unchecked_exports.retain(|open| !exported.contains(open.slot));
-        self.claim_used_slots(slots_with_keys);
-        if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
+        if !slots_with_keys.is_empty() {
+            self.ping_replicas();
+        } else if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
             self.follow_if_empty(owner);
+        }
+    }
+
+    /// Keeps the keys that this primary has in a slot of `owner`, so that an operator can move them.
+    pub(super) fn mark_as_importing(&mut self, slot: SlotId, owner: NodeKey) {
+        if self.myself().is_primary() && owner != self.myself && !self.importing_from.contains_key(&slot) {
+            tracing::warn!("There are keys for the slot {} of another node. It is marked as importing.", slot.number());
+            self.importing_from.insert(slot, owner);
+            self.changes.add(Changes::visible());
         }
     }
 
@@ -114,6 +137,7 @@ impl ClusterState {
 
     /// Makes this node a replica of `primary`. This node must have no slots.
     pub(super) fn follow(&mut self, primary: NodeKey) {
+        let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
             self.migrating_to.clear();
             self.importing_from.clear();
@@ -126,6 +150,7 @@ impl ClusterState {
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
         }
+        self.open_slots_of_primary.extend(open_slots);
         if self.my_primary() != Some(primary) {
             // `environment` was computed before this change. This node has no data of its new primary yet.
             let has_data = is_same_shard && self.environment.data != ShardData::Missing;

@@ -34,7 +34,7 @@ use crate::log::directory_lock;
 use crate::log::fsync::FsyncPolicy;
 use crate::rdb::aof::import_state::{self, BACKUP_SUFFIX, ImportState};
 use crate::rdb::aof::{AofEvent, AofFiles};
-use crate::rdb::{REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey};
+use crate::rdb::{CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey};
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{Db, DbIndex};
@@ -364,6 +364,8 @@ struct Importer<'e> {
     db: DbIndex,
     /// Database that is selected in the replication stream after the snapshot.
     selected_db: DbIndex,
+    /// The value of [`CLUSTER_SLOT_STATES`].
+    open_slots: Vec<u8>,
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
@@ -424,13 +426,13 @@ pub fn flush_all(engine: &Arc<Engine>) -> Result<(), String> {
 
 /// Replaces the data set by the snapshot of a primary, and propagates this. The caller must have called
 /// `begin_loading`, and nobody else may use the background lane. Also returns the database that is selected in the
-/// replication stream of the primary.
-pub fn replace_data_set(snapshot: impl Read, engine: &Arc<Engine>) -> Result<(ImportStats, DbIndex), String> {
+/// replication stream of the primary, and its list of open slots.
+pub fn replace_data_set(snapshot: impl Read, engine: &Arc<Engine>) -> Result<(ImportStats, DbIndex, Vec<u8>), String> {
     flush_all(engine)?;
     let mut importer = Importer::new(engine);
     importer.keep_expired = true;
     importer.read_snapshot(snapshot)?;
-    Ok((importer.stats, importer.selected_db))
+    Ok((importer.stats, importer.selected_db, importer.open_slots))
 }
 
 impl<'e> Importer<'e> {
@@ -448,6 +450,7 @@ impl<'e> Importer<'e> {
             session,
             db: 0,
             selected_db: 0,
+            open_slots: Vec::new(),
             now_ms: clock::unix_ms(),
             keep_expired: false,
             stats: ImportStats::default(),
@@ -523,6 +526,10 @@ impl<'e> Importer<'e> {
                     tracing::info!("The key \"{}\" is left out, because its collection is empty.", key.escape_ascii());
                 }
                 self.stats.empty += 1;
+                Ok(())
+            }
+            RdbEvent::Aux { name, value } if name == CLUSTER_SLOT_STATES => {
+                self.open_slots = value.to_vec();
                 Ok(())
             }
             RdbEvent::Aux { name, value } if name == REPL_STREAM_DB => {

@@ -72,6 +72,8 @@ pub const CHECKSUM_BYTES: usize = 8;
 
 /// Name of an AUX field. It tells a replica which database is selected in the replication stream.
 pub const REPL_STREAM_DB: &[u8] = b"repl-stream-db";
+/// AUX field in a full sync from Valkey: the slots that are moving to or from the primary.
+pub const CLUSTER_SLOT_STATES: &[u8] = b"cluster-slot-states";
 
 /// Opcodes. Smaller bytes are type bytes of values.
 pub mod opcode {

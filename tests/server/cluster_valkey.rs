@@ -10,7 +10,7 @@ use crate::replication::{
 };
 use crate::support::{
     Client, DataDirectory, Node, Random, Reply, SILENT_TIMEOUT, Server, check, run_on_owner, seed_from_environment,
-    start_cluster, wait_until, wait_within,
+    start_cluster, start_cluster_with, wait_until, wait_within,
 };
 
 const COMMANDS: usize = 1500;
@@ -211,4 +211,21 @@ fn valkey_replicates_cairn() {
 #[test]
 fn cairn_replicates_valkey() {
     test_replication(false);
+}
+
+#[test]
+fn a_full_sync_from_valkey_has_the_open_slots() {
+    let nodes = start_cluster_with("vcc", 2, &["--repl-diskless-sync-delay", "0"]);
+    let (source, target, replica) = (&nodes[0], &nodes[1], &nodes[2]);
+    assert_eq!(source.run("MSET {bar}moved 1 {bar}left 2"), Reply::ok());
+    crate::cluster::move_key(source, target, "{bar}moved");
+    // In another shard, the replica forgets the open slot.
+    for primary in [target, source] {
+        assert_eq!(replica.run(&format!("CLUSTER REPLICATE {}", primary.id())), Reply::ok());
+        wait_until("the replica has synced", || replica.run("KEYS *") == primary.run("KEYS *"));
+    }
+    let mut reader = replica.server.client();
+    wait_for_link(&mut reader);
+    assert_eq!(reader.run("READONLY"), Reply::ok());
+    assert_eq!(reader.run("GET {bar}moved").error(), format!("ASK 5061 {}", target.address()));
 }

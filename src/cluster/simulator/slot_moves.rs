@@ -3,11 +3,12 @@
 use std::task::Poll;
 
 use super::scenarios::{first_slot, is_replica, settings, small_cluster};
+use super::valkey::Valkey;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
-use crate::cluster::Settings;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
+use crate::cluster::{Action, Settings, SlotSet};
 
 /// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.
 fn cluster_with_open_slot(seed: u64) -> World {
@@ -305,5 +306,79 @@ fn a_replaced_target_does_not_win_by_an_epoch_collision_with_the_successor_of_th
         world.repair_network();
         world.run(20_000);
         assert!(is_replica(&world, 1) && follow_redirects(&world, 2) == Some(4), "seed {seed}");
+    }
+}
+
+/// `redis-cli --cluster fix` gives the slot to the target, and then sends CLUSTER DELSLOTS to the source.
+#[test]
+fn a_source_that_has_keys_left_does_not_take_back_a_slot_without_owner() {
+    let mut world = cluster_with_open_slot(1);
+    let moved: SlotSet = [first_slot()].into_iter().collect();
+    take_first_slot(&mut world, 1);
+    let (id, epoch, slots) =
+        world.administer(1, |state| (state.myself().id, state.my_epoch(), state.myself().slots.clone()));
+    world.administer(0, |state| {
+        state.on_update(id, epoch, &slots);
+        // The search for keys ends after the command of the operator.
+        state.actions.retain(|action| !matches!(action, Action::CheckExports(_)));
+        state.remove_slots(&moved);
+        state.finish_exports(&moved, &moved);
+        assert_eq!((state.owner(first_slot()), state.importing_from(first_slot())), (None, state.find(&id)));
+    });
+    world.run_until(15_000, |world| world.agreed_owners().is_ok());
+    assert_eq!(world.writer(first_slot()), Some(1));
+    assert!(world.administer(0, |state| state.importing_from(first_slot()).is_some()));
+}
+
+/// Sends CLUSTER FAILOVER to `replica` when it has synced with `primary`, and waits for the result.
+fn hand_over(world: &mut World, primary: MachineId, replica: MachineId) {
+    world.run_until(15_000, |world| world.machines[replica].data.is_synced());
+    world.run(2000);
+    world.administer(replica, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    world.run_until(5000, |world| world.accepts_writes(replica) && is_replica(world, primary));
+    world.run(1000);
+}
+
+#[test]
+fn a_move_survives_a_handover_to_valkey_and_back() {
+    for (primary, replica) in [(0, 3), (1, 4)] {
+        let mut world = cluster_with_open_slot(1);
+        world.machines[replica].valkey = Some(Valkey::default());
+        hand_over(&mut world, primary, replica);
+        hand_over(&mut world, replica, primary);
+        assert_eq!(follow_redirects(&world, 2), Some(1));
+    }
+}
+
+/// Creates a cluster with an open slot, whose source is Valkey. Its replica has read the CLUSTER SETSLOT.
+fn cluster_with_open_slot_of_valkey() -> World {
+    let mut world = small_cluster(1, &settings(15_000));
+    world.machines[0].valkey = Some(Valkey::default());
+    world.run(15_000);
+    let (source, change) = (world.id_of(0), SlotChange::MigratingTo(world.id_of(1)));
+    world.administer(1, |state| state.set_slot(first_slot(), SlotChange::ImportingFrom(source), false)).unwrap();
+    world.administer(0, |state| state.set_slot(first_slot(), change, true)).unwrap();
+    world.administer(3, |state| state.read_slot_change_of_primary(first_slot(), change));
+    world
+}
+
+#[test]
+fn a_replica_of_valkey_knows_an_open_slot_after_a_restart() {
+    let mut world = cluster_with_open_slot_of_valkey();
+    world.cut_power(3);
+    world.run(1);
+    world.start(3);
+    hand_over(&mut world, 0, 3);
+    assert_eq!(follow_redirects(&world, 2), Some(1));
+}
+
+#[test]
+fn a_full_sync_from_valkey_replaces_the_open_slots() {
+    for is_open in [false, true] {
+        let mut world = cluster_with_open_slot_of_valkey();
+        let list = if is_open { format!("0>{},", world.id_of(1)) } else { String::new() };
+        world.administer(3, |state| state.read_open_slots_of_full_sync(list.as_bytes()));
+        hand_over(&mut world, 0, 3);
+        assert_eq!(follow_redirects(&world, 2), Some(if is_open { 1 } else { 3 }));
     }
 }

@@ -26,6 +26,9 @@ impl Valkey {
     pub fn rewrite(&self, message: &mut Message) {
         message.header.is_cairn = false;
         message.header.node_flags |= flag::SHORT_HEADER | if self.has_flag { flag::PRIMARY_FAILED } else { 0 };
+        if let Body::Heartbeat { extensions, .. } = &mut message.body {
+            extensions.open_slots.clear();
+        }
         if let (Body::Heartbeat { gossip, .. }, Some((failed, _))) = (&mut message.body, self.failure) {
             gossip.iter_mut().filter(|entry| entry.id == failed).for_each(|entry| entry.flags |= flag::FAILED);
         }

@@ -142,7 +142,7 @@ fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pace
     let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), dialect, 0, std::iter::empty()).unwrap();
     live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
     let (written_keys, copy) = (file.key_count, TestServer::new().engine);
-    let (stats, _) = import::replace_data_set(&file.finish().unwrap()[..], &copy).unwrap();
+    let (stats, ..) = import::replace_data_set(&file.finish().unwrap()[..], &copy).unwrap();
     assert_eq!(stats.keys, written_keys);
     copy
 }

@@ -47,7 +47,10 @@ impl PersistenceService {
         };
         drop(progress_logger);
         engine.persistence.end_loading();
-        let (imported, selected) = loaded?;
+        let (imported, selected, open_slots) = loaded?;
+        if engine.replication.role.is_current(generation) {
+            engine.administer_cluster(|state| state.read_open_slots_of_full_sync(&open_slots));
+        }
         tracing::info!(
             "The snapshot of the primary is loaded: {} keys, {:.3} seconds",
             imported.keys,
