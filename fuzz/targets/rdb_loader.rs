@@ -1,20 +1,25 @@
-//! Fuzz target: RDB files, append-only files and their manifests, with arbitrary content.
+//! Fuzz target: RDB files, slot copies, append-only files and their manifests, with arbitrary content.
 //!
 //! For every input:
 //! - Nothing panics, and no string is longer than [`EXPANSION_MAX`] times the input.
 //! - The offset of an error is within the input.
 //! - Reading one byte at a time gives the same result as reading everything at once.
 //! - The keys that were read can be written and read again without a change, with compression or without.
+//! - A file that can be read can also be checked without its values.
+//! - A slot copy gives back exactly the bytes of its records, or an error.
 #![no_main]
 
 use std::io::Read;
 
 use libfuzzer_sys::fuzz_target;
 
+use cairn::base::key_slot::SlotId;
+use cairn::persistence::slot_copy_loader::read_frames;
 use cairn::rdb::aof::{AofEvent, AofManifest, AofReadError, AofReadFault, AofReader};
 use cairn::rdb::{
     RdbError, RdbEvent, RdbFault, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey,
 };
+use cairn::replication::slot_copy::{self, CopyStart, Frame, FrameBuilder};
 
 /// Largest number of bytes that one compressed byte can stand for.
 const EXPANSION_MAX: usize = 88;
@@ -111,6 +116,42 @@ fn read_aof(from: impl Read, bytes: usize, options: RdbReadOptions) -> FileConte
     content
 }
 
+/// Returns the length of an RDB file, or `None` if it has an error.
+fn rdb_bytes(reader: Result<RdbReader<&[u8]>, RdbError>) -> Option<u64> {
+    let mut reader = reader.ok()?;
+    while !reader.is_done() {
+        reader.next().ok()?;
+    }
+    Some(reader.offset())
+}
+
+/// Returns the bytes of all records in a slot copy, or `None` if a frame has an error.
+fn read_slot_copy(mut input: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    let read = read_frames(&mut input, |frame| {
+        if let Frame::Records(records) = frame {
+            for (slot, run) in records.runs() {
+                assert!(slot_copy::read_run(run).flatten().all(|record| record.header.slot == Some(slot)));
+                bytes.extend_from_slice(run);
+            }
+        }
+        Ok(())
+    });
+    read.ok().map(|()| bytes)
+}
+
+/// Reads the input as a whole copy, as the frames after a valid start, and as the content of a valid frame.
+fn check_slot_copy(input: &[u8]) {
+    let slots = SlotId::all().step_by(2).collect();
+    let start = slot_copy::encode_start(&CopyStart { offset: 0, selected_db: 0, slots });
+    read_slot_copy(input);
+    read_slot_copy(&[&start[..], input].concat());
+    let mut frame = FrameBuilder::with_capacity(input.len());
+    frame.add(input);
+    let copy = [start, frame.into_records_frame(), slot_copy::encode_end(1)].concat();
+    assert!(read_slot_copy(&copy).is_none_or(|bytes| bytes == input));
+}
+
 fuzz_target!(|data: &[u8]| {
     // The first byte selects the kind of the file and the options. The rest is the content of the file.
     let Some((&choice, input)) = data.split_first() else { return };
@@ -126,6 +167,7 @@ fuzz_target!(|data: &[u8]| {
         }
     };
     match choice & 3 {
+        0 if choice & 0x20 != 0 => check_slot_copy(&data[1..]),
         0 => drop(AofManifest::parse(input)),
         1 => {
             let content = read_aof(input, input.len(), options);
@@ -134,6 +176,8 @@ fuzz_target!(|data: &[u8]| {
         _ => {
             let content = read_rdb(input, input.len(), options);
             assert_eq!(content, read_rdb(ByteReader(input), input.len(), options));
+            let skipped = rdb_bytes(RdbReader::new(input, options).map(RdbReader::without_values));
+            assert!(rdb_bytes(RdbReader::new(input, options)).is_none_or(|bytes| skipped == Some(bytes)));
             for compression in [false, true] {
                 let file = content.to_rdb(compression);
                 let again = read_rdb(&file[..], file.len(), RdbReadOptions { checksum: true, ..options });

@@ -20,6 +20,8 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 /// Locks whose holder may take other locks, in the order in which they must be taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LockRank {
+    /// `PersistenceService::new_log_lock`: one thread at a time writes a new log.
+    NewLog,
     /// `PersistenceService::data_set_lock`: shared to read the whole data set, exclusive to replace it.
     DataSet,
     /// `Engine::background_lock`: one thread at a time uses the worker number and the log lane for background work.

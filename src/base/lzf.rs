@@ -132,13 +132,23 @@ fn write_copy(distance: usize, len: usize, out: &mut Vec<u8>) {
 pub fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
     out.clear();
     out.reserve(len);
+    decompress_part(input, len, out) == Some(input.len()) && out.len() == len
+}
+
+/// Appends the next part of a string of `len` bytes to `out`, which has its earlier parts. Returns how many bytes of
+/// `input` were used: the rest is the start of the next part. Returns `None` if the input is invalid.
+pub fn decompress_part(input: &[u8], len: usize, out: &mut Vec<u8>) -> Option<usize> {
     let mut rest = input;
     while let [control, after @ ..] = rest {
+        let used_bytes = Some(input.len() - rest.len());
         rest = after;
         if usize::from(*control) < LITERALS_MAX {
             let run = usize::from(*control) + 1;
-            if run > rest.len() || run > len - out.len() {
-                return false;
+            if run > len - out.len() {
+                return None;
+            }
+            if run > rest.len() {
+                return used_bytes;
             }
             out.extend_from_slice(&rest[..run]);
             rest = &rest[run..];
@@ -146,15 +156,15 @@ pub fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
         }
         let mut run = usize::from(control >> COPY_BITS) + 2;
         if run == LONG_COPY_BYTES {
-            let [more, after @ ..] = rest else { return false };
+            let [more, after @ ..] = rest else { return used_bytes };
             run += usize::from(*more);
             rest = after;
         }
-        let [low, after @ ..] = rest else { return false };
+        let [low, after @ ..] = rest else { return used_bytes };
         rest = after;
         let distance = (usize::from(control & 0x1f) << 8 | usize::from(*low)) + 1;
         if distance > out.len() || run > len - out.len() {
-            return false;
+            return None;
         }
         let from = out.len() - distance;
         while run > 0 {
@@ -163,7 +173,7 @@ pub fn decompress(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
             run -= piece;
         }
     }
-    out.len() == len
+    Some(input.len())
 }
 
 #[cfg(test)]
@@ -175,6 +185,12 @@ mod tests {
         let fits = compress(input, usize::MAX, &mut packed);
         assert!(fits && decompress(&packed, input.len(), &mut unpacked));
         assert_eq!(unpacked, input);
+        let (mut in_parts, mut pending) = (Vec::new(), Vec::new());
+        for part in packed.chunks(7) {
+            pending.extend_from_slice(part);
+            pending.drain(..decompress_part(&pending, input.len(), &mut in_parts).unwrap());
+        }
+        assert!(pending.is_empty() && in_parts == input);
         assert!(packed.len() as u64 * EXPANSION_MAX >= input.len() as u64);
         assert!(!decompress(&packed, input.len() + 1, &mut unpacked));
         if !input.is_empty() {

@@ -17,7 +17,7 @@ use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::engine::clients::flag;
 use crate::engine::copy_failure::LinkFault;
-use crate::engine::persistence_state::JobKind;
+use crate::engine::persistence_state::{JobKind, restriction};
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::replica_role::{LinkState, ReplicaStatus};
 use crate::engine::replicas::ReplicaState;
@@ -320,12 +320,14 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         Some(since_ms) => (clock::unix_ms().saturating_sub(since_ms) / 1000) as i64,
         None => -1,
     };
-    let loads = persistence.is_loading();
+    let loads_async = persistence.restrictions() & restriction::ASYNC_LOADING != 0;
+    let loads = persistence.is_loading() && !loads_async;
     text.heading("Persistence");
     text.field("loading", u8::from(loads));
+    text.field("async_loading", u8::from(loads_async));
     // Cairn does not fork, so it has no copy-on-write memory. If writers copy keys for a snapshot, `mem_background`
     // contains the copies.
-    text.zeros(&["async_loading", "current_cow_peak", "current_cow_size", "current_cow_size_age"]);
+    text.zeros(&["current_cow_peak", "current_cow_size", "current_cow_size_age"]);
     text.ratio("current_fork_perc", 0.0);
     text.zeros(&["current_save_keys_processed", "current_save_keys_total"]);
     let changes = engine.statistics.worker_total(|stats| stats.dirty.get());

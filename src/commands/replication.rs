@@ -17,6 +17,7 @@ use crate::engine::session::{BlockedOn, PsyncRequest};
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
 use crate::rdb::RdbDialect;
+use crate::replication::slot_copy;
 use crate::resp::ReplyError;
 
 /// Maximum length of the host name or IP address that a replica announces.
@@ -131,6 +132,7 @@ fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRe
         b"capa" => match value.to_ascii_lowercase().as_slice() {
             b"eof" => capabilities.supports_eof = true,
             b"psync2" => capabilities.supports_psync2 = true,
+            word if word == slot_copy::CAPABILITY.as_bytes() => capabilities.supports_slot_copy = true,
             // Cairn does not need other capabilities.
             _ => {}
         },

@@ -406,19 +406,19 @@ section "Replication" {
     /// If a replica cannot write to its disk, continue instead of stopping the server.
     replica_ignore_disk_write_errors: bool = false, "replica-ignore-disk-write-errors", Bool, [MUTABLE],
         NoEffect("A replica that cannot write its log disconnects from its primary until it can.");
-    /// Send the snapshot of a full sync while it is written. If it is no, replicas wait for the complete snapshot. In
-    /// both cases Cairn writes it to a temporary file.
+    /// Send a full sync while it is written. Cairn replicas then get a slot copy, which needs no file. If it is no,
+    /// all replicas wait for a complete RDB file.
     repl_diskless_sync: bool = true, "repl-diskless-sync", Bool, [MUTABLE], Supported;
-    /// Seconds that a full sync with repl-diskless-sync waits for more replicas before it starts.
+    /// Seconds that an RDB file with repl-diskless-sync waits for more replicas. A slot copy starts at once.
     repl_diskless_sync_delay: u32 = 5, "repl-diskless-sync-delay", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Number of waiting replicas that starts the full sync at once. 0 means that it always waits
     /// repl-diskless-sync-delay.
     repl_diskless_sync_max_replicas: u32 = 0, "repl-diskless-sync-max-replicas", Integer(0, INT_MAX), [MUTABLE],
         Supported;
-    /// How a replica loads the snapshot of a full sync: from a file, or directly from the connection.
+    /// When a replica loads a full sync directly from the connection, without a temporary file. With swapdb, the old
+    /// and the new data set are both in memory meanwhile.
     repl_diskless_load: ReplDisklessLoad = ReplDisklessLoad::Disabled, "repl-diskless-load",
-        Enum(ReplDisklessLoad::NAMES), [MUTABLE NOT_WHILE_LOADING],
-        NoEffect("A replica always writes the snapshot to a file first, and then replaces its data.");
+        Enum(ReplDisklessLoad::NAMES), [MUTABLE NOT_WHILE_LOADING], Supported;
     /// Send fewer and larger packets to replicas. This saves bandwidth but delays changes.
     repl_disable_tcp_nodelay: bool = false, "repl-disable-tcp-nodelay", Bool, [MUTABLE], Supported;
     /// Size of the part of the replication backlog that is stored beside the log. It takes at most one sixteenth of the

@@ -20,6 +20,8 @@ pub mod restriction {
     pub const LOADING: u32 = 1 << 0;
     /// The last background save failed, and `stop-writes-on-bgsave-error` is on.
     pub const SAVE_FAILED: u32 = 1 << 1;
+    /// A full sync is loaded, and clients can read the old data set. With `LOADING`, they cannot change it.
+    pub const ASYNC_LOADING: u32 = 1 << 2;
     /// Checkpoints are slower than the writes, so writes are delayed.
     pub const THROTTLE_WRITES: u32 = 1 << 3;
     /// A script has run for longer than `busy-reply-threshold`.
@@ -200,10 +202,14 @@ impl PersistenceState {
 
     /// Sets the restriction for loading and resets the progress.
     pub fn begin_loading(&self, total_bytes: u64) {
+        self.reset_load_progress(total_bytes);
+        self.set_restriction(restriction::LOADING, true);
+    }
+
+    pub fn reset_load_progress(&self, total_bytes: u64) {
         self.load_progress.started_ms.store(clock::unix_ms(), Ordering::Relaxed);
         self.load_progress.total_bytes.store(total_bytes, Ordering::Relaxed);
         self.load_progress.loaded_bytes.store(0, Ordering::Relaxed);
-        self.set_restriction(restriction::LOADING, true);
     }
 
     pub fn end_loading(&self) {

@@ -14,6 +14,7 @@ pub fn to_rdb_value(entry: EntryRef<'_>) -> RdbValue<'_> {
 pub fn from_rdb_value(key: &[u8], value: RdbValue<'_>, expiry_ms: Option<u64>, access: u32) -> Entry {
     match value {
         RdbValue::String(bytes) => Entry::new_string(key, bytes, expiry_ms, StringEncoding::Auto, access),
+        RdbValue::LongString(bytes) => Entry::from_long_string(key, bytes, expiry_ms, access),
         RdbValue::Decoded(collection) => collection.into_entry(key, expiry_ms, access),
         RdbValue::Stored(entry) => unreachable!("a stored {} can only be written", entry.value_type().name()),
     }

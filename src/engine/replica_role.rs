@@ -26,6 +26,7 @@ use crate::base::clock;
 use crate::cluster::position::ShardData;
 use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
+use crate::replication::incoming_sync::{ClientAccess, SyncError};
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -312,22 +313,45 @@ impl Engine {
         self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
     }
 
-    /// Starts to load the data set of the primary. The replicas are disconnected and the replication id changes,
-    /// because the old data set is replaced. REPLICAOF is refused until the data set is loaded. Returns false, and
-    /// changes nothing, if there was a newer REPLICAOF. The caller must not hold the global lock.
-    pub fn begin_sync_load(&self, generation: u64, bytes: u64) -> bool {
-        let exclusive_guard = self.global_lock.lock_exclusive();
-        if !self.replication.role.is_current(generation) {
-            return false;
+    /// Starts to load the data set of the primary. The old data set keeps its position. Fails, and changes nothing, if
+    /// there was a newer REPLICAOF. The caller must not hold the global lock, and must call [`Engine::end_sync_load`].
+    pub fn begin_sync_load(&self, generation: u64, access: ClientAccess, bytes: u64) -> Result<(), SyncError> {
+        let _exclusive_guard = self.lock_for_sync(generation)?;
+        self.persistence.reset_load_progress(bytes);
+        self.persistence.set_restriction(restriction::LOADING, access == ClientAccess::Refused);
+        self.persistence.set_restriction(restriction::ASYNC_LOADING, access == ClientAccess::OldData);
+        Ok(())
+    }
+
+    /// Refuses all changes of the old data set and of the role. Clients that could read the old data set still can.
+    /// Fails if there was a newer REPLICAOF. The caller must not hold the global lock.
+    pub fn freeze_for_swap(&self, generation: u64) -> Result<(), SyncError> {
+        let _exclusive_guard = self.lock_for_sync(generation)?;
+        if !self.persistence.is_loading() {
+            self.persistence.set_restriction(restriction::LOADING | restriction::ASYNC_LOADING, true);
         }
-        self.persistence.begin_loading(bytes);
-        let mut state = self.replication.role.state.lock();
-        state.data = ShardData::Missing;
-        drop(state);
-        drop(exclusive_guard);
-        self.change_replication_ids(|ids| *ids = ReplicationIds::default());
-        self.disconnect_replicas();
-        true
+        Ok(())
+    }
+
+    fn lock_for_sync(&self, generation: u64) -> Result<impl Sized + use<'_>, SyncError> {
+        let exclusive_guard = self.global_lock.lock_exclusive();
+        if self.replication.role.is_current(generation) { Ok(exclusive_guard) } else { Err(SyncError::Cancelled) }
+    }
+
+    /// Ends the reads that [`Engine::freeze_for_swap`] allows. The caller must not hold the global lock.
+    pub fn refuse_clients_for_sync(&self) {
+        let _exclusive_guard = self.global_lock.lock_exclusive();
+        self.persistence.set_restriction(restriction::ASYNC_LOADING, false);
+    }
+
+    /// Gives up the position of the old data set, because it is replaced or lost. The replicas need a full sync.
+    pub fn forget_old_data_set(&self) {
+        self.replication.role.state.lock().data = ShardData::Missing;
+        self.require_full_sync();
+    }
+
+    pub fn end_sync_load(&self) {
+        self.persistence.set_restriction(restriction::LOADING | restriction::ASYNC_LOADING, false);
     }
 
     /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
@@ -425,9 +449,14 @@ mod tests {
             !engine.feeds.replication_stream.accepts_effects() && engine.replication.ids.lock().current() == first_id
         );
 
-        assert!(engine.begin_sync_load(target.generation, 1) && engine.persistence.is_loading());
+        assert!(
+            engine.begin_sync_load(target.generation, ClientAccess::Refused, 1).is_ok()
+                && engine.persistence.is_loading()
+        );
+        assert_eq!(engine.replication.ids.lock().current(), first_id);
+        engine.forget_old_data_set();
         assert_ne!(engine.replication.ids.lock().current(), first_id);
-        engine.persistence.end_loading();
+        engine.end_sync_load();
         assert!(engine.begin_relay(target.generation, "abc", 100));
         let link = Arc::new(ClientHandle::placeholder());
         assert!(engine.attach_link(target.generation, &link));
@@ -470,7 +499,10 @@ mod tests {
         let old_generation = engine.replication.role.link_target().generation;
         engine.become_replica_of(primary("two"));
         let link = Arc::new(ClientHandle::placeholder());
-        assert!(!engine.begin_sync_load(old_generation, 1) && !engine.persistence.is_loading());
+        assert!(
+            engine.begin_sync_load(old_generation, ClientAccess::Refused, 1).is_err()
+                && !engine.persistence.is_loading()
+        );
         assert!(!engine.begin_relay(old_generation, "abc", 100) && !engine.attach_link(old_generation, &link));
         assert!(!engine.continue_relay(old_generation, Some("abc")));
         engine.replication.role.set_link_state(old_generation, LinkState::Sync);

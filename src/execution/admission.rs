@@ -8,8 +8,8 @@ use super::copy_check;
 use super::registry::{self, Command, CommandId};
 use super::scripts;
 use super::spec::{
-    ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_AUTH, NO_MULTI, NOSCRIPT, PROTECTED, READONLY,
-    RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
+    ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
+    PROTECTED, READONLY, RUNS_QUEUE, RUNS_SCRIPT, STALE, WRITE,
 };
 use crate::acl::log::DenialContext;
 use crate::base::clock;
@@ -204,7 +204,7 @@ impl Admission<'_> {
             return Err(ReplyError::new("ERR Write commands are not allowed from read-only scripts."));
         }
         let restrictions = engine.persistence.restrictions();
-        if restrictions & restriction::LOADING != 0 && !command.has(LOADING) && !session.is_loading_file {
+        if is_refused_by_loading(restrictions, command, args) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
         let must_obey = session.must_obey();
@@ -260,7 +260,10 @@ impl Admission<'_> {
         if restrictions & restriction::BUSY_SCRIPT != 0 && !scripts::is_allowed_while_busy(command, args) {
             return Err(scripts::busy_error(&self.worker.engine));
         }
-        if restrictions & restriction::LOADING != 0 && needs_data_set(command, args) && !session.is_loading_file {
+        // The queue of a transaction can be older than the restriction.
+        let is_frozen_write =
+            restrictions & restriction::LOADING != 0 && command.has(RUNS_QUEUE) && is_write(session, command);
+        if (is_frozen_write || is_refused_by_loading(restrictions, command, args)) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
         // In a transaction, a queued SELECT can still change the database. So EXEC checks it.
@@ -328,11 +331,16 @@ impl Admission<'_> {
     }
 }
 
-/// Returns true if the call cannot run while a data set is being loaded.
-fn needs_data_set(command: &Command, args: &[&[u8]]) -> bool {
+/// Returns true if a command must not run now, because a data set is being loaded.
+fn is_refused_by_loading(restrictions: u32, command: &Command, args: &[&[u8]]) -> bool {
+    let is_refused = match (restrictions & restriction::LOADING != 0, restrictions & restriction::ASYNC_LOADING != 0) {
+        (false, false) => return false,
+        (true, false) => !command.has(LOADING),
+        (false, true) => command.has(NO_ASYNC_LOADING),
+        (true, true) => command.has(NO_ASYNC_LOADING | WRITE),
+    };
     let mut directives = args.iter().skip(2).step_by(2);
-    !command.has(LOADING)
-        || command.full_name == "config|set" && directives.any(|name| is_read_only_while_loading(name))
+    is_refused || command.full_name == "config|set" && directives.any(|name| is_read_only_while_loading(name))
 }
 
 /// Returns true if this replica has no link to its primary and must not serve stale data.

@@ -193,6 +193,15 @@ fn write_fields(into: &mut [u8], header: RecordHeader, effect_bytes: usize) {
     into[24..32].copy_from_slice(&(rest | u64::from(check) << 24).to_le_bytes());
 }
 
+/// Gives a record of epoch 0 another sequence number and time. `raw` begins with a record whose header is valid.
+/// Returns the length of the record.
+pub fn renumber(raw: &mut [u8], sequence: u64, time_ms: u64) -> usize {
+    let (Record { header, effect }, length) = read_trusted(raw);
+    let effect_bytes = effect.0.len();
+    write_header(raw, RecordHeader { sequence, time_ms, ..header }, effect_bytes, 0);
+    length
+}
+
 /// Returns the header that the valid record `raw` has in a slot log: with epoch 0, and with 0 as `parts_after`.
 pub fn slot_log_header(raw: &[u8]) -> [u8; RECORD_HEADER_BYTES] {
     let (Record { header, effect }, _) = read_trusted(raw);

@@ -5,74 +5,81 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::live_snapshot;
 use super::snapshot::SnapshotStats;
 use super::snapshot::SnapshotWriter;
+use super::{live_snapshot, slot_copy_writer};
 use crate::base::clock;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::feeds::FullSyncStart;
 use crate::engine::replicas::full_sync::{FullSync, unlinked_file};
 use crate::log::checkpoint::Pacer;
+use crate::replication::primary::SyncMethod;
 
 /// Replicas are notified after this many new bytes.
 const STEP_BYTES: u64 = 256 << 10;
 
-/// The file of a full sync. Tells the connections of the replicas how many bytes of the file they can read.
-struct FullSyncFile {
-    file: File,
-    full_sync: Arc<FullSync>,
+/// The destination of an RDB file: a temporary file, or the pipe of the full sync.
+struct RdbOutput<'s> {
+    file: Option<File>,
+    full_sync: &'s FullSync,
     written_bytes: u64,
     reported_bytes: u64,
 }
 
-impl FullSyncFile {
+impl RdbOutput<'_> {
+    /// Tells the connections of the replicas how many bytes they can read.
     fn report_growth(&mut self) {
         self.full_sync.set_written_bytes(self.written_bytes);
         self.reported_bytes = self.written_bytes;
     }
 }
 
-impl Write for FullSyncFile {
+impl Write for RdbOutput<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.written_bytes += written as u64;
+        let bytes = &bytes[..bytes.len().min(STEP_BYTES as usize)];
+        match &mut self.file {
+            Some(file) => file.write_all(bytes)?,
+            None => self.full_sync.send(self.full_sync.pipe.memory.measure(|| bytes.to_vec()))?,
+        }
+        self.written_bytes += bytes.len() as u64;
         if self.written_bytes >= self.reported_bytes + STEP_BYTES {
             self.report_growth();
         }
-        Ok(written)
+        Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+        Ok(())
     }
 }
 
 /// Number of the next temporary file. Full syncs with different content can run at the same time.
 static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 
-/// Writes the live data set to the file of a full sync.
-pub fn write_data_set(
-    engine: &Arc<Engine>,
-    full_sync: &Arc<FullSync>,
+fn temporary_file() -> io::Result<File> {
+    let name = format!("temp-full-sync-{}-{}.rdb", std::process::id(), NEXT_FILE.fetch_add(1, Ordering::Relaxed));
+    unlinked_file(Path::new(&name)).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
+}
+
+/// Writes the live data set as an RDB file.
+fn write_rdb(
+    engine: &Engine,
+    full_sync: &FullSync,
     config: &Config,
     pacer: &mut dyn Pacer,
-) -> Result<SnapshotStats, String> {
-    let number = NEXT_FILE.fetch_add(1, Ordering::Relaxed);
-    let path = PathBuf::from(format!("temp-full-sync-{}-{number}.rdb", std::process::id()));
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
-    let file = unlinked_file(&path).map_err(failed)?;
-    let file_to_write = file.try_clone().map_err(failed)?;
+) -> io::Result<SnapshotStats> {
+    let file = full_sync.method.has_file().then(temporary_file).transpose()?;
+    let file_to_read = file.as_ref().map(File::try_clone).transpose()?;
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
     let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect);
     let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
-    full_sync.begin(file, cursor);
-    let sync_file =
-        FullSyncFile { file: file_to_write, full_sync: full_sync.clone(), written_bytes: 0, reported_bytes: 0 };
+    full_sync.begin(file_to_read, cursor);
+    let sync_file = RdbOutput { file, full_sync, written_bytes: 0, reported_bytes: 0 };
     let content = full_sync.content;
     let codes = libraries.codes().filter(|_| content.functions);
     let written =
@@ -81,26 +88,26 @@ pub fn write_data_set(
             if !content.keys {
                 return Ok(keys);
             }
-            let check =
-                || if full_sync.is_needed() { Ok(()) } else { Err(io::Error::other("no replica needs it any more")) };
-            live_snapshot::write_keys(engine, &reader, &mut keys, pacer, &check)?;
+            live_snapshot::write_keys(engine, &reader, &mut keys, pacer, &|| full_sync.check_needed())?;
             Ok(keys)
         });
     drop(observer);
-    let keys = written.map_err(failed)?;
+    let keys = written?;
     let count = keys.key_count;
-    let mut sync_file = keys.finish().map_err(failed)?;
+    let mut sync_file = keys.finish()?;
     sync_file.report_growth();
     Ok(SnapshotStats { keys: count, bytes: sync_file.written_bytes })
 }
 
-/// Runs a full sync and logs the result.
+/// Runs a full sync and logs the result. `pacer` limits only an RDB file: a slot copy runs at full speed.
 pub fn run_full_sync(engine: &Arc<Engine>, full_sync: &Arc<FullSync>, pacer: &mut dyn Pacer) {
     let (config, started_ms) = (engine.config.load(), clock::unix_ms());
-    let outcome = if !engine.slots.has_refused() || !full_sync.content.keys {
-        write_data_set(engine, full_sync, &config, pacer)
+    let outcome = if engine.slots.has_refused() && full_sync.content.keys {
+        Err(io::Error::other("some slots are refused, so the data set would be incomplete"))
+    } else if full_sync.method == SyncMethod::SlotCopy {
+        slot_copy_writer::write_slot_copy(engine, full_sync, &config)
     } else {
-        Err("some slots are refused, so the data set would be incomplete".into())
+        write_rdb(engine, full_sync, &config, pacer)
     };
     match &outcome {
         Ok(stats) => tracing::info!(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::log_directory::LockedDirectory;
 use crate::engine::Engine;
+use crate::engine::script::library::LibrarySet;
 use crate::engine::script::{Library, library_file};
 use crate::log::storage::Storage;
 
@@ -24,11 +25,20 @@ pub fn set_storage(engine: &Engine, storage: Option<&Arc<dyn Storage>>) -> Resul
 
 /// Loads a library. Replaces an existing one with the same name.
 pub fn load_library(engine: &Engine, code: &[u8]) -> Result<(), String> {
+    engine.scripting.libraries.insert(compile(engine, code)?, true)
+}
+
+/// Returns the set of these libraries. The libraries of the server do not change.
+pub fn compile_all(engine: &Engine, codes: &[Vec<u8>]) -> Result<LibrarySet, String> {
+    let mut set = LibrarySet::default();
+    codes.iter().try_for_each(|code| set.insert(compile(engine, code)?))?;
+    Ok(set)
+}
+
+fn compile(engine: &Engine, code: &[u8]) -> Result<Library, String> {
     let script_engine =
         engine.scripting.interpreter.get().ok_or("function libraries need a script engine, and there is none")?;
-    let library =
-        Library::load(&**script_engine, code, 0).map_err(|error| String::from_utf8_lossy(&error).into_owned())?;
-    engine.scripting.libraries.insert(library, true)
+    Library::load(&**script_engine, code, 0).map_err(|error| String::from_utf8_lossy(&error).into_owned())
 }
 
 /// Loads all libraries again from their code.

@@ -25,7 +25,6 @@ use crate::engine::copy_failure::{CommandFailure, FailureCause};
 use crate::engine::expiry::ExpiryCycle;
 use crate::engine::feeds::Propagator;
 use crate::engine::rdb_convert::from_rdb_value;
-use crate::engine::script::library::LibrarySet;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::rebuild_commands::emit_rebuild_commands;
 use crate::execution::{CommandLookup, Executor, RequestBatch, copy_check};
@@ -369,6 +368,8 @@ struct Importer<'e> {
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
+    /// If set, the code of the libraries is collected here instead of being loaded.
+    library_codes: Option<Vec<Vec<u8>>>,
     stats: ImportStats,
 }
 
@@ -387,7 +388,7 @@ impl<R: Read> Read for CountingReader<'_, R> {
 }
 
 /// Returns the index of a database of a snapshot. Fails if this server does not have the database.
-fn database_index(number: u64, config: &Config) -> Result<DbIndex, String> {
+pub(super) fn database_index(number: u64, config: &Config) -> Result<DbIndex, String> {
     let databases = DbIndex::try_from(config.databases).unwrap_or(DbIndex::MAX);
     let db = DbIndex::try_from(number).ok().filter(|db| *db < databases);
     db.ok_or_else(|| format!("it has a database {number}, but there are only {databases}: {}", database_advice(config)))
@@ -398,9 +399,11 @@ fn database_advice(config: &Config) -> &'static str {
     if config.cluster_enabled { "raise \"cluster-databases\"" } else { "raise \"databases\"" }
 }
 
-/// Reads a snapshot to its end, and checks that it is intact and that the server has its databases. Changes nothing.
+/// Reads a snapshot to its end, and checks its structure, its checksum, and that the server has its types and
+/// databases. Builds no values, and changes nothing.
 pub fn check_snapshot(snapshot: impl Read, config: &Config) -> Result<(), String> {
-    let mut reader = RdbReader::new(snapshot, read_options(config)).map_err(|error| error.to_string())?;
+    let reader = RdbReader::new(snapshot, read_options(config)).map_err(|error| error.to_string())?;
+    let mut reader = reader.without_values();
     loop {
         match reader.next().map_err(|error| error.to_string())? {
             RdbEvent::End => return Ok(()),
@@ -410,29 +413,29 @@ pub fn check_snapshot(snapshot: impl Read, config: &Config) -> Result<(), String
     }
 }
 
-/// Removes all keys and function libraries, and propagates this. The caller must have called `begin_loading`, and
-/// nobody else may use the background lane.
-pub fn flush_all(engine: &Arc<Engine>) -> Result<(), String> {
-    // Put refused (damaged) slots back into service first, because they block FLUSHALL. The flush removes the damage.
-    engine.slots.accept_all(&engine.keyspace);
-    if let Some(failure) = Importer::new(engine).run_command(&[b"FLUSHALL", b"ASYNC"]).pop() {
-        return Err(failure.text);
-    }
-    engine.scripting.libraries.update(|set| {
-        *set = LibrarySet::default();
-        Ok(())
-    })
+/// Runs FLUSHALL.
+#[cfg(test)]
+pub fn flush_all(engine: &Arc<Engine>) {
+    assert_eq!(Importer::new(engine).run_command(&[b"FLUSHALL"]), []);
 }
 
-/// Replaces the data set by the snapshot of a primary, and propagates this. The caller must have called
-/// `begin_loading`, and nobody else may use the background lane. Also returns the database that is selected in the
-/// replication stream of the primary, and its list of open slots.
-pub fn replace_data_set(snapshot: impl Read, engine: &Arc<Engine>) -> Result<(ImportStats, DbIndex, Vec<u8>), String> {
-    flush_all(engine)?;
+/// The content of a full sync besides its keys.
+#[derive(Default)]
+pub struct SyncHeader {
+    /// The database that is selected in the replication stream after the full sync.
+    pub selected_db: DbIndex,
+    pub library_codes: Vec<Vec<u8>>,
+    /// The value of [`CLUSTER_SLOT_STATES`]. Only Valkey sends it.
+    pub open_slots: Vec<u8>,
+}
+
+/// Loads the keys in the snapshot of a primary into an empty engine that nobody else uses. Returns the rest.
+pub fn load_snapshot(snapshot: impl Read, engine: &Arc<Engine>) -> Result<SyncHeader, String> {
     let mut importer = Importer::new(engine);
-    importer.keep_expired = true;
+    (importer.keep_expired, importer.library_codes) = (true, Some(Vec::new()));
     importer.read_snapshot(snapshot)?;
-    Ok((importer.stats, importer.selected_db, importer.open_slots))
+    let Importer { selected_db, library_codes, open_slots, .. } = importer;
+    Ok(SyncHeader { selected_db, library_codes: library_codes.unwrap_or_default(), open_slots })
 }
 
 impl<'e> Importer<'e> {
@@ -453,6 +456,7 @@ impl<'e> Importer<'e> {
             open_slots: Vec::new(),
             now_ms: clock::unix_ms(),
             keep_expired: false,
+            library_codes: None,
             stats: ImportStats::default(),
         }
     }
@@ -536,8 +540,18 @@ impl<'e> Importer<'e> {
                 self.selected_db = parse_u64(value).map_or(0, |db| DbIndex::try_from(db).unwrap_or(DbIndex::MAX));
                 Ok(())
             }
-            RdbEvent::Library(code) => functions::load_library(self.engine, code),
-            RdbEvent::Aux { .. } | RdbEvent::ResizeDb { .. } | RdbEvent::SlotInfo { .. } | RdbEvent::End => Ok(()),
+            RdbEvent::Library(code) => match &mut self.library_codes {
+                Some(codes) => {
+                    codes.push(code.to_vec());
+                    Ok(())
+                }
+                None => functions::load_library(self.engine, code),
+            },
+            RdbEvent::SkippedKey
+            | RdbEvent::Aux { .. }
+            | RdbEvent::ResizeDb { .. }
+            | RdbEvent::SlotInfo { .. }
+            | RdbEvent::End => Ok(()),
         }
     }
 

@@ -152,10 +152,11 @@ struct SlotProgress {
 
 const SCAN_END: (u32, u32) = (u32::MAX, 0);
 
-/// Reader of a range of slots. It sees the slots as they were when the reader became an observer of the keyspace.
+/// Reader of some slots. It sees the slots as they were when the reader became an observer of the keyspace.
 pub struct LiveReader {
     hasher: KeyHasher,
-    slots: Range<usize>,
+    /// The slots in ascending order, and the progress in each of them.
+    slots: Box<[SlotId]>,
     progress: Box<[Mutex<SlotProgress>]>,
     output: Arc<Output>,
     small_keys: Mutex<ChunkQueue>,
@@ -166,12 +167,24 @@ pub struct LiveReader {
 impl LiveReader {
     /// Creates a reader for the slots with these indexes.
     pub fn new(keyspace: &Keyspace, slots: Range<usize>, encoder: Box<dyn KeyEncoder>) -> LiveReader {
+        LiveReader::of_slots(keyspace, slots.filter_map(|index| SlotId::new(index as u16)), encoder, 1)
+    }
+
+    /// Creates a reader for these slots, which must ascend. `reader_count` readers share the memory limit of one job.
+    pub fn of_slots(
+        keyspace: &Keyspace,
+        slots: impl Iterator<Item = SlotId>,
+        encoder: Box<dyn KeyEncoder>,
+        reader_count: usize,
+    ) -> LiveReader {
         let memory = Arc::new(Gauge::default());
+        let slots: Box<[SlotId]> = memory.measure(|| slots.collect());
+        assert!(slots.is_sorted(), "the progress of a slot is found by binary search");
         LiveReader {
             hasher: keyspace.hasher().clone(),
-            progress: memory.measure(|| slots.clone().map(|_| Mutex::default()).collect()),
+            progress: memory.measure(|| slots.iter().map(|_| Mutex::default()).collect()),
             slots,
-            output: Arc::new(Output { encoder, spool: Spool::default() }),
+            output: Arc::new(Output { encoder, spool: Spool::new(reader_count) }),
             small_keys: Mutex::default(),
             large_values: Mutex::default(),
             memory,
@@ -181,7 +194,7 @@ impl LiveReader {
     /// Passes all keys to `write`. The reader must be an observer of `keyspace`. If the pacer cancels the work, the
     /// error is `Interrupted`.
     pub fn read(&self, keyspace: &Keyspace, pacer: &mut dyn Pacer, write: &mut WriteKeys<'_>) -> io::Result<()> {
-        for (id, progress) in SlotId::all().skip(self.slots.start).zip(&self.progress) {
+        for (&id, progress) in self.slots.iter().zip(&self.progress) {
             let mut is_scanned = false;
             while !is_scanned {
                 let mut slot = keyspace.lock(id);
@@ -199,6 +212,10 @@ impl LiveReader {
         self.output.spool.check()
     }
 
+    fn progress_of(&self, id: SlotId) -> Option<&Mutex<SlotProgress>> {
+        self.slots.binary_search(&id).ok().map(|index| &self.progress[index])
+    }
+
     fn next_large_value(&self) -> Option<Arc<LargeValue>> {
         self.large_values.lock().pop_front()
     }
@@ -213,7 +230,7 @@ impl LiveReader {
         let (encoder, ValueOutput { key, items, .. }) = (&self.output.encoder, &*value.output);
         let step = || {
             let mut slot = keyspace.lock(value.slot);
-            let mut progress = self.progress[value.slot.index() - self.slots.start].lock();
+            let mut progress = self.progress_of(value.slot).expect("the value is in a slot of this reader").lock();
             self.memory.measure(|| self.advance(&mut slot, &mut progress, value, STEP_BYTES))
         };
         while encoder.needs_item_bytes(key) && !step() {
@@ -402,8 +419,8 @@ fn find(slot: &SlotData, key: &LargeKey, hash: u64) -> Option<EntryPosition> {
 
 impl SlotObserver for LiveReader {
     fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change) {
-        if self.slots.contains(&id.index()) && !self.output.spool.has_failed() {
-            let mut progress = self.progress[id.index() - self.slots.start].lock();
+        if let Some(progress) = self.progress_of(id).filter(|_| !self.output.spool.has_failed()) {
+            let mut progress = progress.lock();
             self.memory.measure(|| self.save(id, slot, &mut progress, change));
         }
     }
@@ -411,7 +428,8 @@ impl SlotObserver for LiveReader {
 
 impl Drop for LiveReader {
     fn drop(&mut self) {
-        let LiveReader { progress, small_keys, large_values, memory, .. } = self;
+        let LiveReader { slots, progress, small_keys, large_values, memory, .. } = self;
+        memory.measure(|| drop(std::mem::take(slots)));
         memory.measure(|| drop((std::mem::take(progress), std::mem::take(small_keys), std::mem::take(large_values))));
     }
 }

@@ -58,11 +58,7 @@ impl LiveSlots for EngineSlots {
             // This thread holds the slot lock, so every earlier change of the slot is in the journal.
             let slot = keyspace.lock(id);
             let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
-            let encoder = Box::new(RecordEncoder {
-                first_slot: id.index(),
-                sequences: vec![moment.sequence],
-                time_ms: moment.time_ms,
-            });
+            let encoder = Box::new(RecordEncoder { sequence: moment.sequence, time_ms: moment.time_ms });
             let reader = Arc::new(LiveReader::new(keyspace, id.index()..id.index() + 1, encoder));
             let observer = keyspace.add_observer(reader.clone());
             // A command with the exclusive lock looks for observers once, before it locks this slot.
@@ -84,19 +80,22 @@ impl LiveSlots for EngineSlots {
     }
 }
 
-/// Encodes the keys of a range of slots as the records of their bases.
+/// Encodes keys as the records of a base.
 pub(super) struct RecordEncoder {
-    pub first_slot: usize,
-    /// Sequence number of each base, beginning with `first_slot`.
-    pub sequences: Vec<u64>,
-    pub time_ms: u64,
+    sequence: u64,
+    time_ms: u64,
 }
 
 impl RecordEncoder {
+    /// Returns an encoder for records that get their sequence numbers and times later, from a `BaseWriter`.
+    pub fn unnumbered() -> RecordEncoder {
+        RecordEncoder { sequence: 0, time_ms: 0 }
+    }
+
     /// Returns a function that appends a command for `key` to `out`.
     fn appender<'a>(&self, database: DbIndex, key: &[u8], out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
         let slot = SlotId::of_key(key);
-        let (sequence, time_ms) = (self.sequences[slot.index() - self.first_slot], self.time_ms);
+        let (sequence, time_ms) = (self.sequence, self.time_ms);
         let header =
             RecordHeader { kind: RecordKind::Effect, slot: Some(slot), database, sequence, time_ms, parts_after: 0 };
         move |arguments| {
@@ -109,6 +108,7 @@ impl RecordEncoder {
 
 impl KeyEncoder for RecordEncoder {
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+        out.reserve(entries.iter().map(|entry| record::record_bytes(entry.memory_bytes())).sum());
         for entry in entries {
             emit_rebuild_commands(*entry, entry.key(), self.appender(db, entry.key(), out));
         }

@@ -290,16 +290,18 @@ impl LogStore {
         self.journal.set_largest_slot_bytes(largest_bytes.unwrap_or(0));
     }
 
-    /// Stores the starting point of each slot in a new log. `sequences` has one number per slot: the last sequence
-    /// number before this log. Without it, the next recovery would report the earlier records as missing. Must be
-    /// called before the first checkpoint.
-    pub fn set_first_sequences(&self, sequences: &[u64]) -> Result<(), String> {
-        let mut batch = self.tablespace.start_batch();
-        for (slot, &last_sequence) in SlotId::all().zip(sequences).filter(|(_, sequence)| **sequence > 0) {
-            let change = SlotLogChange { buffer_start: batch.buffer().len(), last_sequence, restorable_from_ms: 0 };
-            batch.replace(slot, change).map_err(|error| error.to_string())?;
+    /// Raises the last sequence numbers of the slots in a new log, whose journal is still empty. Without this, the next
+    /// recovery would report the records before these numbers as missing.
+    pub fn raise_sequences(&self, sequences: &[u64]) -> io::Result<()> {
+        let (mut batch, mut is_changed) = (self.tablespace.start_batch(), false);
+        for (slot, &last_sequence) in SlotId::all().zip(sequences) {
+            if batch.base_version().slot_log(slot).last_sequence < last_sequence {
+                let change = SlotLogChange { buffer_start: batch.buffer().len(), last_sequence, restorable_from_ms: 0 };
+                batch.append(slot, change).map_err(io::Error::other)?;
+                is_changed = true;
+            }
         }
-        batch.publish(self.journal.journal_bounds(&[]), &mut || {}).map_err(|error| error.to_string())
+        if is_changed { batch.publish(self.journal.journal_bounds(&[]), &mut || {}) } else { Ok(()) }
     }
 
     /// Loads the data set again from the log. The caller holds the global lock exclusively.

@@ -21,12 +21,15 @@ pub mod live_snapshot;
 mod load_progress;
 pub mod log_directory;
 pub mod log_store;
+mod new_data_set;
 pub mod offline_log;
 pub mod pacer;
 pub mod restore;
 pub mod service;
 #[cfg(test)]
 mod simulation;
+pub mod slot_copy_loader;
+mod slot_copy_writer;
 mod slot_history;
 pub mod slot_loader;
 pub mod snapshot;

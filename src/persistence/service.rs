@@ -7,6 +7,7 @@
 //! full-sync:   makes one full sync for replicas, then ends
 //! ```
 
+mod load_full_sync;
 mod replace_data_set;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+pub use self::load_full_sync::SyncOffer;
 use super::checkpoint_tuning::{CheckpointTuning, IDLE_BYTES};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
@@ -60,7 +62,7 @@ const IDLE_MS: u64 = 5000;
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
 /// CPU share of a snapshot, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
-/// CPU share of a full sync, in percent. It is higher because replicas wait for it, and because keys that change
+/// CPU share of a full sync with an RDB file, in percent. It is higher because replicas wait for it, and because keys that change
 /// meanwhile wait in a temporary file.
 const FULL_SYNC_PERCENT: u64 = 50;
 
@@ -70,6 +72,8 @@ pub struct PersistenceService {
     log: Mutex<Option<Arc<LogStore>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     checkpoint_cpu_share: CpuShare,
+    /// Held by a thread that writes a new log, or turns the log off.
+    new_log_lock: OrderedMutex<()>,
     /// Shared by threads that read the whole live data set, for a snapshot, a full sync or a new log. Held exclusively
     /// by a thread that replaces the data set.
     data_set_lock: OrderedRwLock,
@@ -142,6 +146,7 @@ impl PersistenceService {
             log: Mutex::default(),
             threads: Mutex::default(),
             checkpoint_cpu_share: CpuShare::new(SNAPSHOT_PERCENT),
+            new_log_lock: OrderedMutex::new(LockRank::NewLog, ()),
             data_set_lock: OrderedRwLock::new(LockRank::DataSet),
             is_shutting_down: AtomicBool::new(false),
             state: OrderedMutex::new(
@@ -429,7 +434,7 @@ impl PersistenceService {
         now_ms >= state.last_active_ms + IDLE_MS
     }
 
-    fn is_shutting_down(&self) -> bool {
+    pub fn is_shutting_down(&self) -> bool {
         self.is_shutting_down.load(Ordering::Relaxed)
     }
 

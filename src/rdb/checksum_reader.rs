@@ -11,7 +11,10 @@ use crate::base::crc64::crc64;
 /// Size of the buffer for files.
 const BUFFER_BYTES: usize = 128 * 1024;
 /// Maximum number of bytes to reserve before a string is read. So a damaged length cannot cause a huge allocation.
-const RESERVE_BYTES_MAX: u64 = 1024 * 1024;
+pub(super) const RESERVE_BYTES_MAX: u64 = 1024 * 1024;
+/// Maximum number of bytes to reserve after the first bytes of a string have arrived. The pages stay unused until they
+/// are written. A buffer that grows would need the old and the new memory at once.
+pub(super) const LATER_RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 pub struct ChecksumReader<R> {
     inner: R,
@@ -156,12 +159,24 @@ impl<R: Read> ChecksumReader<R> {
     /// Appends the next `len` bytes to `out`.
     pub fn read_bytes(&mut self, len: u64, out: &mut Vec<u8>) -> Result<(), RdbError> {
         self.check_string_bytes(len)?;
-        out.reserve(len.min(RESERVE_BYTES_MAX) as usize);
+        let first_bytes = len.min(RESERVE_BYTES_MAX);
+        out.reserve(first_bytes as usize);
+        self.visit_bytes(first_bytes, |piece| out.extend_from_slice(piece))?;
+        out.reserve_exact((len - first_bytes).min(LATER_RESERVE_BYTES_MAX) as usize);
+        self.visit_bytes(len - first_bytes, |piece| out.extend_from_slice(piece))
+    }
+
+    pub fn skip_bytes(&mut self, len: u64) -> Result<(), RdbError> {
+        self.visit_bytes(len, |_| ())
+    }
+
+    /// Passes the next `len` bytes to `visit`, in pieces.
+    fn visit_bytes(&mut self, len: u64, mut visit: impl FnMut(&[u8])) -> Result<(), RdbError> {
         let mut left = len;
         while left > 0 {
             self.require_byte()?;
             let piece = left.min((self.end - self.position) as u64) as usize;
-            out.extend_from_slice(&self.buffer[self.position..self.position + piece]);
+            visit(&self.buffer[self.position..self.position + piece]);
             self.position += piece;
             left -= piece as u64;
         }

@@ -14,7 +14,7 @@
 
 use std::io::{self, Read, Write};
 
-use super::checksum_reader::ChecksumReader;
+use super::checksum_reader::{ChecksumReader, LATER_RESERVE_BYTES_MAX, RESERVE_BYTES_MAX};
 use super::error::{RdbError, RdbFault};
 use super::format::RdbDialect;
 use crate::base::lzf;
@@ -92,6 +92,19 @@ impl<R: Read> ChecksumReader<R> {
         Ok(())
     }
 
+    /// Skips a string. Does not check compressed data.
+    pub fn skip_string(&mut self) -> Result<(), RdbError> {
+        let bytes = match self.read_string_header()? {
+            StringHeader::Length(len) => len,
+            StringHeader::Encoded(COMPRESSED) => (self.read_length()?, self.read_length()?).0,
+            StringHeader::Encoded(INTEGER_8_BITS) => 1,
+            StringHeader::Encoded(INTEGER_16_BITS) => 2,
+            StringHeader::Encoded(INTEGER_32_BITS) => 4,
+            StringHeader::Encoded(_) => return Err(self.damaged_before(1, "an invalid string encoding")),
+        };
+        self.skip_bytes(bytes)
+    }
+
     fn read_compressed(&mut self, out: &mut Vec<u8>) -> Result<(), RdbError> {
         let offset = self.offset() - 1;
         let (compressed_len, len) = (self.read_length()?, self.read_length()?);
@@ -102,10 +115,20 @@ impl<R: Read> ChecksumReader<R> {
         }
         let mut compressed = std::mem::take(&mut self.compressed_buffer);
         clear_buffer(&mut compressed);
-        let is_valid =
-            self.read_bytes(compressed_len, &mut compressed).map(|()| lzf::decompress(&compressed, len as usize, out));
+        self.check_string_bytes(compressed_len)?;
+        // A long string is read in parts, so that its compressed bytes need little memory.
+        let (mut unread_bytes, mut is_valid) = (compressed_len, true);
+        while unread_bytes > 0 && is_valid {
+            let part_bytes = unread_bytes.min(RESERVE_BYTES_MAX);
+            self.read_bytes(part_bytes, &mut compressed)?;
+            unread_bytes -= part_bytes;
+            out.reserve_exact((len.min(LATER_RESERVE_BYTES_MAX) as usize).saturating_sub(out.len()));
+            let used_bytes = lzf::decompress_part(&compressed, len as usize, out);
+            is_valid = used_bytes.map(|used_bytes| compressed.drain(..used_bytes)).is_some();
+        }
+        is_valid &= compressed.is_empty() && out.len() as u64 == len;
         self.compressed_buffer = compressed;
-        if is_valid? { Ok(()) } else { Err(RdbError { offset, fault }) }
+        if is_valid { Ok(()) } else { Err(RdbError { offset, fault }) }
     }
 }
 

@@ -53,6 +53,8 @@ pub enum RdbEvent<'a> {
     Key(SavedKey<'a>),
     /// The name of a key with an empty collection. Redis does not load such keys.
     EmptyKey(&'a [u8]),
+    /// A key whose value was skipped. See [`RdbReader::without_values`].
+    SkippedKey,
     /// The code of a function library.
     Library(&'a [u8]),
     /// The file is complete and its checksum is correct.
@@ -64,6 +66,7 @@ pub struct RdbReader<R> {
     options: RdbReadOptions,
     version: u32,
     done: bool,
+    skips_values: bool,
     /// Name of the current key or AUX field.
     name: Vec<u8>,
     aux: Vec<u8>,
@@ -114,7 +117,12 @@ impl<R: Read> RdbReader<R> {
         let (name, aux) = (Vec::new(), Vec::new());
         let mut value = ValueBuffer::with_limits(options.limits);
         value.dialect = dialect;
-        Ok(RdbReader { source, options, version, done: false, name, aux, value })
+        Ok(RdbReader { source, options, version, done: false, skips_values: false, name, aux, value })
+    }
+
+    /// Returns a reader that skips all values, and so needs little memory.
+    pub fn without_values(self) -> RdbReader<R> {
+        RdbReader { skips_values: true, ..self }
     }
 
     pub fn version(&self) -> u32 {
@@ -202,6 +210,10 @@ impl<R: Read> RdbReader<R> {
         match value::type_name(type_byte) {
             Some(_) => self.source.read_string(&mut self.name)?,
             None => self.name.clear(),
+        }
+        // If the type is not supported, `value::read` returns the error.
+        if self.skips_values && value::skip(&mut self.source, type_byte, self.value.dialect)? {
+            return Ok(RdbEvent::SkippedKey);
         }
         let value = match value::read(&mut self.source, type_byte, &self.name, offset, &mut self.value) {
             Err(RdbError { fault: RdbFault::Empty, .. }) => return Ok(RdbEvent::EmptyKey(&self.name)),

@@ -4,9 +4,11 @@
 pub mod acks;
 pub mod history;
 pub mod ids;
+pub mod incoming_sync;
 pub mod link_health;
 pub mod primary;
 pub mod replica;
 pub mod resume;
+pub mod slot_copy;
 pub mod stream_parser;
 pub mod sync_retry;

@@ -5,8 +5,8 @@
 //! with mark:     WaitForOffset --+FULLRESYNC--> WaitForRdb --$EOF:mark--> SendRdb --mark--> WaitForAck --> Online
 //! partial sync:  Online
 //! ```
-//! The data set is an RDB file. If its length is sent first, the file must be complete. Otherwise the file is sent
-//! while it is written, and a mark shows its end. After the mark, the primary waits for an acknowledgement before it
+//! The data set is an RDB file or a slot copy: see [`SyncMethod`]. If its length is sent first, it must be complete.
+//! Otherwise it is sent while it is written, and a mark shows its end. After the mark, the primary waits for an acknowledgement before it
 //! sends the stream. Otherwise the replica could not find the end of the file.
 
 use crate::config::Config;
@@ -15,6 +15,55 @@ use crate::config::Config;
 pub const CHUNK_BYTES: u64 = 64 << 10;
 /// Interval of the empty lines that a replica gets while it waits for the data set.
 const KEEPALIVE_MS: u64 = 1000;
+
+/// The format of a full sync, and its way to the replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncMethod {
+    /// A slot copy for one replica, without a file. It starts at once.
+    SlotCopy,
+    /// An RDB file for one replica, which never is on the disk. It starts at once.
+    RdbPipe,
+    /// A temporary RDB file that is sent while it grows. It waits for more replicas before it starts.
+    RdbFileWithMark,
+    /// A temporary RDB file that is sent when it is complete.
+    RdbFileWithLength,
+}
+
+/// What a replica can read and wants to get.
+#[derive(Clone, Copy, Debug)]
+pub struct SyncRequest {
+    pub supports_eof: bool,
+    pub supports_slot_copy: bool,
+    /// True if the client wants only an RDB file, or only a part of the data set.
+    pub needs_rdb: bool,
+}
+
+impl SyncMethod {
+    /// Selects the method for a replica. `can_write_file` returns true if the data directory is writable.
+    pub fn select(request: SyncRequest, config: &Config, can_write_file: impl FnOnce() -> bool) -> SyncMethod {
+        if !request.supports_eof {
+            SyncMethod::RdbFileWithLength
+        } else if config.repl_diskless_sync && request.supports_slot_copy && !request.needs_rdb {
+            SyncMethod::SlotCopy
+        } else if !can_write_file() {
+            SyncMethod::RdbPipe
+        } else if config.repl_diskless_sync {
+            SyncMethod::RdbFileWithMark
+        } else {
+            SyncMethod::RdbFileWithLength
+        }
+    }
+
+    /// Returns true if several replicas can share the full sync. Each of them reads the file at its own speed.
+    pub fn has_file(self) -> bool {
+        matches!(self, SyncMethod::RdbFileWithMark | SyncMethod::RdbFileWithLength)
+    }
+
+    /// Returns how long the full sync waits for more replicas.
+    pub fn delay_ms(self, config: &Config) -> u64 {
+        if self == SyncMethod::RdbFileWithMark { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 }
+    }
+}
 
 /// Progress of the file of a full sync.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -255,6 +304,25 @@ mod tests {
             run_steps(ReplicaLink::full_sync(true, Some("mark".into()), false, 5000)),
             ["\n", "+FULLRESYNC abc 7\r\n", "$EOF:mark\r\n", "0+30000", "30000+65536", "95536+4464", "mark", "online"]
         );
+    }
+
+    #[test]
+    fn a_replica_gets_the_best_method_that_it_can_read() {
+        let cairn = SyncRequest { supports_eof: true, supports_slot_copy: true, needs_rdb: false };
+        let redis = SyncRequest { supports_slot_copy: false, ..cairn };
+        for (request, repl_diskless_sync, can_write_file, expected, delay_ms) in [
+            (cairn, true, false, SyncMethod::SlotCopy, 0),
+            (cairn, false, true, SyncMethod::RdbFileWithLength, 0),
+            (SyncRequest { needs_rdb: true, ..cairn }, true, true, SyncMethod::RdbFileWithMark, 5000),
+            (redis, true, true, SyncMethod::RdbFileWithMark, 5000),
+            (redis, true, false, SyncMethod::RdbPipe, 0),
+            (redis, false, false, SyncMethod::RdbPipe, 0),
+            (SyncRequest { supports_eof: false, ..cairn }, true, true, SyncMethod::RdbFileWithLength, 0),
+        ] {
+            let config = Config { repl_diskless_sync, ..Config::default() };
+            let method = SyncMethod::select(request, &config, || can_write_file);
+            assert_eq!((method, method.delay_ms(&config)), (expected, delay_ms), "{request:?}");
+        }
     }
 
     #[test]

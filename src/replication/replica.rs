@@ -1,4 +1,4 @@
-//! The replica's side of the replication protocol: its handshake, and how it reads the data set of a full sync.
+//! The replica's side of the replication protocol: its handshake. `incoming_sync.rs` has the full sync.
 //!
 //! ```text
 //! replica: PING
@@ -9,7 +9,7 @@
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE [id]           the stream follows
-//!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the RDB file, then the stream
+//!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the data set, then the stream
 //! ```
 //! Each reply is one line, except the reply to INFO. Empty lines only show that the primary is alive.
 
@@ -17,10 +17,9 @@ use std::collections::VecDeque;
 
 use super::history::History;
 use super::ids::is_replication_id;
+use super::slot_copy;
 use crate::resp::write_command;
 
-/// Length of the mark that ends an RDB file.
-const EOF_MARK_BYTES: usize = 40;
 const LINE_END_BYTES: usize = 2;
 /// Valkey version that this replica announces. A Valkey primary sends hashes with field expiries only to replicas of
 /// version 9 or later.
@@ -70,7 +69,7 @@ enum HandshakeStep {
 pub enum HandshakeAction {
     /// Send these bytes, if there are any. Then read the next line.
     Send(Vec<u8>),
-    /// Receive an RDB file. The stream continues at `offset`. `shared_offset` tells how much of this
+    /// Receive a full sync. The stream continues at `offset`. `shared_offset` tells how much of this
     /// server's stream the primary has. `None` means unknown.
     FullSync { replication_id: String, offset: u64, shared_offset: Option<u64> },
     /// Continue the stream. The primary may have a new replication id.
@@ -199,7 +198,7 @@ impl Handshake {
         if let Some(address) = address {
             add(HandshakeStep::Replconf, &["REPLCONF", "ip-address", address]);
         }
-        add(HandshakeStep::Replconf, &["REPLCONF", "capa", "eof", "capa", "psync2"]);
+        add(HandshakeStep::Replconf, &["REPLCONF", "capa", "eof", "capa", "psync2", "capa", slot_copy::CAPABILITY]);
         add(HandshakeStep::Replconf, &["REPLCONF", "version", VALKEY_VERSION]);
         if let Some(node_id) = node_id {
             add(HandshakeStep::Replconf, &["REPLCONF", "set-cluster-node-id", node_id]);
@@ -230,59 +229,6 @@ fn parse_psync_reply(line: &[u8], shared_offset: Option<u64>) -> Result<Handshak
             Err(format!("the primary cannot start replication now: {text}"))
         }
         _ => Err(format!("Unexpected reply to PSYNC from primary: {text}")),
-    }
-}
-
-/// An RDB file that the replica is receiving.
-#[derive(Debug)]
-pub struct IncomingRdb {
-    /// `None` if a mark ends the file.
-    pub total_bytes: Option<u64>,
-    eof_mark: Vec<u8>,
-    pub read_bytes: u64,
-    /// The last bytes that were received, at most as many as a mark has.
-    last_bytes: Vec<u8>,
-}
-
-impl IncomingRdb {
-    /// Parses the line before the RDB file, without its line end. Returns `None` for an empty line.
-    pub fn parse_header(line: &[u8]) -> Result<Option<IncomingRdb>, String> {
-        let incoming = |total_bytes, mark: &[u8]| {
-            Ok(Some(IncomingRdb { total_bytes, eof_mark: mark.to_vec(), read_bytes: 0, last_bytes: Vec::new() }))
-        };
-        if line.is_empty() {
-            return Ok(None);
-        }
-        if let Some(mark) = line.strip_prefix(b"$EOF:").filter(|mark| mark.len() == EOF_MARK_BYTES) {
-            return incoming(None, mark);
-        }
-        let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-        match length {
-            Some(length) => incoming(Some(length), b""),
-            None => Err(format!("expected the data set of the primary, but received: {}", to_text(line))),
-        }
-    }
-
-    /// Adds received bytes. Returns how many of them belong to the file. The mark counts as a part of the file.
-    pub fn consume(&mut self, bytes: &[u8]) -> usize {
-        let count = match self.total_bytes {
-            Some(total_bytes) => bytes.len().min((total_bytes - self.read_bytes) as usize),
-            None => bytes.len(),
-        };
-        self.read_bytes += count as u64;
-        self.last_bytes.extend_from_slice(&bytes[count.saturating_sub(EOF_MARK_BYTES)..count]);
-        let surplus = self.last_bytes.len().saturating_sub(EOF_MARK_BYTES);
-        self.last_bytes.drain(..surplus);
-        count
-    }
-
-    /// Returns true if the whole file was received. For an EOF mark, checking the last bytes is enough: after the mark,
-    /// the primary waits for an acknowledgement.
-    pub fn is_complete(&self) -> bool {
-        match self.total_bytes {
-            Some(total_bytes) => self.read_bytes == total_bytes,
-            None => self.last_bytes == self.eof_mark,
-        }
     }
 }
 
@@ -326,7 +272,8 @@ mod tests {
 
     #[test]
     fn a_handshake_ends_with_a_full_or_partial_sync() {
-        let info_commands = "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 REPLCONF version 9.0.0";
+        let info_commands =
+            "REPLCONF listening-port 7001 REPLCONF capa eof capa psync2 capa cairn-slot-copy REPLCONF version 9.0.0";
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(
@@ -394,23 +341,5 @@ mod tests {
         {
             assert!(last(replica_info(), &["+PONG", "+OK", "+OK", "+OK", line]).starts_with('['), "{line}");
         }
-    }
-
-    #[test]
-    fn an_rdb_file_ends_by_its_length_or_with_a_mark() {
-        assert!(IncomingRdb::parse_header(b"").unwrap().is_none());
-        for line in [&b"-ERR no"[..], b"$x", b"$EOF:short", b"hello"] {
-            assert!(IncomingRdb::parse_header(line).is_err());
-        }
-        let mut with_length = IncomingRdb::parse_header(b"$10").unwrap().unwrap();
-        assert_eq!((with_length.consume(b"12345"), with_length.is_complete()), (5, false));
-        assert_eq!((with_length.consume(b"67890*1"), with_length.is_complete()), (5, true));
-        let mut with_mark = IncomingRdb::parse_header(format!("$EOF:{ID}").as_bytes()).unwrap().unwrap();
-        for piece in ["data", &ID[..20], ID, &ID[..39]] {
-            with_mark.consume(piece.as_bytes());
-            assert_eq!(with_mark.is_complete(), piece == ID, "{piece}");
-        }
-        assert_eq!(with_mark.consume(&ID.as_bytes()[39..]), 1);
-        assert!(with_mark.is_complete());
     }
 }

@@ -357,6 +357,14 @@ impl Entry {
         Entry::build(key, string_type_bits(encoding), value, expiry_ms, lru)
     }
 
+    /// Creates an entry that takes the memory of `value`, so that a long string needs no copy.
+    pub fn from_long_string(key: &[u8], value: Vec<u8>, expiry_ms: Option<u64>, lru: u32) -> Entry {
+        assert!(value.len() > INLINE_VALUE_BYTES_MAX, "shorter strings are inline");
+        let mut entry = Entry::new_string(key, b"", expiry_ms, StringEncoding::Auto, lru);
+        entry.convert_to_external(value);
+        entry
+    }
+
     /// Creates an entry with a packed collection.
     pub fn new_packed(
         key: &[u8],

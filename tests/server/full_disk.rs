@@ -300,12 +300,11 @@ fn a_server_stops_on_a_full_disk() {
 #[test]
 fn a_replica_with_a_full_disk_waits_for_space() {
     let Some(disk) = small_disk("a_replica_with_a_full_disk_waits_for_space", IMAGE_BYTES) else { return };
-    // Without compression, the snapshot needs as much space as the values.
-    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0", "--rdbcompression", "no"]);
+    let primary = Server::start();
     let (messages, path) = (DataDirectory::new(), disk.path(""));
     let replica = Server::start_on(&messages, &arguments(&path).each_ref().map(String::as_str));
     let (mut at_primary, mut at_replica) = (primary.client(), replica.client());
-    check(&mut at_primary, "SETRANGE large 2000000 x");
+    assert_eq!(at_primary.command(&["SET", "large", &"x".repeat(2_000_001)]), Reply::ok());
     disk.fill_up_to(1 << 20);
     check(&mut at_replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     wait_until("the full sync has failed", || at_replica.run("INFO replication").text().contains("No space left"));

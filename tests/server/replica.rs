@@ -6,6 +6,7 @@
 mod acks;
 mod copies;
 mod copy_failures;
+mod full_syncs;
 mod restarts;
 
 use std::fs;

@@ -51,8 +51,9 @@ fn a_replica_without_the_last_writes_leaves_the_shard_to_its_restarted_primary()
 fn a_primary_that_stops_first_sends_a_delayed_full_sync() {
     // Without the log, only the replica can keep the data. It would get its full sync only after an hour.
     let mut primary = Server::start_with(&["--appendonly", "no", "--repl-diskless-sync-delay", "3600"]);
+    // Only an RDB file is delayed, so the replica is redis-server.
     let (mut client, replica) =
-        (primary.client(), Server::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()]));
+        (primary.client(), Server::start_redis(&["--replicaof", "127.0.0.1", &primary.port().to_string()]));
     assert_eq!(client.run("SET key value"), Reply::ok());
     wait_until("the replica waits for its full sync", || client.info("replication", "connected_slaves") == "1");
     primary.signal("TERM");

@@ -1,31 +1,36 @@
-//! Full syncs: copies of the data set for replicas. Each full sync is an RDB file. It is written once and sent to all
-//! replicas that joined the full sync.
+//! Full syncs: copies of the data set for replicas. [`SyncMethod`] lists the formats.
 //!
 //! ```text
 //! requested --begin--> running --finish--> complete | failed
 //! ```
 //!
-//! A thread of `persistence/` writes the file. The connections of the replicas read the bytes that are already there.
-//! So a slow replica delays neither the writer nor the commands of other clients.
-//!
-//! A replica receives the file in one of two formats. With an EOF mark, the bytes are sent while the file grows.
-//! Without an EOF mark, the length is sent first, so the replica must wait until the file is complete.
+//! Threads of `persistence/` write the bytes. The connections of the replicas read the bytes that are already there.
+//! A full sync with a file is written once, for all replicas that joined it. A full sync without a file has one replica,
+//! and is written as fast as this replica reads. So a slow replica delays neither other replicas nor clients.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::ReplicaOptions;
 use super::replication_stream::ReplicationCursor;
-use crate::base::random;
+use super::sync_pipe::SyncPipe;
+use crate::base::key_slot::SlotId;
+use crate::base::{clock, directory, random};
+use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
 use crate::rdb::RdbDialect;
-use crate::replication::primary::FullSyncProgress;
+use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncRequest};
+
+/// Time between two checks if a writer that waits must stop.
+const CANCEL_POLL: Duration = Duration::from_millis(50);
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +49,8 @@ impl Default for SyncContent {
 }
 
 struct SyncStart {
-    file: File,
+    /// `None` if the bytes go through the pipe.
+    file: Option<File>,
     /// Keeps the part of the replication stream after `offset` for the replicas.
     cursor: ReplicationCursor,
     offset: u64,
@@ -52,6 +58,12 @@ struct SyncStart {
 
 pub struct FullSync {
     pub content: SyncContent,
+    pub method: SyncMethod,
+    /// The slots of a slot copy, in ascending order.
+    pub slots: Vec<SlotId>,
+    pub pipe: SyncPipe,
+    /// Longest time for which the pipe may stay full.
+    timeout_ms: u64,
     /// The mark that ends the RDB file. If `None`, the length is sent first.
     pub eof_mark: Option<String>,
     /// Value of `clock::steady_ms` at which the full sync begins.
@@ -65,7 +77,7 @@ pub struct FullSync {
     clients: Mutex<Vec<Arc<ClientHandle>>>,
     /// True if a thread has started to write the file.
     is_started: AtomicBool,
-    /// True if the server shuts down. Then the writer must stop.
+    /// True if the writers must stop, for example because the server shuts down.
     is_cancelled: AtomicBool,
 }
 
@@ -81,13 +93,16 @@ const COMPLETE: usize = 1;
 const FAILED: usize = 2;
 
 impl FullSync {
-    /// Creates a full sync. With an EOF mark, the file is sent while it grows.
-    fn new(content: SyncContent, has_eof_mark: bool, start_ms: u64, start_at_clients: usize) -> FullSync {
+    fn new(content: SyncContent, method: SyncMethod, config: &Config, now_ms: u64) -> FullSync {
         FullSync {
             content,
-            eof_mark: has_eof_mark.then(|| random::hex_id(20)),
-            start_ms: AtomicU64::new(start_ms),
-            start_at_clients,
+            method,
+            slots: SlotId::all().collect(),
+            pipe: SyncPipe::default(),
+            timeout_ms: u64::from(config.repl_timeout) * 1000,
+            eof_mark: (method != SyncMethod::RdbFileWithLength).then(|| random::hex_id(20)),
+            start_ms: AtomicU64::new(now_ms + method.delay_ms(config)),
+            start_at_clients: config.repl_diskless_sync_max_replicas as usize,
             sync_start: OnceLock::new(),
             written_bytes: AtomicU64::new(0),
             state: AtomicUsize::new(RUNNING),
@@ -106,7 +121,7 @@ impl FullSync {
     // ---- the writer's side --------------------------------------------------------------------------------------
 
     /// Sets the file, and the position in the replication stream at which the full sync starts.
-    pub fn begin(&self, file: File, cursor: ReplicationCursor) {
+    pub fn begin(&self, file: Option<File>, cursor: ReplicationCursor) {
         // If the cursor is invalid, the stream has restarted at another offset. Then the replicas were disconnected,
         // and nobody needs this full sync.
         let Some(offset) = cursor.offset() else { return };
@@ -117,7 +132,7 @@ impl FullSync {
 
     /// Sets the number of bytes that can be read.
     pub fn set_written_bytes(&self, bytes: u64) {
-        self.written_bytes.store(bytes, Ordering::Release);
+        self.written_bytes.fetch_max(bytes, Ordering::Release);
         if self.eof_mark.is_some() {
             self.wake_clients();
         }
@@ -125,12 +140,37 @@ impl FullSync {
 
     fn finish(&self, is_complete: bool) {
         self.state.store(if is_complete { COMPLETE } else { FAILED }, Ordering::Release);
+        if !is_complete {
+            // The connection of a replica that does not read would never see the new state.
+            self.clients.lock().iter().for_each(|client| client.kill());
+        }
         self.wake_clients();
     }
 
-    /// Returns true if a replica still needs the file.
-    pub fn is_needed(&self) -> bool {
-        !self.is_cancelled.load(Ordering::Relaxed) && !self.clients.lock().is_empty()
+    /// Appends bytes to the pipe. Waits while it is full. Fails if the replica reads nothing for `repl-timeout`.
+    pub fn send(&self, piece: Vec<u8>) -> io::Result<()> {
+        let (mut read_bytes, mut read_ms) = (self.pipe.read_bytes(), clock::steady_ms());
+        while !self.pipe.wait_for_space(CANCEL_POLL) {
+            self.check_needed()?;
+            if self.pipe.read_bytes() > read_bytes {
+                (read_bytes, read_ms) = (self.pipe.read_bytes(), clock::steady_ms());
+            } else if clock::steady_ms() > read_ms + self.timeout_ms {
+                return Err(io::Error::other("the replica has read nothing for repl-timeout seconds"));
+            }
+        }
+        self.set_written_bytes(self.pipe.push(piece));
+        self.check_needed()
+    }
+
+    /// Asks the writers to stop.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails if the writers must stop.
+    pub fn check_needed(&self) -> io::Result<()> {
+        let is_needed = !self.is_cancelled.load(Ordering::Relaxed) && !self.clients.lock().is_empty();
+        if is_needed { Ok(()) } else { Err(io::Error::other("no replica needs it any more")) }
     }
 
     fn wake_clients(&self) {
@@ -160,9 +200,14 @@ impl FullSync {
     /// Appends `count` bytes of the file to `to`, starting at the position `from`. These bytes must already be written.
     pub fn read(&self, to: &mut Vec<u8>, from: u64, count: usize) -> std::io::Result<()> {
         let cut = self.sync_start.get().ok_or(std::io::ErrorKind::NotFound)?;
+        let Some(file) = &cut.file else {
+            assert_eq!(from, self.pipe.read_bytes(), "a pipe has one reader");
+            self.pipe.read(to, count);
+            return Ok(());
+        };
         let start = to.len();
         to.resize(start + count, 0);
-        cut.file.read_exact_at(&mut to[start..], from)
+        file.read_exact_at(&mut to[start..], from)
     }
 
     /// Returns a cursor for the replication stream after the file, or `None` if the full sync has not begun.
@@ -176,21 +221,20 @@ impl FullSync {
 pub struct FullSyncs(Mutex<Vec<Arc<FullSync>>>);
 
 impl FullSyncs {
-    /// Adds the client to a full sync with the right content and format. If there is none, `make` creates one. Also
+    /// Adds the client to a full sync with the right content and format. If there is none, adds it to `wanted`. Also
     /// returns true if the full sync is new.
-    fn join(
-        &self,
-        client: &Arc<ClientHandle>,
-        options: &ReplicaOptions,
-        make: impl FnOnce() -> FullSync,
-    ) -> (Arc<FullSync>, bool) {
+    fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> (Arc<FullSync>, bool) {
         let mut open = self.0.lock();
-        let fits =
-            |copy: &FullSync| copy.content == options.rdb_content && (copy.eof_mark.is_none() || options.supports_eof);
+        let fits = |copy: &FullSync| {
+            wanted.method.has_file()
+                && copy.method.has_file()
+                && copy.content == options.rdb_content
+                && (copy.eof_mark.is_none() || options.supports_eof)
+        };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
         let is_new = fitting.is_none();
         let copy = fitting.unwrap_or_else(|| {
-            open.push(Arc::new(make()));
+            open.push(Arc::new(wanted));
             open[open.len() - 1].clone()
         });
         copy.add_client(client);
@@ -210,7 +254,12 @@ impl FullSyncs {
 
     /// Asks the writers of all full syncs to stop.
     pub fn cancel_all(&self) {
-        self.0.lock().iter().for_each(|copy| copy.is_cancelled.store(true, Ordering::Relaxed));
+        self.0.lock().iter().for_each(|copy| copy.cancel());
+    }
+
+    /// Asks the writers of the full syncs without a file to stop. They end only as fast as their replicas read.
+    pub fn cancel_piped(&self) {
+        self.0.lock().iter().filter(|copy| !copy.method.has_file()).for_each(|copy| copy.cancel());
     }
 
     /// Finishes a full sync. Replicas can no longer join it.
@@ -234,11 +283,14 @@ impl Engine {
     /// Adds a replica to a full sync that has not finished, or requests a new one.
     pub fn join_full_sync(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, now_ms: u64) -> Arc<FullSync> {
         let config = self.config.load();
-        let has_eof_mark = config.repl_diskless_sync && options.supports_eof;
-        let delay_ms = if has_eof_mark { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 };
-        let start_at_clients = config.repl_diskless_sync_max_replicas as usize;
-        let make = || FullSync::new(options.rdb_content, has_eof_mark, now_ms + delay_ms, start_at_clients);
-        let (copy, is_new) = self.replication.replicas.full_syncs.join(client, options, make);
+        let request = SyncRequest {
+            supports_eof: options.supports_eof,
+            supports_slot_copy: options.supports_slot_copy,
+            needs_rdb: options.rdb_only || !options.rdb_content.keys,
+        };
+        let method = SyncMethod::select(request, &config, || directory::is_writable(Path::new(".")));
+        let wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
+        let (copy, is_new) = self.replication.replicas.full_syncs.join(client, options, wanted);
         if is_new || copy.is_due(now_ms) {
             self.persistence.request_full_sync();
         }
@@ -257,19 +309,21 @@ mod tests {
         let whole = SyncContent::default();
         let [with_eof, plain_only] =
             [true, false].map(|supports_eof| ReplicaOptions { supports_eof, ..ReplicaOptions::default() });
+        let config = Config { repl_diskless_sync_max_replicas: 2, ..Config::default() };
+        let new = |content, method| FullSync::new(content, method, &config, 0);
         let clients: Vec<_> = (0..4).map(|_| Arc::new(ClientHandle::placeholder())).collect();
-        let (marked, is_new) = copies.join(&clients[0], &with_eof, || FullSync::new(whole, true, 100, 2));
+        let (marked, is_new) = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithMark));
         assert!(is_new && copies.take_due(99).is_none() && !copies.is_running());
-        let (same, is_new) = copies.join(&clients[1], &with_eof, || panic!("there is one"));
+        let (same, is_new) = copies.join(&clients[1], &with_eof, new(whole, SyncMethod::RdbFileWithMark));
         assert!(!is_new && Arc::ptr_eq(&marked, &same) && copies.take_due(99).is_some(), "two are enough");
         assert!(copies.is_running());
-        let (plain, is_new) = copies.join(&clients[2], &plain_only, || FullSync::new(whole, false, 0, 0));
+        let (plain, is_new) = copies.join(&clients[2], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
         assert!(is_new && plain.eof_mark.is_none());
         assert!(Arc::ptr_eq(&copies.take_due(0).unwrap(), &plain) && copies.take_due(1000).is_none());
         let stream = Arc::new(ReplicationStream::default());
         let file = tempfile().unwrap();
         file.write_all_at(b"0123456789", 0).unwrap();
-        plain.begin(file, stream.start_with_cursor(100));
+        plain.begin(Some(file), stream.start_with_cursor(100));
         plain.set_written_bytes(10);
         copies.finish(&plain, true);
         let mut piece = b"x".to_vec();
@@ -279,13 +333,16 @@ mod tests {
             plain.progress(),
             FullSyncProgress { offset: Some(0), bytes: 10, is_complete: true, has_failed: false }
         );
-        assert!(plain.cursor(&clients[2]).is_some() && plain.is_needed());
-        let (_, is_new) = copies.join(&clients[3], &plain_only, || FullSync::new(whole, false, 0, 0));
+        assert!(plain.cursor(&clients[2]).is_some() && plain.check_needed().is_ok());
+        let (_, is_new) = copies.join(&clients[3], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
         assert!(is_new, "what has ended is not joined");
         let functions = SyncContent { keys: false, ..whole };
         let options = ReplicaOptions { rdb_content: functions, ..plain_only };
-        let (other, is_new) = copies.join(&clients[3], &options, || FullSync::new(functions, false, 0, 0));
+        let (other, is_new) = copies.join(&clients[3], &options, new(functions, SyncMethod::RdbFileWithLength));
         assert!(is_new && other.content == functions, "it has something else");
+        for client in &clients[..2] {
+            assert!(copies.join(client, &with_eof, new(whole, SyncMethod::SlotCopy)).1, "a pipe is not shared");
+        }
     }
 
     fn tempfile() -> std::io::Result<File> {

@@ -8,6 +8,7 @@ pub mod live_links;
 mod replica_list;
 pub mod replication_stream;
 mod stored_position;
+mod sync_pipe;
 pub mod unshared_writes;
 
 pub use replica_list::{Replica, ReplicaOptions, ReplicaState, Replicas};

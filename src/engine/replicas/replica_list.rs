@@ -47,6 +47,8 @@ pub struct ReplicaOptions {
     pub supports_eof: bool,
     /// The replica accepts a new replication id in the reply to a partial sync (`capa psync2`).
     pub supports_psync2: bool,
+    /// The replica accepts a slot copy instead of an RDB file.
+    pub supports_slot_copy: bool,
     /// The replica wants only the data set, not the stream.
     pub rdb_only: bool,
     pub rdb_content: SyncContent,

@@ -159,6 +159,13 @@ impl Libraries {
         Ok(result)
     }
 
+    /// Replaces the libraries and their file by those of `other`, which is empty afterwards.
+    pub fn take_from(&self, other: &Libraries) {
+        let mut file = self.file.lock();
+        *file = other.file.lock().take();
+        *self.current.write() = std::mem::take(&mut *other.current.write());
+    }
+
     /// Stores the libraries in the directory of a log from now on. `None` means that they are not stored.
     pub fn set_storage(&self, storage: Option<&Arc<dyn Storage>>) -> Result<(), String> {
         let mut file = self.file.lock();

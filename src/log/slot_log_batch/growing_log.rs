@@ -66,6 +66,37 @@ impl SlotLogBatch<'_> {
         self.add_bytes(to, records, pause)
     }
 
+    /// Adds whole records in slot log format, with this sequence number and time instead of their own.
+    pub fn add_renumbered(
+        &mut self,
+        to: &mut GrowingLog,
+        records: &[u8],
+        sequence: u64,
+        time_ms: u64,
+    ) -> io::Result<()> {
+        let mut at = to.buffer.len();
+        to.buffer.extend_from_slice(records);
+        while at < to.buffer.len() {
+            let length = record::renumber(&mut to.buffer[at..], sequence, time_ms);
+            to.checksum.add_record(&to.buffer[at..at + length]);
+            to.log.records += 1;
+            at += length;
+        }
+        if to.buffer.len() >= WRITE_BYTES { self.write_buffer(to) } else { Ok(()) }
+    }
+
+    /// Returns a function that writes the bytes of this batch to the disk, so that `publish` needs less time. Another
+    /// thread can run it. After its error, the caller must drop the batch.
+    pub fn write_back_job(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
+        let (files, unsynced) = (self.writer.files.clone(), self.unsynced.clone());
+        move || {
+            unsynced.into_iter().try_for_each(|(number, range)| match files.get(&number) {
+                Some(TablespaceFileState::Ready(open)) => open.file.write_back(range),
+                _ => Ok(()),
+            })
+        }
+    }
+
     /// Adds a record of the journal. Needs no memory for a copy of the record.
     pub fn add_journal_record(
         &mut self,

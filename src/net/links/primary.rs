@@ -1,16 +1,17 @@
 //! The link of a replica to its primary.
 //!
 //! 1. Connect, and do the handshake. `replication::replica` defines its messages.
-//! 2. If the primary offers a full sync, receive the RDB file and load it.
+//! 2. If the primary offers a full sync, receive and load it.
 //! 3. Give the connection to a worker. The worker runs the commands of the primary like those of a client.
 //! 4. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
 //!
 //! This runs on a thread of its own, because a full sync can take a long time. `engine::replica_role` has the address
 //! of the primary. If the address changes, the thread stops the current attempt and starts again.
 
-use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+mod full_sync;
+
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -27,14 +28,13 @@ use crate::config::choices::{AppendFsync, PropagationError};
 use crate::engine::Engine;
 use crate::engine::copy_failure::LinkFault;
 use crate::engine::mailbox::Message;
-use crate::engine::replica_role::{IncomingSyncProgress, LinkState, PrimaryAddress};
-use crate::engine::replicas::full_sync::unlinked_file;
+use crate::engine::replica_role::{LinkState, PrimaryAddress};
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
 use crate::net::listener::Acceptor;
 use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
-use crate::replication::replica::{Handshake, HandshakeAction, IncomingRdb, ReplicaInfo};
+use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
 use crate::replication::sync_retry::{SyncFault, SyncPause};
 
 /// Time between two attempts to connect, and between two acknowledgements.
@@ -46,8 +46,6 @@ const IDENTIFY_POLL: Duration = Duration::from_millis(10);
 const FAILOVER_POLL: Duration = Duration::from_millis(10);
 /// Time between two checks if a replica that waits may connect again.
 const RESUME_POLL: Duration = Duration::from_millis(100);
-/// Time between two keepalive bytes to the primary while a full sync is loaded.
-const KEEPALIVE_MS: u64 = 1000;
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
 const BUFFER_BYTES: usize = 64 << 10;
@@ -282,12 +280,18 @@ impl ConnectAttempt<'_> {
                 tracing::info!("Full resync from primary: {id}:{offset}");
                 self.set_link_state(LinkState::Sync);
                 self.link.service.save_discarded_writes(shared_offset, &id);
-                self.receive_full_sync(&mut socket, &id, offset).await?;
+                let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset).await?;
+                return self.hand_to_worker(socket, first_bytes);
             }
             HandshakeAction::Send(_) => {}
         }
         let first_bytes = socket.buffer().to_vec();
         let socket = socket.into_inner().into_std().map_err(|error| error.to_string())?;
+        self.hand_to_worker(socket, first_bytes)
+    }
+
+    /// Gives the connection to a worker. `first_bytes` is the part of the replication stream that was read already.
+    fn hand_to_worker(&self, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> Result<(), AttemptError> {
         self.set_fault(None);
         self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(|error| error.to_string().into())
     }
@@ -392,74 +396,5 @@ impl ConnectAttempt<'_> {
         outcome.map_err(|_| "Timeout waiting for a reply")?.map_err(|error| format!("Error reading: {error}"))?;
         let line = line.strip_suffix(b"\n").ok_or("the connection was closed, or a line is too long")?;
         Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
-    }
-
-    /// Receives a full sync into a temporary file, and then replaces the data set with its content.
-    async fn receive_full_sync(&self, socket: &mut PrimarySocket, id: &str, offset: u64) -> Result<(), AttemptError> {
-        let mut incoming = loop {
-            if let Some(incoming) = IncomingRdb::parse_header(&self.read_line(socket).await?)? {
-                break incoming;
-            }
-        };
-        let path = PathBuf::from(format!("temp-primary-{}.rdb", std::process::id()));
-        let failed = |error: io::Error| {
-            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
-            let fault = if is_full { SyncFault::DiskFull } else { SyncFault::NotLoaded };
-            AttemptError { text: format!("{}: {error}", path.display()), sync_fault: Some(fault) }
-        };
-        let mut file = unlinked_file(&path).map_err(failed)?;
-        while !incoming.is_complete() {
-            let filled = timeout(self.timeout(), socket.fill_buf()).await;
-            let bytes = filled.map_err(|_| "Timeout receiving the full sync")?.map_err(|error| error.to_string())?;
-            if bytes.is_empty() {
-                return Err("the connection was closed during the full sync".into());
-            }
-            let count = incoming.consume(bytes);
-            file.write_all(&bytes[..count]).map_err(failed)?;
-            socket.consume(count);
-            let (total_bytes, read_bytes) = (incoming.total_bytes, incoming.read_bytes);
-            let progress = IncomingSyncProgress { total_bytes, read_bytes, last_read_ms: clock::steady_ms() };
-            self.link.engine.replication.role.set_sync_progress(self.generation, progress);
-        }
-        tracing::info!("The full sync was received: {} bytes", incoming.read_bytes);
-        let open = || {
-            let mut file = file.try_clone()?;
-            file.seek(SeekFrom::Start(0))?;
-            Ok(KeepaliveReader {
-                file: BufReader::with_capacity(1 << 20, file),
-                attempt: self,
-                socket: socket.get_ref(),
-                last_keepalive_ms: 0,
-            })
-        };
-        let loaded = self.link.service.load_full_sync(self.generation, incoming.read_bytes, open);
-        let selected_db = loaded.map_err(|text| AttemptError { text, sync_fault: Some(SyncFault::NotLoaded) })?;
-        let engine = &self.link.engine;
-        engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
-        if engine.begin_relay(self.generation, id, offset) { Ok(()) } else { Err(OUTDATED.into()) }
-    }
-}
-
-/// Reads the received RDB file while it is loaded. Meanwhile, this reader sends keepalive bytes to the primary, so that
-/// the primary does not close the link.
-struct KeepaliveReader<'a> {
-    file: BufReader<File>,
-    attempt: &'a ConnectAttempt<'a>,
-    socket: &'a TcpStream,
-    last_keepalive_ms: u64,
-}
-
-impl Read for KeepaliveReader<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let now_ms = clock::steady_ms();
-        if now_ms >= self.last_keepalive_ms + KEEPALIVE_MS {
-            self.last_keepalive_ms = now_ms;
-            if !self.attempt.is_current() {
-                return Err(io::Error::other(OUTDATED));
-            }
-            // Ignore errors. If the socket buffer is full, earlier keepalive bytes are still waiting in it.
-            let _ = self.socket.try_write(b"\n");
-        }
-        self.file.read(into)
     }
 }

@@ -1,5 +1,5 @@
 //! Storage for encoded keys that wait for the thread of a job. The first megabytes are in memory, and the rest is in a
-//! file without a name in the data directory.
+//! file without a name in the data directory. If the directory is not writable, everything stays in memory.
 //!
 //! Any thread can add bytes. If this fails, the spool has failed: the job ends with this error, and the command that
 //! added the bytes continues.
@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -36,8 +36,8 @@ enum Place {
     File { offset: u64, bytes: usize },
 }
 
-#[derive(Default)]
 pub struct Spool {
+    memory_bytes_max: AtomicUsize,
     memory_bytes: AtomicUsize,
     file: Mutex<SpoolFile>,
     failure: OnceLock<io::Error>,
@@ -53,6 +53,12 @@ struct SpoolFile {
 }
 
 impl Spool {
+    /// Creates one of `spool_count` spools, which share the memory limit.
+    pub fn new(spool_count: usize) -> Spool {
+        let memory_bytes_max = AtomicUsize::new(MEMORY_BYTES_MAX / spool_count);
+        Spool { memory_bytes_max, memory_bytes: AtomicUsize::new(0), file: Mutex::default(), failure: OnceLock::new() }
+    }
+
     pub fn fail(&self, error: io::Error) {
         self.failure.get_or_init(|| error);
     }
@@ -99,11 +105,18 @@ impl Spool {
     /// Moves a complete chunk to the file if the memory is full.
     fn seal(&self, chunk: &mut Chunk) {
         let Place::Memory(bytes) = &mut chunk.place else { return };
-        if self.memory_bytes.load(Ordering::Relaxed) <= MEMORY_BYTES_MAX {
+        if self.memory_bytes.load(Ordering::Relaxed) <= self.memory_bytes_max.load(Ordering::Relaxed) {
+            return bytes.shrink_to_fit();
+        }
+        let written = self.write(bytes);
+        let is_read_only =
+            |error: &io::Error| matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem);
+        if written.as_ref().is_err_and(is_read_only) {
+            self.memory_bytes_max.store(usize::MAX, Ordering::Relaxed);
             return bytes.shrink_to_fit();
         }
         self.memory_bytes.fetch_sub(bytes.len(), Ordering::Relaxed);
-        chunk.place = self.write(bytes).unwrap_or_else(|error| {
+        chunk.place = written.unwrap_or_else(|error| {
             self.fail(io::Error::new(error.kind(), format!("a temporary file cannot be written: {error}")));
             Place::Memory(Vec::new())
         });

@@ -142,8 +142,8 @@ fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pace
     let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), dialect, 0, std::iter::empty()).unwrap();
     live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
     let (written_keys, copy) = (file.key_count, TestServer::new().engine);
-    let (stats, ..) = import::replace_data_set(&file.finish().unwrap()[..], &copy).unwrap();
-    assert_eq!(stats.keys, written_keys);
+    import::load_snapshot(&file.finish().unwrap()[..], &copy).unwrap();
+    assert_eq!(import::key_count(&copy), written_keys);
     copy
 }
 

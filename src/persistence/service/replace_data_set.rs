@@ -1,126 +1,21 @@
-//! Replaces the data set or the log while the server runs: for a full sync, DEBUG RELOAD and CONFIG SET appendonly.
+//! Replaces the data set or the log while the server runs: for DEBUG RELOAD and CONFIG SET appendonly.
 //!
 //! A new log replaces the current one only when it is complete. See `log_directory.rs`.
 
-use std::io::Read;
 use std::sync::Arc;
 
 use super::{PersistenceService, SNAPSHOT_PERCENT, log_options};
-use crate::base::clock;
-use crate::engine::effect::EffectSink;
 use crate::engine::persistence_state::JobKind;
-use crate::persistence::load_progress::LoadProgressLogger;
-use crate::persistence::log_directory::{LockedDirectory, LogDirectory};
-use crate::persistence::log_store::{LogOptions, LogStore};
+use crate::persistence::log_directory::LogDirectory;
+use crate::persistence::log_store::LogStore;
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
-use crate::persistence::{functions, import, initial_log_writer, slot_loader};
-use crate::store::DbIndex;
+use crate::persistence::{functions, initial_log_writer, slot_loader};
 
 impl PersistenceService {
-    /// Replaces the data set by the snapshot of a primary. Returns the database that is selected in the replication
-    /// stream of the primary. `snapshot` opens the snapshot. It is called twice: to check the snapshot, and to load it.
-    ///
-    /// If the snapshot is damaged, or if there was a newer REPLICAOF, returns an error and changes nothing. After a
-    /// later error, loads the old data set again from the log. Without a log, the data set is then empty.
-    pub fn load_full_sync<R: Read>(
-        &self,
-        generation: u64,
-        bytes: u64,
-        snapshot: impl Fn() -> std::io::Result<R>,
-    ) -> Result<DbIndex, String> {
-        let (engine, config, started_ms) = (&self.engine, self.engine.config.load(), clock::unix_ms());
-        let open = || snapshot().map_err(|error| format!("the snapshot cannot be read: {error}"));
-        import::check_snapshot(open()?, &config)?;
-        let (_data_set, _background) = (self.data_set_lock.lock_exclusive(), engine.background_lock.lock());
-        if !engine.begin_sync_load(generation, bytes) {
-            return Err("there was a newer REPLICAOF".into());
-        }
-        let progress_logger = LoadProgressLogger::start(engine);
-        let load = || open().and_then(|snapshot| import::replace_data_set(snapshot, engine));
-        let log = self.log.lock().clone();
-        let loaded = match log {
-            Some(old) => self.load_into_new_log(&old, load),
-            None => load().inspect_err(|_| {
-                // Removes the part that was loaded.
-                let _ = import::flush_all(engine);
-            }),
-        };
-        drop(progress_logger);
-        engine.persistence.end_loading();
-        let (imported, selected, open_slots) = loaded?;
-        if engine.replication.role.is_current(generation) {
-            engine.administer_cluster(|state| state.read_open_slots_of_full_sync(&open_slots));
-        }
-        tracing::info!(
-            "The snapshot of the primary is loaded: {} keys, {:.3} seconds",
-            imported.keys,
-            clock::unix_ms().saturating_sub(started_ms) as f64 / 1000.0
-        );
-        Ok(selected)
-    }
-
-    /// Replaces the data set in memory and the log. First, `load` loads the new data set into memory and into a new
-    /// log. Then the new log replaces `old`.
-    ///
-    /// After an error, opens the old log again and loads its data. The server must be in the loading state, so that
-    /// clients change nothing.
-    fn load_into_new_log<R>(&self, old: &LogStore, load: impl FnOnce() -> Result<R, String>) -> Result<R, String> {
-        let engine = &self.engine;
-        engine.change_feeds(|feeds| feeds.set_log(None));
-        functions::set_storage(engine, None)?;
-        old.stop_checkpoints();
-        if let Err(error) = old.close() {
-            tracing::warn!("The old log, which will be replaced, has failed: {error}");
-        }
-        let made = import::flush_all(engine).and_then(|()| {
-            let new = LogDirectory::in_data_directory(&self.directory).create_new(Some(old.directory.clone()))?;
-            let log = self.open_and_attach_log(&new.locked, old.journal.ticket())?;
-            log.set_first_sequences(&engine.keyspace.sequences())?;
-            let loaded = load()?;
-            log.activate(new)?;
-            Ok((log, loaded))
-        });
-        match made {
-            Ok((log, loaded)) => {
-                *self.log.lock() = Some(log);
-                Ok(loaded)
-            }
-            Err(error) => {
-                tracing::error!("The new data set cannot be loaded. Loading the old one again: {error}");
-                engine.change_feeds(|feeds| feeds.set_log(None));
-                let back = functions::set_storage(engine, None)
-                    .and_then(|()| import::flush_all(engine))
-                    .and_then(|()| self.open_and_attach_log(&old.directory, old.journal.ticket()));
-                match back {
-                    Ok(log) => *self.log.lock() = Some(log),
-                    Err(reason) => {
-                        // Neither log works. Attach the old journal in the failed state, so that all writes are
-                        // rejected.
-                        old.journal.fail(&format!("loading the log again: {reason}"));
-                        engine.change_feeds(|feeds| feeds.set_log(Some(old.journal.clone())));
-                    }
-                }
-                Err(error)
-            }
-        }
-    }
-
-    /// Opens the log in a directory, loads its data, and sends all changes to it from now on. `last_round` is the last
-    /// fsync round of the previous log.
-    fn open_and_attach_log(&self, directory: &LockedDirectory, last_round: u64) -> Result<Arc<LogStore>, String> {
-        let engine = &self.engine;
-        functions::load_all(engine, directory)?;
-        engine.slots.accept_all(&engine.keyspace);
-        let options = LogOptions { last_fsync_round: last_round, ..log_options(engine, &engine.config.load()) };
-        let log = Arc::new(LogStore::open(directory, engine, &options)?);
-        let sink: Arc<dyn EffectSink> = log.journal.clone();
-        engine.change_feeds(|feeds| feeds.set_log(Some(sink)));
-        Ok(log)
-    }
-
     /// Runs DEBUG RELOAD and DEBUG LOADAOF: loads the data set again from the log. Without a log, encodes all values as
     /// in a snapshot and decodes them again.
     pub(super) fn reload(&self) {
+        self.engine.replication.replicas.full_syncs.cancel_piped();
         let _data_set = self.data_set_lock.lock_exclusive();
         let exclusive = self.engine.global_lock.lock_exclusive();
         let log = self.log.lock().clone();
@@ -142,7 +37,7 @@ impl PersistenceService {
 
     /// Runs CONFIG SET appendonly: turns the log on or off.
     pub(super) fn set_log_enabled(&self, on: bool) {
-        let _data_set = self.data_set_lock.lock_shared();
+        let (_new_log, _data_set) = (self.new_log_lock.lock(), self.data_set_lock.lock_shared());
         let is_on = self.log.lock().is_some();
         let mut outcome = Ok(());
         match (is_on, on) {
@@ -197,10 +92,10 @@ impl PersistenceService {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::io::Cursor;
     use std::path::{Path, PathBuf};
 
     use super::*;
+    use crate::base::clock;
     use crate::base::hash::KeyHasher;
     use crate::base::key_slot::SlotId;
     use crate::config::{Config, LiveConfig};
@@ -209,7 +104,9 @@ mod tests {
     use crate::execution::registry;
     use crate::log::journal_recovery::RecoveryMode;
     use crate::persistence::offline_log::{self, OfflineLog};
-    use crate::persistence::restore;
+    use crate::persistence::service::SyncOffer;
+    use crate::persistence::{import, restore};
+    use crate::replication::incoming_sync::SyncError;
 
     fn start_service(directory: &Path, appendonly: bool) -> Arc<PersistenceService> {
         let config = Config { appendonly, ..Config::default() };
@@ -233,6 +130,12 @@ mod tests {
         bytes
     }
 
+    fn load(service: &PersistenceService, mut bytes: &[u8]) -> Result<(), SyncError> {
+        service
+            .load_full_sync(&SyncOffer { generation: 0, replication_id: "", total_bytes: None }, &mut bytes)
+            .map(drop)
+    }
+
     fn keys(service: &PersistenceService) -> String {
         let (mut found, keyspace) = (BTreeMap::new(), &service.engine.keyspace);
         for id in SlotId::all() {
@@ -252,23 +155,25 @@ mod tests {
     fn after_a_failed_full_sync_the_old_data_set_remains() {
         let directory = new_directory("data-set");
         let service = start_service(&directory, true);
-        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("abc")))).unwrap();
+        load(&service, &snapshot("abc")).unwrap();
         assert_eq!(keys(&service), "abc");
-        // The snapshot is read twice. The first read, which checks the snapshot, gets the complete snapshot.
-        let reads = std::cell::Cell::new(0);
-        let failing = || {
-            reads.set(reads.get() + 1);
-            let whole = snapshot("defghi");
-            Ok(Cursor::new(if reads.get() == 1 { whole } else { whole[..30].to_vec() }))
+        assert!(service.engine.begin_relay(0, &"a".repeat(40), 100));
+        let position = |service: &PersistenceService| {
+            let (engine, id) = (&service.engine, service.engine.replication.ids.lock().clone());
+            (id.end_of("a".repeat(40).as_bytes()).is_some(), engine.feeds.replication_stream.end())
         };
-        assert!(service.load_full_sync(0, 0, failing).is_err());
-        assert_eq!((keys(&service), reads.get()), ("abc".to_owned(), 2));
+        // The first snapshot fails the check. The second one passes it, but its set has a member twice.
+        let duplicates = [&snapshot("de")[..21], b"\x02\x01s\x02\x01m\x01m\xff", &[0; 8]].concat();
+        for failing in [&snapshot("defghi")[..30], &duplicates] {
+            assert!(load(&service, failing).is_err());
+            assert_eq!((keys(&service), position(&service)), ("abc".to_owned(), (true, 100)));
+        }
         assert!(service.engine.effect_sink().unwrap().is_running());
         service.shut_down(ShutdownKind::NoSave).unwrap();
 
         let service = start_service(&directory, true);
-        assert_eq!(keys(&service), "abc");
-        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("jk")))).unwrap();
+        assert_eq!((keys(&service), position(&service)), ("abc".to_owned(), (true, 100)));
+        load(&service, &snapshot("jk")).unwrap();
         service.shut_down(ShutdownKind::NoSave).unwrap();
         let service = start_service(&directory, true);
         assert_eq!(keys(&service), "jk");
@@ -281,7 +186,7 @@ mod tests {
     fn a_restore_refuses_times_before_the_log_was_complete() {
         let directory = new_directory("filled-log");
         let service = start_service(&directory, false);
-        service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot("abc")))).unwrap();
+        load(&service, &snapshot("abc")).unwrap();
         let started_ms = clock::unix_ms();
         service.set_log_enabled(true);
         service.shut_down(ShutdownKind::NoSave).unwrap();
@@ -302,7 +207,7 @@ mod tests {
         let directory = new_directory("sequences");
         let service = start_service(&directory, false);
         for letters in ["abc", "bcd"] {
-            service.load_full_sync(0, 0, || Ok(Cursor::new(snapshot(letters)))).unwrap();
+            load(&service, &snapshot(letters)).unwrap();
         }
         let sequences = |service: &PersistenceService| service.engine.keyspace.sequences();
         let without_log = sequences(&service);
@@ -315,7 +220,7 @@ mod tests {
         let service = start_service(&directory, true);
         assert_eq!((keys(&service), sequences(&service)), ("bcd".to_owned(), with_log));
         // The new changes are first only in the journal. After `rewrite`, they are in slot logs.
-        import::flush_all(&service.engine).unwrap();
+        import::flush_all(&service.engine);
         let flushed = sequences(&service);
         service.shut_down(ShutdownKind::NoSave).unwrap();
         let service = start_service(&directory, true);

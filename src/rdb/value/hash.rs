@@ -38,6 +38,7 @@ pub const ZIPLIST: u8 = 13;
 pub const LISTPACK: u8 = 16;
 pub const EXPIRING_PRE_GA: u8 = 22;
 const EXPIRING_VALKEY: u8 = 22;
+pub const EXPIRING_LISTPACK_PRE_GA: u8 = 23;
 pub const EXPIRING: u8 = 24;
 pub const EXPIRING_LISTPACK: u8 = 25;
 

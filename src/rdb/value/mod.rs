@@ -7,12 +7,14 @@ mod hash;
 pub(super) mod large;
 mod list;
 mod set;
+mod skip;
 mod stream;
 mod string;
 mod zset;
 
 use std::io::{self, Read, Write};
 
+pub(super) use self::skip::skip;
 pub(super) use self::stream::{ACTIVE_TIMES, ActiveTimes};
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
@@ -57,6 +59,8 @@ const TYPE_NAMES: &[(u8, &str)] = &[
 pub enum RdbValue<'a> {
     /// A string, for reading and writing.
     String(&'a [u8]),
+    /// A string of several megabytes that was read. The store can keep its memory.
+    LongString(Vec<u8>),
     /// A collection in memory, to be written.
     Stored(EntryRef<'a>),
     /// A collection that was read, in the format of the store.
@@ -73,7 +77,7 @@ impl RdbValue<'_> {
     /// Returns the type byte for writing the value.
     pub(super) fn type_byte(&self, dialect: RdbDialect) -> u8 {
         match self {
-            RdbValue::String(_) => STRING,
+            RdbValue::String(_) | RdbValue::LongString(_) => STRING,
             RdbValue::Stored(entry) => entry_type_byte(*entry, dialect),
             RdbValue::Decoded(_) => unreachable!("decoded values are never written"),
         }
@@ -189,6 +193,7 @@ pub(super) fn write_active_times<W: Write>(encoder: &mut RdbEncoder<W>, stream: 
 pub(super) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>) -> io::Result<()> {
     match value {
         RdbValue::String(bytes) => string::write(encoder, bytes),
+        RdbValue::LongString(bytes) => string::write(encoder, bytes),
         RdbValue::Stored(entry) => match entry.value_type() {
             ValueType::String => string::write(encoder, entry.value()),
             ValueType::List => list::write(encoder, *entry),
@@ -234,6 +239,7 @@ impl std::fmt::Debug for RdbValue<'_> {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             RdbValue::String(bytes) => write!(formatter, "{bytes:?}"),
+            RdbValue::LongString(bytes) => write!(formatter, "{bytes:?}"),
             RdbValue::Stored(entry) => formatter.write_str(entry.value_type().name()),
             RdbValue::Decoded(collection) => formatter.write_str(collection.value_type().name()),
         }

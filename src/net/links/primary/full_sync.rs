@@ -1,0 +1,121 @@
+//! Receives a full sync from the primary.
+//!
+//! Threads of `persistence/` read the socket with blocking calls. Another thread sends empty lines, so that the primary
+//! keeps the link open while the data set is loaded.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use super::{AttemptError, ConnectAttempt, OUTDATED, PrimarySocket};
+use crate::base::clock;
+use crate::engine::replica_role::IncomingSyncProgress;
+use crate::persistence::service::SyncOffer;
+use crate::replication::incoming_sync::IncomingSync;
+
+/// Time between two empty lines to the primary.
+const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
+/// Time between two checks if the full sync must end, while the primary sends nothing.
+const CANCEL_POLL: Duration = Duration::from_millis(50);
+
+impl ConnectAttempt<'_> {
+    /// Replaces the data set by the full sync that follows on `socket`. Returns the socket, and the bytes of the
+    /// replication stream that were read from it already.
+    pub(super) async fn receive_full_sync(
+        &self,
+        mut socket: PrimarySocket,
+        id: &str,
+        offset: u64,
+    ) -> Result<(TcpStream, Vec<u8>), AttemptError> {
+        let incoming = loop {
+            if let Some(incoming) = IncomingSync::parse_header(&self.read_line(&mut socket).await?)? {
+                break incoming;
+            }
+        };
+        let failed = |error: io::Error| error.to_string();
+        let buffered = socket.buffer().to_vec();
+        let socket = socket.into_inner().into_std().map_err(failed)?;
+        socket.set_nonblocking(false).map_err(failed)?;
+        socket.set_read_timeout(Some(CANCEL_POLL)).and(socket.set_write_timeout(Some(CANCEL_POLL))).map_err(failed)?;
+        let offer = SyncOffer { generation: self.generation, replication_id: id, total_bytes: incoming.total_bytes };
+        let mut source = SyncSource { attempt: self, buffered: &buffered, socket: &socket, incoming, failure: None };
+        let loaded =
+            with_keepalive(&socket, || self.link.service.load_full_sync(&offer, &mut source)).map_err(failed)?;
+        let selected_db = loaded.map_err(|error| match source.failure.take() {
+            Some(text) => text.into(),
+            None => AttemptError { text: error.to_string(), sync_fault: error.fault() },
+        })?;
+        let engine = &self.link.engine;
+        engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
+        if !engine.begin_relay(self.generation, id, offset) {
+            return Err(OUTDATED.into());
+        }
+        let first_bytes = source.buffered.to_vec();
+        socket.set_nonblocking(true).map_err(failed)?;
+        Ok((socket, first_bytes))
+    }
+}
+
+/// Runs `work`, and sends empty lines to `socket` meanwhile.
+fn with_keepalive<R>(mut socket: &TcpStream, work: impl FnOnce() -> R) -> io::Result<R> {
+    std::thread::scope(|scope| {
+        let (_running, ended) = mpsc::channel::<()>();
+        std::thread::Builder::new().name("sync-keepalive".into()).spawn_scoped(scope, move || {
+            while ended.recv_timeout(KEEPALIVE_PERIOD) == Err(RecvTimeoutError::Timeout) {
+                // Ignore errors. If the socket buffer is full, earlier lines are still waiting in it.
+                let _ = socket.write(b"\n");
+            }
+        })?;
+        Ok(work())
+    })
+}
+
+/// The bytes of a full sync, with the mark of its end if it has one.
+struct SyncSource<'a> {
+    attempt: &'a ConnectAttempt<'a>,
+    /// Bytes that were read together with the handshake.
+    buffered: &'a [u8],
+    socket: &'a TcpStream,
+    incoming: IncomingSync,
+    /// The reason why the link has failed. Then the full sync itself may be fine.
+    failure: Option<String>,
+}
+
+impl SyncSource<'_> {
+    fn read_socket(&mut self, into: &mut [u8]) -> Result<usize, String> {
+        let deadline_ms = clock::steady_ms() + self.attempt.timeout().as_millis() as u64;
+        while clock::steady_ms() < deadline_ms {
+            if !self.attempt.is_current() {
+                return Err(OUTDATED.into());
+            }
+            if self.attempt.link.service.is_shutting_down() {
+                return Err("the server is shutting down".into());
+            }
+            match self.socket.read(into) {
+                Ok(0) => return Err("the connection was closed during the full sync".into()),
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                outcome => return outcome.map_err(|error| error.to_string()),
+            }
+        }
+        Err("Timeout receiving the full sync".into())
+    }
+}
+
+impl Read for SyncSource<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let length = self.incoming.readable_bytes(into.len());
+        let into = &mut into[..length];
+        let count = if into.is_empty() || !self.buffered.is_empty() {
+            self.buffered.read(into)?
+        } else {
+            self.read_socket(into).map_err(|text| io::Error::other(self.failure.insert(text).clone()))?
+        };
+        self.incoming.consume(&into[..count]);
+        let IncomingSync { total_bytes, read_bytes, .. } = self.incoming;
+        let progress = IncomingSyncProgress { total_bytes, read_bytes, last_read_ms: clock::steady_ms() };
+        self.attempt.link.engine.replication.role.set_sync_progress(self.attempt.generation, progress);
+        Ok(count)
+    }
+}
