@@ -58,7 +58,27 @@ def verdicts(results: dict) -> list[Verdict]:
         redis, cairn = (_longest_wait(collections[side]) / 1e3 for side in ("first", "second"))
         measure = f"longest wait while collections of {collections['members'] / 1e6:.0f}M members grow, shrink and are deleted"
         found.append(Verdict(measure, f"{redis:.2f} ms", f"{cairn:.2f} ms", "under 2 ms", f"{cairn:.2f} ms", cairn < 2))
-    return found + _of_clusters(results)
+    return found + _of_full_syncs(results) + _of_clusters(results)
+
+
+def _of_full_syncs(results: dict) -> list[Verdict]:
+    """The column of Redis has the better of Redis and Valkey."""
+    found: list[Verdict] = []
+    for row in results.get("full_sync", []):
+        cairn, name = row["second"], f"full sync of {row['case']}"
+        peer = {field: min(row["first"][field], row["third"][field]) for field in cairn}
+        if row["has_time_target"]:
+            ratio = cairn["seconds"] / peer["seconds"]
+            found.append(_ratio(f"{name}: time", peer["seconds"], cairn["seconds"], ratio, 0.4, lambda value: f"{value:.2f} s"))
+        memory_mb = 0.15 * cairn["data_mb"] + 64
+        for measure, field, unit, limit in (
+            ("longest wait", "longest_wait_ms", "ms", 20),
+            ("memory above the data on the primary", "primary_extra_mb", "MB", memory_mb),
+            ("memory above the data on the replica", "replica_extra_mb", "MB", memory_mb),
+        ):
+            one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
+            found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit:.0f} {unit}", two, cairn[field] <= limit))
+    return found
 
 
 def _of_clusters(results: dict) -> list[Verdict]:
