@@ -68,3 +68,37 @@ fn skip_parts<R: Read>(source: &mut ChecksumReader<R>, parts: &[Part]) -> Result
         Repeat(parts) => (0..source.read_length()?).try_for_each(|_| skip_parts(source, parts)),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ValueBuffer, read};
+    use super::*;
+    use crate::rdb::error::RdbFault;
+
+    #[test]
+    fn exactly_the_types_that_can_be_read_can_be_skipped() {
+        for type_byte in 0..=255 {
+            let mut buffer = ValueBuffer::default();
+            let error = read(&mut ChecksumReader::from_bytes(b"", 0), type_byte, b"", 0, &mut buffer);
+            let can_be_read = matches!(error, Err(RdbError { fault: RdbFault::Truncated, .. }));
+            assert_eq!(parts_of(type_byte, RdbDialect::Redis).is_some(), can_be_read, "{type_byte}");
+        }
+    }
+
+    #[test]
+    fn rare_formats_are_skipped_to_their_end() {
+        let field = b"\x01\x05\x01f\x01v";
+        let stream = [&[0; 4][..], b"\x01\x01g\0\0\0\x01\x01c", &[0; 9]].concat();
+        for (type_byte, bytes) in [
+            (zset::TEXT_SCORES, b"\x02\x01a\x031.5\x01b\xfe".to_vec()),
+            (hash::EXPIRING_PRE_GA, field.to_vec()),
+            (hash::EXPIRING, [&[1, 0, 0, 0, 0, 0, 0, 0], &field[..]].concat()),
+            (stream::LISTPACKS, stream),
+        ] {
+            let [mut reading, mut skipping] = [(); 2].map(|()| ChecksumReader::from_bytes(&bytes, 100));
+            read(&mut reading, type_byte, b"", 0, &mut ValueBuffer::default()).unwrap();
+            assert!(skip(&mut skipping, type_byte, RdbDialect::Redis).unwrap());
+            assert_eq!([reading.offset(), skipping.offset()], [bytes.len() as u64; 2], "{type_byte}");
+        }
+    }
+}
