@@ -21,6 +21,7 @@ pub mod process_title;
 pub mod quoting;
 pub mod random;
 pub mod sha1;
+pub mod slot_set;
 pub mod supervisor;
 pub mod time_slice;
 pub mod timestamp;

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use super::handshake::FORGET_MS;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
-use super::slot_set::SlotSet;
 use super::state::{Changes, ClusterState};
 use super::step::{Action, Environment};
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 
 /// Result of a CLUSTER command.
 pub type AdminResult = Result<(), String>;

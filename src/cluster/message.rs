@@ -8,8 +8,8 @@ use super::in_sync_votes::{Confirmation, OpenVote};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
-use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 
 /// Bits of [`Header::message_flags`].
 pub mod message_flag {

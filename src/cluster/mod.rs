@@ -42,15 +42,14 @@ pub mod short_heartbeat;
 mod simulator;
 pub mod slot_change;
 mod slot_claims;
-pub mod slot_set;
 pub mod state;
 pub mod step;
 pub mod topology;
 pub mod wire;
 
+pub use crate::base::slot_set::SlotSet;
 pub use node_id::NodeId;
 pub use settings::Settings;
-pub use slot_set::SlotSet;
 pub use state::ClusterState;
 pub use step::{Action, Environment, Input, LinkId};
 pub use topology::Topology;

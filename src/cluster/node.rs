@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::in_sync_votes::Confirmations;
 use super::message::{Announcement, cairn_flag};
 use super::node_id::NodeId;
-use super::slot_set::SlotSet;
 use super::step::LinkId;
+use crate::base::slot_set::SlotSet;
 
 /// Bits of [`Node::flags`], as in messages.
 pub mod flag {

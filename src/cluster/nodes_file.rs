@@ -247,7 +247,7 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::slot_set::SlotSet;
+    use crate::base::slot_set::SlotSet;
     use crate::cluster::step::Environment;
 
     const FILE: &str = "\

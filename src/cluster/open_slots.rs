@@ -16,10 +16,10 @@ use super::message::{Header, OpenSlot};
 use super::node::{Node, NodeKey};
 use super::node_id::NodeId;
 use super::slot_change::SlotChange;
-use super::slot_set::SlotSet;
 use super::state::{Changes, ClusterState};
 use super::step::{Action, LinkId};
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 
 impl OpenSlot {
     /// Returns true if the primary owns the slot that it imports, or no longer owns the slot that it exports.

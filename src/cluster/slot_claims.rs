@@ -5,10 +5,10 @@ use super::node::NodeKey;
 use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
-use super::slot_set::SlotSet;
 use super::state::{Changes, ClusterState};
 use super::step::Action;
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 
 /// For this time after an import, the source may still claim the slot.
 const RECENT_IMPORT_MS: u64 = 60_000;

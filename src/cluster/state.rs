@@ -20,10 +20,10 @@ use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
 use super::settings::Settings;
-use super::slot_set::SlotSet;
 use super::step::{Action, Environment, LinkId};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random::Rng;
+use crate::base::slot_set::SlotSet;
 
 /// What a step has changed. [`ClusterState::finish`] reads it.
 #[derive(Clone, Copy, Debug, Default)]

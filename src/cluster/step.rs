@@ -6,8 +6,8 @@ use super::current_replicas::Acknowledgements;
 use super::message::{Body, HeartbeatKind, Message, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::position::{ReplicationId, ShardData};
-use super::slot_set::SlotSet;
 use super::state::ClusterState;
+use crate::base::slot_set::SlotSet;
 
 /// A connection of the cluster bus. Between two nodes there are two connections: each node opens one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -36,9 +36,9 @@ use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
 use super::published::LIGHT_BYTES_MIN;
-use super::slot_set::SlotSet;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
+use crate::base::slot_set::SlotSet;
 
 pub const HEADER_BYTES: usize = 2256;
 /// A receiver needs this many bytes to know the length of a message.

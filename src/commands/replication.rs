@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::base::number::parse_i64;
-use crate::cluster::NodeId;
+use crate::cluster::{NodeId, SlotSet};
 use crate::engine::Engine;
 use crate::engine::failover::FailoverRequest;
 use crate::engine::persistence_state::restriction;
@@ -146,6 +146,12 @@ fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRe
             capabilities.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
         }
         b"set-cluster-node-id" => capabilities.node_id = NodeId::parse(value),
+        // The full sync is a slot copy for a rewind. The value has one bit for each slot.
+        b"copy-slots" => {
+            let bitmap = value.try_into().map_err(|_| ReplyError::new("ERR Invalid set of slots"))?;
+            capabilities.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
+            capabilities.rdb_only = true;
+        }
         b"rdb-only" => capabilities.rdb_only = parse_u64(value)? == 1,
         // Lists the parts of the data set that the full sync must contain. The other parts are left out.
         b"rdb-filter-only" => {
@@ -350,6 +356,7 @@ mod tests {
             ("REPLCONF version x.1", "-ERR Unrecognized version format: x.1\r\n"),
             ("REPLCONF version 9.1.2 set-cluster-node-id abc", "+OK\r\n"),
             ("REPLCONF rdb-only 0 rdb-filter-only functions", "+OK\r\n"),
+            ("REPLCONF copy-slots short", "-ERR Invalid set of slots\r\n"),
             ("REPLCONF ack 1", ""),
             ("REPLCONF getack *", ""),
             ("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"),

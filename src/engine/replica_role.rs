@@ -27,6 +27,7 @@ use crate::cluster::position::ShardData;
 use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::incoming_sync::{ClientAccess, SyncError};
+use crate::replication::rewind::RewindState;
 use crate::resp::write_command;
 use crate::store::DbIndex;
 
@@ -309,7 +310,7 @@ impl Engine {
         self.replication.role.notify_link_thread();
     }
 
-    fn disconnect_replicas(&self) {
+    pub(super) fn disconnect_replicas(&self) {
         self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
     }
 
@@ -354,6 +355,28 @@ impl Engine {
         self.persistence.set_restriction(restriction::LOADING | restriction::ASYNC_LOADING, false);
     }
 
+    /// Starts to change the data set for a rewind. Clients cannot read it, and no election can choose it. Returns false,
+    /// and changes nothing, if there was a newer REPLICAOF. The caller must not hold the global lock.
+    pub fn begin_rewind(&self, generation: u64, bytes: u64) -> bool {
+        let _exclusive_guard = self.global_lock.lock_exclusive();
+        let is_current = self.replication.role.is_current(generation);
+        if is_current {
+            self.persistence.begin_loading(bytes);
+            self.replication.role.state.lock().data = ShardData::Missing;
+            self.disconnect_replicas();
+        }
+        is_current
+    }
+
+    /// Gives up the stream and the position of this replica, because its keys are removed. The caller must not hold the
+    /// global lock.
+    pub fn forget_stream(&self) {
+        let _exclusive_guard = self.global_lock.lock_exclusive();
+        let start = StreamMark { offset: 0, database: 0 };
+        self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
+        self.require_full_sync();
+    }
+
     /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
     /// Returns false if there was a newer REPLICAOF. The caller must not hold the global lock.
     pub fn begin_relay(&self, generation: u64, id: &str, offset: u64) -> bool {
@@ -371,6 +394,7 @@ impl Engine {
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();
+        *self.replication.rewind.lock() = RewindState::Ready;
         true
     }
 
@@ -386,6 +410,7 @@ impl Engine {
         let Some(is_new_id) = is_new_id else { return false };
         // A partial sync proves that no writes were lost.
         self.end_unshared_writes();
+        self.replication.rewind.lock().on_partial_sync();
         if let Some(id) = id.filter(|_| is_new_id) {
             tracing::info!("The primary has the new replication id {id} from offset {end}");
             self.disconnect_replicas();

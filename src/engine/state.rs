@@ -34,6 +34,7 @@ use crate::base::lock_order::{LockRank, OrderedMutex};
 use crate::base::memory;
 use crate::config::{Config, LiveConfig};
 use crate::replication::ids::ReplicationIds;
+use crate::replication::rewind::RewindState;
 use crate::store::Keyspace;
 
 /// A function that applies a change of the configuration before the change becomes visible. For example, it opens new
@@ -93,6 +94,7 @@ pub struct Replication {
     /// The replication ids of this data set. Change them with [`Engine::change_replication_ids`].
     pub ids: Mutex<ReplicationIds>,
     pub unshared_writes: UnsharedWrites,
+    pub rewind: Mutex<RewindState>,
     /// The command FAILOVER.
     pub failover: Failover,
 }

@@ -118,7 +118,7 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     if temporary.is_none() {
         engine.statistics.totals.unexpected_error_replies.add(failures.len() as u64);
         // Whatever happens next, a restart must lead to an equal copy.
-        engine.feeds.replication_stream.forget_position("a command of the primary has failed");
+        engine.note_inexact_copy("a command of the primary has failed");
     }
     let fault = match config.propagation_error_behavior {
         _ if temporary.is_some() => {

@@ -9,6 +9,7 @@
 
 mod load_full_sync;
 mod replace_data_set;
+mod rewind;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -20,6 +21,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::load_full_sync::SyncOffer;
+pub use self::rewind::RewindFiles;
 use super::checkpoint_tuning::{CheckpointTuning, IDLE_BYTES};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
@@ -208,12 +210,15 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
+        let is_rewinding = rewind::is_interrupted(&self.engine, &locked)?;
         functions::load_all(&self.engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));
         if let (Some(origin), Some(new)) = (source, new) {
             import::import_into_log(origin, &self.directory, config, &log, new, &self.engine)?;
+        } else if is_rewinding {
+            rewind::discard_loaded_data(&self.engine, &log)?;
         } else if is_fresh {
             tracing::info!("There is no data set yet. Created a new log in {}.", locked.path.display());
         } else {
@@ -647,6 +652,8 @@ impl PersistenceService {
 
     /// Runs a checkpoint. Returns the slot logs, which then contain all changes from before this call.
     fn checkpointed_version(&self, log: &LogStore) -> Result<Arc<crate::log::tablespace::TablespaceVersion>, String> {
+        // During a rewind, the log has no whole data set.
+        let _data_set = self.data_set_lock.lock_shared();
         self.state.lock().is_save_waiting = true;
         let outcome = self.checkpoint(log, false);
         self.state.lock().is_save_waiting = false;

@@ -82,6 +82,15 @@ impl History {
         self.points().filter_map(shared).max_by_key(|point| point.offset)
     }
 
+    /// Returns the history of a replica that has this stream up to `end`. The id of `end` can be newer than this history.
+    pub fn up_to(&self, end: StreamPoint) -> History {
+        let shortened =
+            |point: &StreamPoint| StreamPoint { id: point.id.clone(), offset: point.offset.min(end.offset) };
+        let mut earlier: Vec<_> = self.points().filter(|point| point.id != end.id).map(shortened).collect();
+        earlier.drain(..earlier.len().saturating_sub(EARLIER_IDS_MAX));
+        History { earlier, end }
+    }
+
     /// Returns what a server with this history loses if it takes the data of its primary. `primary_id` is the id in the
     /// reply to PSYNC. `was_primary` is true if the server has been a primary since its last sync.
     pub fn loss(&self, shared_offset: Option<u64>, primary_id: &str, was_primary: bool) -> Loss {
@@ -143,6 +152,9 @@ mod tests {
                 let point = one.history().branch_point(&sent).unwrap();
                 let equal = one.stream.iter().zip(&other.stream).take_while(|(one, other)| one == other).count();
                 assert_eq!(point.offset, equal as u64, "seed {seed}");
+                let rewound = sent.up_to(StreamPoint { id: sent.end.id.clone(), offset: point.offset });
+                assert!(rewound.points().all(|own| own.offset <= point.offset), "seed {seed}");
+                assert_eq!(ReplicationIds::of_history(&sent.up_to(sent.end.clone())), other.ids, "seed {seed}");
                 assert!(other.ids.end_of(point.id.as_bytes()) >= Some(point.offset), "seed {seed}");
             }
             assert_eq!(servers[0].history().branch_point(&Server::default().history()), None);

@@ -46,6 +46,13 @@ impl ReplicationIds {
         ReplicationIds { current: id.to_owned(), is_provisional: false, earlier: Vec::new() }
     }
 
+    /// Returns the ids of a replica after a rewind.
+    pub fn of_history(history: &History) -> ReplicationIds {
+        assert!(history.earlier.len() <= EARLIER_IDS_MAX, "the ids must fit into their file");
+        let earlier = history.earlier.iter().map(|point| (point.id.clone(), point.offset)).collect();
+        ReplicationIds { earlier, ..ReplicationIds::of_primary(&history.end.id) }
+    }
+
     pub fn current(&self) -> &str {
         &self.current
     }

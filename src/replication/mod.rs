@@ -9,6 +9,7 @@ pub mod link_health;
 pub mod primary;
 pub mod replica;
 pub mod resume;
+pub mod rewind;
 pub mod slot_copy;
 pub mod stream_parser;
 pub mod sync_retry;

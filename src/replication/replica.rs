@@ -11,13 +11,18 @@
 //! primary: +CONTINUE [id]           the stream follows
 //!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the data set, then the stream
 //! ```
+//! For a rewind, PSYNC has the branch point instead of the end of the stream. The second connection of a rewind adds
+//! `REPLCONF copy-slots bitmap`, and gets a slot copy as its full sync.
+//!
 //! Each reply is one line, except the reply to INFO. Empty lines only show that the primary is alive.
 
 use std::collections::VecDeque;
 
 use super::history::History;
 use super::ids::is_replication_id;
+use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
+use crate::base::slot_set::SlotSet;
 use crate::resp::write_command;
 
 const LINE_END_BYTES: usize = 2;
@@ -46,6 +51,8 @@ pub struct ReplicaInfo {
     pub history: History,
     /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
     pub must_promote_target: bool,
+    /// Set if this connection is only for a copy of these slots.
+    pub copy_slots: Option<Box<SlotSet>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +61,7 @@ enum HandshakeStep {
     Auth,
     /// Errors are ignored, because some primaries do not know all options.
     Replconf,
+    CopySlots,
     /// After an error, the replica tries INFO.
     History,
     /// Errors are ignored, because the user of the replica may not have the permission.
@@ -74,6 +82,10 @@ pub enum HandshakeAction {
     FullSync { replication_id: String, offset: u64, shared_offset: Option<u64> },
     /// Continue the stream. The primary may have a new replication id.
     PartialSync { replication_id: Option<String> },
+    /// This server has commands that the primary lacks. Send the result of [`Handshake::request_sync`].
+    Diverged(Box<Branch>),
+    /// The stream continues at the branch of the plan.
+    Rewind { plan: Box<RewindPlan>, replication_id: String },
 }
 
 /// The handshake of a replica, up to the reply to PSYNC.
@@ -85,6 +97,8 @@ pub struct Handshake {
     unread_info_bytes: usize,
     primary_info: Vec<String>,
     primary_history: Option<History>,
+    /// Set if PSYNC has asked for the stream from the branch.
+    rewind_plan: Option<Box<RewindPlan>>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
 }
@@ -107,6 +121,7 @@ impl Handshake {
                 unread_info_bytes: 0,
                 primary_info: Vec::new(),
                 primary_history: None,
+                rewind_plan: None,
                 is_primary_identified,
             },
             ping,
@@ -127,7 +142,7 @@ impl Handshake {
                 self.primary_info.push(to_text(line));
                 self.primary_history = History::from_info(&self.primary_info);
             }
-            return Ok(HandshakeAction::Send(self.psync_command_if_due()));
+            return Ok(self.request_sync_if_due());
         }
         if line.is_empty() {
             return Ok(HandshakeAction::Send(Vec::new()));
@@ -147,8 +162,9 @@ impl Handshake {
                 return Err(format!("another node has this address now: {}", to_text(line)));
             }
             HandshakeStep::NodeId => self.is_primary_identified = true,
-            HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength => {}
-            HandshakeStep::History if is_error => {
+            HandshakeStep::CopySlots if is_error => return Err(format!("no slots are copied: {}", to_text(line))),
+            HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::CopySlots => {}
+            HandshakeStep::History if is_error && self.info.copy_slots.is_none() => {
                 let mut command = Vec::new();
                 write_command(&mut command, &["INFO", "replication"]);
                 self.pending_steps.push_back(HandshakeStep::Info);
@@ -159,22 +175,54 @@ impl Handshake {
                 let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 self.unread_info_bytes = length.map_or(0, |length: usize| length.saturating_add(LINE_END_BYTES));
             }
-            HandshakeStep::Psync => return parse_psync_reply(line, self.shared_offset()),
+            HandshakeStep::Psync => {
+                return Ok(match (parse_psync_reply(line, self.shared_offset())?, self.rewind_plan.take()) {
+                    (HandshakeAction::PartialSync { replication_id }, Some(plan)) => {
+                        let replication_id = replication_id.unwrap_or_else(|| plan.branch.point.id.clone());
+                        HandshakeAction::Rewind { plan, replication_id }
+                    }
+                    (action, _) => action,
+                });
+            }
         }
-        Ok(HandshakeAction::Send(self.psync_command_if_due()))
+        Ok(self.request_sync_if_due())
     }
 
-    /// Returns the command PSYNC if all earlier replies are complete, else nothing.
-    fn psync_command_if_due(&mut self) -> Vec<u8> {
-        let mut command = Vec::new();
-        if self.pending_steps.is_empty() && self.unread_info_bytes == 0 {
-            let ReplicaInfo { history, must_promote_target, .. } = &self.info;
-            let next = (history.end.offset + 1).to_string();
-            let words = ["PSYNC", &history.end.id, &next, "FAILOVER"];
-            write_command(&mut command, if *must_promote_target { &words } else { &words[..3] });
-            self.pending_steps.push_back(HandshakeStep::Psync);
+    /// Returns the step after the last reply before PSYNC. Before that reply, there is nothing to send.
+    fn request_sync_if_due(&mut self) -> HandshakeAction {
+        if !self.pending_steps.is_empty() || self.unread_info_bytes > 0 {
+            return HandshakeAction::Send(Vec::new());
         }
+        match self.branch().filter(|_| self.info.copy_slots.is_none()) {
+            Some(branch) => HandshakeAction::Diverged(Box::new(branch)),
+            None => HandshakeAction::Send(self.request_sync(None)),
+        }
+    }
+
+    /// Returns the command PSYNC. With a plan, it asks for the stream from the branch.
+    pub fn request_sync(&mut self, plan: Option<RewindPlan>) -> Vec<u8> {
+        let point = plan.as_ref().map_or(&self.info.history.end, |plan| &plan.branch.point);
+        let next = (point.offset + 1).to_string();
+        let words: &[&str] = match self.info.must_promote_target {
+            _ if self.info.copy_slots.is_some() => &["PSYNC", "?", "-1"],
+            true => &["PSYNC", &point.id, &next, "FAILOVER"],
+            false => &["PSYNC", &point.id, &next],
+        };
+        let mut command = Vec::new();
+        write_command(&mut command, words);
+        self.pending_steps.push_back(HandshakeStep::Psync);
+        self.rewind_plan = plan.map(Box::new);
         command
+    }
+
+    pub fn primary_history(&self) -> Option<&History> {
+        self.primary_history.as_ref()
+    }
+
+    fn branch(&self) -> Option<Branch> {
+        let (own, primary_history) = (&self.info.history, self.primary_history.clone()?);
+        let point = own.branch_point(&primary_history).filter(|point| point.offset < own.end.offset)?;
+        Some(Branch { point, primary_history, has_slot_copies: self.primary_info.is_empty() })
     }
 
     /// Returns the offset up to which the primary has the stream of this server.
@@ -208,6 +256,12 @@ impl Handshake {
         }
         if self.info.history.end.offset > 0 {
             add(HandshakeStep::History, &["REPLCONF", "history", "?"]);
+        }
+        if let Some(slots) = &self.info.copy_slots {
+            let mut bitmap = Vec::new();
+            slots.write_to(&mut bitmap);
+            write_command(&mut commands, &[&b"REPLCONF"[..], b"copy-slots", &bitmap]);
+            self.pending_steps.push_back(HandshakeStep::CopySlots);
         }
         commands
     }
@@ -265,6 +319,12 @@ mod tests {
             }
             Ok(HandshakeAction::FullSync { shared_offset: Some(offset), .. }) => format!("full sync, shared {offset}"),
             Ok(HandshakeAction::PartialSync { replication_id: id }) => format!("continue {id:?}"),
+            Ok(HandshakeAction::Diverged(branch)) => {
+                // Rewinds only to the offset 100.
+                let plan = RewindPlan::new(*branch, 0, Default::default(), &SlotSet::default()).ok();
+                words(&handshake.request_sync(plan.filter(|plan| plan.branch.point.offset == 100)))
+            }
+            Ok(HandshakeAction::Rewind { replication_id: id, .. }) => format!("rewind {id}"),
             Err(error) => format!("[{error}]"),
         }));
         sent
@@ -328,6 +388,18 @@ mod tests {
         for (own, reply) in [("c", &reply[..]), ("a", &["-ERR no", "-NOPERM no"]), ("a", &["+OK"])] {
             assert_eq!(last(own, reply), format!("full sync {ID} 7"));
         }
+    }
+
+    #[test]
+    fn a_rewind_continues_at_the_branch_and_asks_for_slots() {
+        let new_id = "b".repeat(40);
+        let (history, continues) = (format!("+HISTORY {ID} 100 {new_id} 500"), format!("+CONTINUE {new_id}"));
+        let start = ["+PONG", "+OK", "+OK", "+OK", &history];
+        let sent = run_handshake(replica_at(ID, 999), &[&start[..], &[&continues]].concat());
+        assert_eq!(sent[5..], [format!("PSYNC {ID} 101"), format!("rewind {new_id}")]);
+        let for_copy = ReplicaInfo { copy_slots: Some(Box::default()), ..replica_at(ID, 999) };
+        assert_eq!(run_handshake(for_copy.clone(), &[&start[..], &["+OK"]].concat())[6], "PSYNC ? -1");
+        assert!(run_handshake(for_copy, &[&start[..], &["-ERR no"]].concat())[6].starts_with('['));
     }
 
     #[test]

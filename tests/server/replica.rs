@@ -8,6 +8,7 @@ mod copies;
 mod copy_failures;
 mod full_syncs;
 mod restarts;
+mod rewinds;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

@@ -288,8 +288,11 @@ impl Engine {
             supports_slot_copy: options.supports_slot_copy,
             needs_rdb: options.rdb_only || !options.rdb_content.keys,
         };
-        let method = SyncMethod::select(request, &config, || directory::is_writable(Path::new(".")));
-        let wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
+        let new = |method| FullSync::new(options.rdb_content, method, &config, now_ms);
+        let wanted = match &options.copy_slots {
+            Some(slots) => FullSync { slots: slots.iter().collect(), ..new(SyncMethod::SlotCopy) },
+            None => new(SyncMethod::select(request, &config, || directory::is_writable(Path::new(".")))),
+        };
         let (copy, is_new) = self.replication.replicas.full_syncs.join(client, options, wanted);
         if is_new || copy.is_due(now_ms) {
             self.persistence.request_full_sync();

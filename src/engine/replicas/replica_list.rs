@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::full_sync::{FullSyncs, SyncContent};
 use super::live_links::LiveLinks;
-use crate::cluster::NodeId;
+use crate::cluster::{NodeId, SlotSet};
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
 
@@ -52,6 +52,8 @@ pub struct ReplicaOptions {
     /// The replica wants only the data set, not the stream.
     pub rdb_only: bool,
     pub rdb_content: SyncContent,
+    /// The replica rewinds, and wants only a slot copy of these slots.
+    pub copy_slots: Option<Box<SlotSet>>,
 }
 
 pub struct Replica {

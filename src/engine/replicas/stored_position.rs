@@ -22,6 +22,7 @@ use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamMark
 use crate::replication::history::History;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
+use crate::replication::rewind::RewindState;
 
 /// The stored stream takes at most this part of the file system.
 const DISK_DIVISOR: u64 = 16;
@@ -54,6 +55,30 @@ impl Engine {
             self.feeds.replication_stream.store_ids(ids.encode());
         }
         result
+    }
+
+    /// Notes that the data set of this replica differs from its stream. A restart then costs a full sync, and so does a
+    /// rewind.
+    pub fn note_inexact_copy(&self, reason: &str) {
+        self.feeds.replication_stream.forget_position(reason);
+        *self.replication.rewind.lock() = RewindState::NoExactCopy;
+    }
+
+    /// Removes the stream of this replica after `end`, and takes the ids of `history`. The stored position then belongs
+    /// to the log as it is now. The caller holds the global lock exclusively.
+    pub fn truncate_stream(&self, end: StreamMark, history: &History) {
+        let was_stored = self.feeds.replication_stream.is_stored();
+        let records = self.keyspace.sequences().iter().sum();
+        let mut ids = self.replication.ids.lock();
+        *ids = ReplicationIds::of_history(history);
+        self.feeds.replication_stream.truncate(end, ids.encode(), records);
+        drop(ids);
+        self.replication.role.selected_db.store(end.database, Ordering::Relaxed);
+        self.disconnect_replicas();
+        // The files may have begun after `end`.
+        if was_stored {
+            self.store_position();
+        }
     }
 
     /// Begins to store the position, if it is not stored yet. The caller holds the global lock exclusively, and all

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{
-    BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, ENDS_AT, StreamEnd, StreamFile, StreamHeader, StreamMark, StreamWrite,
-    WriteOrigin, block_start, extend_checksum, tail_at,
+    BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, ENDS_AT, HEADER_BYTES, StreamEnd, StreamFile, StreamHeader, StreamMark,
+    StreamWrite, WriteOrigin, block_start, extend_checksum, tail_at,
 };
 
 /// The ring needs a second block, because a write that is not committed can complete a block.
@@ -109,6 +109,24 @@ impl StreamWriter {
         (self.header.blocks, self.ring.blocks) = (blocks, u64::from(blocks));
         self.forget_before(self.committed.offset)?;
         self.ring.file.set_len(0)
+    }
+
+    /// Removes the bytes after `end`, and stores this position for a log with `records` records. Returns the bytes of
+    /// the new last block. After an error, the writer must not be used any more.
+    pub fn truncate(&mut self, end: StreamMark, ids: Vec<u8>, records: u64) -> io::Result<Vec<u8>> {
+        let (start, first_offset) = (block_start(end.offset), self.first_offset());
+        if end.offset < first_offset {
+            return Err(io::Error::other("the files begin after the offset of a rewind"));
+        }
+        let is_last = start == block_start(self.committed.offset);
+        let mut bytes = if is_last { StreamWriter::tail(&self.file).to_vec() } else { self.ring.read(start)? };
+        bytes.truncate((end.offset - start) as usize);
+        // Without a header, the files have no position. `start` writes the header last.
+        self.file.file.write_at(&[0; HEADER_BYTES], 0)?;
+        let header =
+            StreamHeader { first_offset, base_records: records, synced_records: None, ids, ..self.header.clone() };
+        *self = StreamWriter::start(self.file.clone(), header, start, &bytes, end.database)?;
+        Ok(bytes.split_off(first_offset.saturating_sub(start) as usize))
     }
 
     /// Makes the position durable. The log must be durable. After a later record, the position is not durable again.

@@ -102,7 +102,6 @@ impl Connection {
                 ReplicaSender::new(replica, ReplicaLink::partial_sync(), None, cursor)
             }
             None => {
-                engine.statistics.totals.full_syncs.add(1);
                 if request.wants_offset && request.replication_id != b"?" {
                     engine.statistics.totals.refused_partial_syncs.add(1);
                     let reason = match replication_ids.end_of(&request.replication_id) {
@@ -115,7 +114,12 @@ impl Connection {
                     tracing::info!("Partial resynchronization not accepted for {}: {reason}", self.peer_address());
                 }
                 let wants = replica.options.lock().clone();
-                tracing::info!("Full resync requested by replica {}", self.peer_address());
+                if let Some(slots) = &wants.copy_slots {
+                    tracing::info!("Replica {} rewinds. Slots to copy: {}", self.peer_address(), slots.len());
+                } else {
+                    engine.statistics.totals.full_syncs.add(1);
+                    tracing::info!("Full resync requested by replica {}", self.peer_address());
+                }
                 replica.set_state(ReplicaState::WaitBgsave, now_ms);
                 let copy = engine.join_full_sync(&self.handle, &wants, now_ms);
                 let mark = copy.eof_mark.clone();

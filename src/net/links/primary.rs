@@ -1,7 +1,7 @@
 //! The link of a replica to its primary.
 //!
 //! 1. Connect, and do the handshake. `replication::replica` defines its messages.
-//! 2. If the primary offers a full sync, receive and load it.
+//! 2. If the primary offers a full sync, receive and load it. If the streams have diverged, rewind.
 //! 3. Give the connection to a worker. The worker runs the commands of the primary like those of a client.
 //! 4. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
 //!
@@ -9,6 +9,7 @@
 //! of the primary. If the address changes, the thread stops the current attempt and starts again.
 
 mod full_sync;
+mod rewind;
 
 use std::io;
 use std::path::Path;
@@ -283,7 +284,8 @@ impl ConnectAttempt<'_> {
                 let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset).await?;
                 return self.hand_to_worker(socket, first_bytes);
             }
-            HandshakeAction::Send(_) => {}
+            HandshakeAction::Rewind { plan, replication_id: id } => self.rewind(&mut socket, &plan, &id).await?,
+            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => {}
         }
         let first_bytes = socket.buffer().to_vec();
         let socket = socket.into_inner().into_std().map_err(|error| error.to_string())?;
@@ -322,6 +324,10 @@ impl ConnectAttempt<'_> {
             let action = handshake.handle_line(&self.read_line(socket).await?);
             if let Ok(HandshakeAction::Send(more)) = action {
                 commands = more;
+                continue;
+            }
+            if let Ok(HandshakeAction::Diverged(branch)) = action {
+                commands = handshake.request_sync(self.link.service.plan_rewind(*branch));
                 continue;
             }
             self.finish_failover(action.is_err())?;
@@ -380,6 +386,7 @@ impl ConnectAttempt<'_> {
                 .flatten(),
             history: engine.stream_history(),
             must_promote_target: engine.replication.failover.is_handing_over(),
+            copy_slots: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use super::{run_seed, sync_counts};
+use crate::discarded_writes::assert_discarded;
 use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{Client, DataDirectory, Random, Reply, Server, check, encode_command, start_cluster, wait_until};
 
@@ -224,7 +225,7 @@ fn damage_to_the_stored_stream_costs_a_full_sync() {
 
 /// The copy has the same replication id, but lacks writes that the replica has.
 #[test]
-fn a_primary_that_returns_with_older_files_gives_a_full_sync() {
+fn a_primary_that_returns_with_older_files_makes_its_replica_rewind() {
     let (mut primary, replica) = start_pair();
     let copy = DataDirectory::new();
     primary.stop(Stop::Terminate);
@@ -241,8 +242,8 @@ fn a_primary_that_returns_with_older_files_gives_a_full_sync() {
     check(&mut restored.client(), "SET key old\nSET more changes");
     follow(&replica.server, &restored);
     wait_until_equal(&restored, &replica.server);
-    assert_eq!(sync_counts(&mut restored.client()), (1, 0));
-    assert!(restored.log().contains("its replication id is unknown"));
+    assert_eq!(sync_counts(&mut restored.client()), (0, 1));
+    assert_discarded(&replica.server, "SELECT 0\nSET key new");
 }
 
 #[test]

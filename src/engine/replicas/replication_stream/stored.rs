@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use super::{BacklogState, ReplicationSource, ReplicationStream};
+use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream};
 use crate::log::stream_file::{self, BlockRing, LaneEntry, StreamMark, StreamWriter, WriteOrigin, block_start};
 use crate::replication::resume::ResumedStream;
 use crate::store::DbIndex;
@@ -82,6 +82,33 @@ impl ReplicationStream {
         state.add_mark_if_due();
         let is_replica = state.source == ReplicationSource::Primary;
         self.set_source(&mut state, if is_replica { ReplicationSource::Primary } else { ReplicationSource::Effects });
+        self.end.store(state.end, Ordering::Release);
+    }
+
+    /// Removes the bytes after `end`. All cursors become invalid. `ids` and `records` are those of the data set at `end`.
+    /// The caller holds the global lock exclusively.
+    pub fn truncate(&self, end: StreamMark, ids: Vec<u8>, records: u64) {
+        self.unstage();
+        let mut state = self.state.lock();
+        assert!(state.source == ReplicationSource::Primary && end.offset <= state.end, "only a replica rewinds");
+        let mut last_block = Vec::new();
+        state.with_writer(|writer| writer.truncate(end, ids, records).map(|bytes| last_block = bytes));
+        // The ring no longer has the last block, so the memory must have all of it.
+        let start = end.offset - last_block.len() as u64;
+        if start < state.start {
+            state.blocks.clear();
+            (state.start, state.end) = (start, start);
+            state.write_to_memory(&last_block);
+        } else {
+            let kept = (end.offset - state.start) as usize;
+            state.blocks.truncate(kept / BLOCK_BYTES + 1);
+            state.blocks.get_mut(kept / BLOCK_BYTES).into_iter().for_each(|last| last.truncate(kept % BLOCK_BYTES));
+        }
+        (state.end, state.database, state.controls) = (end.offset, end.database, end.offset..end.offset);
+        state.cursors.clear();
+        state.marks.retain(|mark| mark.offset <= end.offset);
+        state.store_marks();
+        self.update_is_stored(&state);
         self.end.store(state.end, Ordering::Release);
     }
 

@@ -57,6 +57,8 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
             }
             RoleTask::Follow { address, is_same_shard } => follow(engine, address, is_same_shard),
             RoleTask::BecomePrimary => {
+                // Waits for the end of a rewind that has begun after the election.
+                let _background = engine.background_lock.lock();
                 let _exclusive_guard = engine.global_lock.lock_exclusive();
                 if engine.is_replica() {
                     engine.become_primary();
