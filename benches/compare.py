@@ -17,7 +17,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import background, cluster, collections, disk, families, full_sync, machine, memory, publish, restart, rows, speed, stall
+from harness import background, cluster, collections, disk, families, full_sync, machine, memory, publish, replication, restart, rows, speed, stall
 from harness.load import Load, LoadOptions
 from harness.server import HarnessError, Program, Server, pin_self, stop_all_at_exit
 
@@ -25,7 +25,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 WORK = HERE / ".work"
 SECTIONS = ("rows", "control", "workers", "large", "memory", "families", "sizes", "log", "always", "restart", "disk", "background", "stall", "collections",
-            "full_sync", "failover", "reshard", "bus", "publish", "cluster_mode")  # fmt: skip
+            "full_sync", "replication", "failover", "reshard", "bus", "publish", "cluster_mode")  # fmt: skip
 LARGE_KEYS = 5_000_000
 QUICK_LARGE_KEYS = 1_000_000
 FAILOVERS = 20
@@ -79,7 +79,7 @@ class Comparison:
         build = "cargo build --release --bin cairn-server"
         self.cairn = Program(name, _binary(arguments.server, build), tuple(arguments.server_arg))
         self.valkey = Program("valkey-server", _binary(arguments.valkey, "tests/setup.sh bench"))
-        # Only the sections about clusters and full syncs measure Valkey.
+        # Only the sections about clusters and replication measure Valkey.
         self.cluster_programs = {"first": self.redis, "second": self.cairn, "third": self.valkey}
         build = "cargo build --release --example cairn-load"
         self.load = Load(Path(_binary(arguments.load, build)), arguments.load_cpus)
@@ -318,15 +318,27 @@ class Comparison:
         self.load.high_priority = high_priority
         return result
 
+    def _replication_programs(self) -> dict[str, Program]:
+        binary = _binary(self.arguments.redis8 or self.arguments.redis, "--redis8 needs a server")
+        return self.cluster_programs | {"first": Program(self.redis.name, binary)}
+
+    def _replication(self) -> dict:
+        programs = self._replication_programs() | {replication.CAIRN_WITH_ACKS: self.cairn}
+
+        def start(side: str, role: str, fresh: bool) -> Server:
+            cpus = self.arguments.server_cpus if role == "primary" else self.arguments.load_cpus
+            return self._start(programs[side], f"{role}-{side}", 1, cpus, "everysec", fresh)
+
+        return replication.measure(self.load, self.rounds, start, self.say)
+
     def _full_sync(self) -> list[dict]:
         stall.touch_memory()
-        redis = Program(self.redis.name, _binary(self.arguments.redis8 or self.arguments.redis, "--redis8 needs a server"))
         found = []
         for case in full_sync.CASES:
             if not re.search(self.arguments.match, case.name):
                 continue
             found.append({"case": case.name, "has_time_target": case is full_sync.CASES[0]})
-            for side, program in (self.cluster_programs | {"first": redis}).items():
+            for side, program in self._replication_programs().items():
 
                 def start(label: str) -> Server:
                     # Threads for I/O only take CPU time from the full sync of Redis and Valkey.
@@ -408,7 +420,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--server", default=str(target / "cairn-server"), help="the measured server")
     parser.add_argument("--server-arg", action="append", default=[], help="an argument for this server; can be repeated")
     parser.add_argument("--redis", default="/usr/bin/redis-server", help="the server to compare with")
-    parser.add_argument("--redis8", help="Redis 8, to compare full syncs with (default: the server of --redis)")
+    parser.add_argument("--redis8", help="Redis 8, to compare replication with (default: the server of --redis)")
     parser.add_argument("--valkey", default=str(VALKEY), help="another server to compare clusters with")
     parser.add_argument("--load", default=str(target / "examples" / "cairn-load"), help="the load generator")
     parser.add_argument("--port", type=int, default=21200, help="the servers use the ports after this one")

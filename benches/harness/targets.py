@@ -58,7 +58,28 @@ def verdicts(results: dict) -> list[Verdict]:
         redis, cairn = (_longest_wait(collections[side]) / 1e3 for side in ("first", "second"))
         measure = f"longest wait while collections of {collections['members'] / 1e6:.0f}M members grow, shrink and are deleted"
         found.append(Verdict(measure, f"{redis:.2f} ms", f"{cairn:.2f} ms", "under 2 ms", f"{cairn:.2f} ms", cairn < 2))
-    return found + _of_full_syncs(results) + _of_clusters(results)
+    return found + _of_full_syncs(results) + _of_replication(results) + _of_clusters(results)
+
+
+def _of_replication(results: dict) -> list[Verdict]:
+    """The column of Redis has the better of Redis and Valkey."""
+    if "replication" not in results:
+        return []
+    counts = results["replication"]["full_syncs"]
+    peer, cairn = min(counts["first"], counts["third"]), counts["second"]
+    found = [Verdict("full syncs after four restarts", str(peer), str(cairn), "0", str(cairn), cairn == 0)]
+    for row in results["replication"]["rows"]:
+        peer = {field: min(row["first"][field], row["third"][field]) for field in row["second"]}
+        cairn, limit = row["second"], {32: 0.4, 1: 0.85}[row["pipeline"]]
+        measure, microseconds = f"CPU per SET with a replica, pipeline {row['pipeline']}", "{:.3f} us".format
+        found.append(_ratio(measure, peer["primary_us"], cairn["primary_us"], row["primary_ratio"], limit, microseconds))
+        if row["pipeline"] == 32:
+            one, two = (f"{side['level_s']:.2f} s" for side in (peer, cairn))
+            found.append(Verdict("a replica is level after a full load", one, two, "at most 1 s", two, cairn["level_s"] <= 1))
+            both = ", ".join(microseconds(row[side]["primary_us"]) for side in ("second", "acks"))
+            measure, ratio = "`replica-acks 1` against 0, CPU per SET, pipeline 32", row["acks_ratio"]
+            found.append(Verdict(measure, "", both, "at most 1.2 x", f"{ratio:.2f} x", ratio <= 1.2))
+    return found
 
 
 def _of_full_syncs(results: dict) -> list[Verdict]:
