@@ -391,10 +391,10 @@ impl Engine {
         }
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
+        *self.replication.rewind.lock() = RewindState::Ready;
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();
-        *self.replication.rewind.lock() = RewindState::Ready;
         true
     }
 

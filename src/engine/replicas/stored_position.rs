@@ -1,12 +1,13 @@
 //! The position of the data set across restarts: begins to store it, and finds it again at the start.
 //!
 //! The position is stored while both the log and the replication stream are on. `replication::resume` decides if a
-//! stored position fits the loaded log. There are three ways to give up a position:
+//! stored position fits the loaded log. There are four ways to give up a position:
 //!
 //! | function | when | next sync | sync after a restart |
 //! |---|---|---|---|
 //! | `Engine::require_full_sync` | the data set changes outside of the stream | full | full |
-//! | `ReplicationStream::forget_position` | the files fail, or a replica is no exact copy | partial | full |
+//! | `ReplicationStream::forget_position` | the files fail | partial | full |
+//! | `Engine::note_inexact_copy` | a replica differs from its stream | partial | full |
 //! | `ReplicationStream::stop_storing` | the log is detached | partial | partial, with this log |
 
 use std::io;
@@ -85,7 +86,8 @@ impl Engine {
     /// effects are propagated.
     pub fn store_position(&self) {
         let stream = &self.feeds.replication_stream;
-        if stream.is_stored() || stream.backlog_info().is_none() {
+        let is_inexact = self.is_replica() && *self.replication.rewind.lock() == RewindState::NoExactCopy;
+        if is_inexact || stream.is_stored() || stream.backlog_info().is_none() {
             return;
         }
         self.store_stream(|log, mut header, StreamMark { offset: end, database }| {

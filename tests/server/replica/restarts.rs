@@ -265,6 +265,9 @@ fn a_killed_primary_without_further_writes_follows_its_promoted_replica() {
 fn changes_outside_of_the_stream_lead_to_a_full_sync() {
     let (primary, mut replica) = start_pair();
     check(&mut replica.server.client(), "CONFIG SET replica-read-only no\nSET local value");
+    // A full sync for another replica must not store the position again.
+    let last = Node::start(Some(&replica.server));
+    wait_for_link(&mut last.server.client());
     replica.stop(Stop::Kill);
     replica.start_again(Some(&primary.server));
     wait_until_equal(&primary.server, &replica.server);
