@@ -5,12 +5,12 @@
 //!                                                                      others keep up      confirms this
 //! OUTSIDE ------------> JOINING ------------------------------> MEMBER -------------> LEAVING ---------> OUTSIDE
 //! ```
-//! A reply waits for all replicas that are not outside. So each replica that a majority may elect has the write.
-//! The last N replicas never leave. Without them no reply is possible anyway, and they can still be elected.
+//! A reply waits for all joining, member and leaving replicas. So each replica that a majority may elect has the write.
+//! The last N replicas never leave the set: no reply is possible without them, and they must stay electable.
 //!
-//! A new primary takes over the set of its predecessor, which stays a member. So if the new primary fails at once,
-//! another member can replace it. A primary can begin with writes that were never acknowledged. Therefore it serves no
-//! reads before the members have all of its data.
+//! A new primary takes over the set of the old primary, and the old primary stays a member. So if the new primary fails
+//! at once, another member can replace it. A new primary can have writes that were never acknowledged. Therefore it
+//! serves no reads before the members have all of its data.
 
 use std::collections::VecDeque;
 
@@ -22,25 +22,27 @@ use super::node::Node;
 use super::node_id::NodeId;
 use super::state::ClusterState;
 
-/// Requests wait for this time after the start of a term, and after the vote for a successor. Later they get an error.
+/// Time for which requests wait after a term begins, or after this node votes for its successor. Later requests get an
+/// error.
 const WAIT_MS: u64 = 2000;
 
-/// The time in which this process is a primary with `replica-acks`, without an interruption.
+/// One uninterrupted period in which this process is a primary with `replica-acks`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Term {
     started_ms: u64,
-    /// Offset after the data with which the term began. `None` until the server reports it.
+    /// End of the replication stream when the term began. `None` until the server reports this offset.
     first_offset: Option<u64>,
-    /// Offset up to which replies may be sent. It is at least `first_offset`, and `None` while a link is missing.
+    /// Offset up to which replies may be sent. It is never below `first_offset`. `None` while a needed replica has no
+    /// link.
     acknowledged_offset: Option<u64>,
-    /// The highest value of `acknowledged_offset`.
+    /// The highest value that `acknowledged_offset` has had in this term.
     promised_offset: Option<u64>,
     /// The last set of this term that a majority has confirmed, with the number of its replicas.
     confirmed: Option<(SetVersion, usize)>,
     /// The replicas of the confirmed set and of all later sets.
     electable: Vec<NodeId>,
     joining: Vec<NodeId>,
-    /// The offset that N replicas had at each of the last ticks. The newest is first.
+    /// The offsets that N replicas had at the last ticks, one for each tick. The newest offset is first.
     recent_offsets: VecDeque<u64>,
 }
 
@@ -67,7 +69,7 @@ impl ClusterState {
         match &self.term {
             Some(term) => term.acknowledged_offset,
             None if self.settings.replica_acks == 0 || self.needs_acks() => None,
-            // No replica can replace a primary without slots.
+            // No replica can replace a primary without slots. So any N replicas are enough.
             None => self.offset_of_enough_replicas(),
         }
     }
@@ -77,12 +79,13 @@ impl ClusterState {
         if self.is_withholding_slots() { 0 } else { self.write_permission_until_ms() }
     }
 
-    /// Returns true if a successor may lack data that this primary would show, or may already serve the slots.
+    /// Returns true if this primary must not serve its slots: its replicas may lack its data, or a replica may have
+    /// replaced it.
     pub(super) fn is_withholding_slots(&self) -> bool {
         self.needs_acks() && (!self.has_acknowledged() || self.has_open_vote(self.myself()))
     }
 
-    /// Returns true if the in-sync replicas have got the data with which the term began.
+    /// Returns true if the in-sync replicas have all data that this primary had when the term began.
     pub fn has_acknowledged(&self) -> bool {
         self.term.as_ref().is_some_and(|term| term.promised_offset.is_some())
     }
@@ -105,7 +108,7 @@ impl ClusterState {
             let (myself, newest) = (self.myself(), self.newest_set(self.myself()));
             let epoch = match newest {
                 Some(set) if set.primary == myself.id => set.version.epoch,
-                // This node was replaced, and will learn it soon.
+                // Another node has replaced this node. This node will soon become its replica.
                 Some(set) if set.version.epoch >= myself.config_epoch => return,
                 _ => myself.config_epoch,
             };
@@ -123,7 +126,7 @@ impl ClusterState {
         }
     }
 
-    /// Announces the known set again, with this node as its primary. Without `replica-acks`, announces an empty set.
+    /// Announces the newest known set with this node as its primary. Without `replica-acks`, announces an empty set.
     fn begin_term(&mut self, epoch: u64) {
         let id = self.myself().id;
         let known = self.newest_set(self.myself()).into_iter().flat_map(|set| &set.members);
@@ -157,8 +160,8 @@ impl ClusterState {
 
     // ---- acknowledgements ---------------------------------------------------------------------------------------
 
-    /// Handles an acknowledgement between two ticks, without the cost of a step. Returns the new value of
-    /// [`ClusterState::acknowledged_offset`]. Needs [`ClusterState::has_acknowledged`].
+    /// Handles an acknowledgement between two ticks. This is cheaper than a step. Returns the new value of
+    /// [`ClusterState::acknowledged_offset`]. [`ClusterState::has_acknowledged`] must be true.
     pub fn on_frequent_acknowledgement(&mut self, links: impl Iterator<Item = AckedLink>) -> Option<u64> {
         debug_assert!(self.has_acknowledged(), "the first acknowledgement of a term needs a step");
         self.replica_progress.set_links(links);
@@ -166,7 +169,8 @@ impl ClusterState {
         self.acknowledged_offset()
     }
 
-    /// Handles a report of the server. Its first report comes after it has stopped following an earlier primary.
+    /// Handles the server's report of the end of its stream. The server sends the first report after it has stopped
+    /// following its old primary.
     pub(super) fn read_written_offset(&mut self, written_offset: u64) {
         if let Some(term) = &mut self.term {
             term.first_offset.get_or_insert(written_offset);
@@ -197,9 +201,9 @@ impl ClusterState {
 
     // ---- changes of the set -------------------------------------------------------------------------------------
 
-    /// Changes the set if this is due, and asks the voters that have not confirmed it. Called at each tick.
+    /// Changes the set if needed, and pings the voters that have not confirmed the set. Called at each tick.
     pub(super) fn update_in_sync_set(&mut self) {
-        // The set of an earlier step is on the disk now. This matters if this node is the only voter.
+        // The set of an earlier step is on the disk now. If this node is the only voter, this confirms the set.
         self.count_confirmations();
         if let (Some(members), Some(set)) = (self.next_members(), self.own_set()) {
             self.announce_set(set.version.epoch, members);
@@ -215,7 +219,7 @@ impl ClusterState {
     /// Updates the joining replicas. Returns the members of the next set, or `None` if they stay the same.
     fn next_members(&mut self) -> Option<Vec<NodeId>> {
         self.term.as_mut()?.joining.clear();
-        // A replica lags if it is behind N others. So slow links alone change nothing.
+        // A replica lags only if it is behind N other replicas. So if all links are slow, the set stays the same.
         let offset = self.offset_of_enough_replicas()?.min(self.replica_progress.written_offset());
         let term = self.term.as_mut().filter(|_| self.own_data.is_complete())?;
         term.recent_offsets.truncate((LAG_MS_MAX / TICK_MS) as usize);
@@ -241,15 +245,15 @@ impl ClusterState {
         confirmed.zip(self.own_set()).is_some_and(|((version, _), set)| version == set.version)
     }
 
-    /// Lets the leaving replicas leave, if a majority has confirmed the set.
+    /// Marks the set as confirmed if a majority has confirmed it. Replies then stop waiting for the leaving replicas.
     pub(super) fn count_confirmations(&mut self) {
         let is_due = !self.is_set_confirmed() && !self.has_open_vote(self.myself());
         let Some(set) = self.own_set().filter(|_| is_due) else { return };
         let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.lacks_in_sync_sets();
         let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();
         let majority = self.majority() - usize::from(self.myself().is_voter());
-        // There must be one moment at which a majority had the set, and none of these voters was replaced yet. Then
-        // the successor of each voter gets the set in its election.
+        // At one moment, a majority of the voters must have had both the set and their seats. If a replica replaces
+        // such a voter later, this replica gets the set during its election.
         let spans: Vec<_> = voters.iter().filter_map(|node| node.confirmations.span_of(set.version)).collect();
         let needed = majority.min(voters.len());
         let is_majority_at = |time_ms: &u64| spans.iter().filter(|span| span.contains(time_ms)).count() >= needed;

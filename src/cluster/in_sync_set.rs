@@ -1,4 +1,5 @@
-//! The in-sync set of a shard with `replica-acks`: the nodes that have all acknowledged writes. Only they can be elected.
+//! The in-sync set of a shard with `replica-acks`: the nodes that have all acknowledged writes. Only these nodes can be
+//! elected.
 //!
 //! ```text
 //! primary                                voters                         replicas
@@ -13,8 +14,8 @@
 //! | `own_data` | a member knows if it has lost writes |
 //!
 //! All nodes store the newest set that each primary has announced, because each replica can become a voter. Any node
-//! may pass a set on. A voter without a set votes for each replica. This is safe, because a primary sends no reply
-//! before a majority has confirmed its first set.
+//! may forward a set. A voter that knows no set of a shard may vote for any replica of this shard. This is safe,
+//! because a primary sends no reply before a majority has confirmed its first set.
 
 use std::fmt;
 
@@ -26,9 +27,10 @@ use super::state::ClusterState;
 /// Orders the sets of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SetVersion {
-    /// The epoch in which the node became the primary. It stays if the primary takes another epoch later.
+    /// The epoch in which the node became the primary. This field does not change if the primary gets a newer epoch.
     pub epoch: u64,
-    /// At least the Unix time in milliseconds. So the number also grows if the primary has an old nodes.conf.
+    /// A counter that is never below the Unix time in milliseconds. So it also grows after a start with an old
+    /// nodes.conf.
     pub number: u64,
 }
 
@@ -66,9 +68,10 @@ impl fmt::Display for InSyncSet {
 }
 
 impl ClusterState {
-    /// Returns the newest set of the shard of `primary`. It can come from a predecessor or a successor, and be empty.
+    /// Returns the newest set of the shard of `primary`. An earlier or later primary may have announced this set. The
+    /// set can be empty.
     pub(super) fn newest_set(&self, primary: &Node) -> Option<&InSyncSet> {
-        // Two primaries with slots are two shards, even if they still have the same shard id.
+        // If two primaries both have slots, they belong to different shards, even if their shard ids are still equal.
         let is_rival = |id: &NodeId| {
             *id != primary.id && primary.is_voter() && self.find(id).is_some_and(|key| self.node(key).is_voter())
         };
@@ -76,7 +79,7 @@ impl ClusterState {
         sets.max_by_key(|set| set.version)
     }
 
-    /// Returns the primary of a replica, or else the node itself.
+    /// Returns the primary of `node`. If `node` has no primary, returns `node`.
     fn primary_of<'s>(&'s self, node: &'s Node) -> &'s Node {
         node.primary.map_or(node, |key| self.node(key))
     }
@@ -95,12 +98,13 @@ impl ClusterState {
         Some(self.in_sync_set(node)?.members.contains(&node.id) && !lacks_writes)
     }
 
-    /// Returns the number of replicas in the set of this node, or `None` unless it is a primary with `replica-acks`.
+    /// Returns the number of replicas in the confirmed set. Returns `None` unless this node is a primary with
+    /// `replica-acks`.
     pub fn in_sync_replica_count(&self) -> Option<usize> {
         self.needs_acks().then(|| self.term.as_ref().map_or(0, |term| term.confirmed_count()))
     }
 
-    /// Adds the sets of both shards and the confirmation to a heartbeat.
+    /// Adds the set of this node's shard, the set of the receiver's shard and the confirmation to a heartbeat.
     pub(super) fn add_in_sync_extensions(&self, receiver: &Node, extensions: &mut Extensions) {
         if self.in_sync_sets.is_empty() || !receiver.has_announced(cairn_flag::IN_SYNC_SETS) {
             return;
@@ -125,7 +129,7 @@ impl ClusterState {
         }
         let node = self.node(sender);
         if node.is_voter() && node.lacks_in_sync_sets() {
-            // This primary will never replace the set of its predecessor.
+            // This primary does not support in-sync sets. So it will never replace the set of the old primary.
             let outdated = self.newest_set(node).filter(|set| set.version.epoch <= node.config_epoch);
             if let Some(primary) = outdated.map(|set| set.primary) {
                 self.in_sync_sets.remove(&primary);

@@ -1,15 +1,16 @@
 //! A voter either confirms a primary with `replica-acks`, or votes against it. See `in_sync_set`.
 //!
-//! Such a primary needs confirmations of a majority, both for its permission to serve (`health`) and for each change of
-//! its set. A voter that has voted for a replica confirms nothing until it knows the result. This vote is **open**, and
-//! is stored in nodes.conf. So the old primary serves no reads after an election, even if nobody can tell it the result.
+//! Such a primary needs confirmations from a majority, both for its permission to serve (`health`) and for each change
+//! of its set. A vote for a replica is **open** until the voter knows the result of the election. The voter stores the
+//! open vote in nodes.conf, and does not confirm the primary meanwhile. So the old primary serves no reads after an
+//! election, even if no node can tell it the result.
 //!
-//! In a handover, the replica needs the vote of its primary, and only this vote is open. Without this rule, the old
-//! and the new primary could each form a majority with half of the other voters.
+//! In a handover, the replica needs the vote of its primary, and only this vote is open. Without this rule, the old and
+//! the new primary could each form a majority with half of the other voters.
 //!
-//! Voters are replaced, too. Three rules make sure that the successor keeps the promises of its predecessor:
-//! - A voter confirms and votes only while a majority shows that it is not replaced: it **has its seat**.
-//! - Each vote follows a heartbeat with all sets and open votes that the voter knows.
+//! A replica can also replace a voter. Three rules make this successor keep the promises of the voter:
+//! - A voter **has its seat** while a majority shows that no replica has replaced it. Only then it confirms and votes.
+//! - Before each vote, the voter sends a heartbeat with all sets and open votes that it knows.
 //! - For one node timeout, the successor does not vote against a silent primary.
 
 use std::fmt;
@@ -50,7 +51,8 @@ impl fmt::Display for OpenVote {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmation {
     pub version: SetVersion,
-    /// If false, the confirmation only counts for the seat of the receiver. So all voters can start at the same time.
+    /// True if the sender has its seat. If false, the confirmation gives the receiver its seat, but no permission to
+    /// serve. So voters that start at the same time do not wait for each other.
     pub has_seat: bool,
 }
 
@@ -59,14 +61,14 @@ pub struct Confirmation {
 pub struct Confirmations {
     /// Time of the last ping that the node has confirmed, or 0.
     ping_ms: u64,
-    /// The same, for a confirmation with a seat.
+    /// Time of the last ping that the node has confirmed while it had its seat, or 0.
     seated_ping_ms: u64,
     /// The newest confirmed set, and the time at which its first confirmation arrived.
     stored: (SetVersion, u64),
 }
 
 impl Confirmations {
-    /// Returns the time in which the node had both this set and its seat. The range can be empty.
+    /// Returns the period in which the node had both this set and its seat. The period can be empty.
     pub(super) fn span_of(&self, version: SetVersion) -> Option<RangeInclusive<u64>> {
         (self.stored.0 == version).then_some(self.stored.1..=self.seated_ping_ms)
     }
@@ -91,7 +93,8 @@ impl ClusterState {
         self.answered_ms(voter, voter.confirmations.seated_ping_ms)
     }
 
-    /// Returns `confirmed_ms`, unless a plain pong of `voter` is enough.
+    /// Returns `confirmed_ms` if this node needs confirmations from `voter`. Otherwise returns the time of the last
+    /// ping that `voter` has answered.
     fn answered_ms(&self, voter: &Node, confirmed_ms: u64) -> u64 {
         if self.needs_acks() && !voter.lacks_in_sync_sets() { confirmed_ms } else { voter.answered_ping_ms }
     }
@@ -108,7 +111,7 @@ impl ClusterState {
         if confirmations.stored.0 < version {
             confirmations.stored = (version, now_ms);
             if self.node(sender).is_voter() {
-                // The next answer shows that the voter has had its seat after it stored the set.
+                // The next pong shows if the voter still has its seat after it has stored the set.
                 self.send_heartbeat(link, HeartbeatKind::Ping);
             }
         }
@@ -144,7 +147,8 @@ impl ClusterState {
         is_ready.then_some(()).ok_or("this node has not paused its writes")
     }
 
-    /// Records the vote that follows on `link`, and tells the candidate what it must know as a voter.
+    /// Records a vote before it is sent on `link`. First sends all sets and open votes, because the candidate needs
+    /// them when it becomes a voter.
     pub(super) fn open_vote(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
         let candidate = self.node(sender);
         if !self.in_sync_sets.is_empty() && candidate.has_announced(cairn_flag::IN_SYNC_SETS) {
@@ -166,7 +170,7 @@ impl ClusterState {
         }
     }
 
-    /// Takes over the open votes of a node that votes for this node.
+    /// Stores the open votes of a voter that votes for this node.
     pub(super) fn read_open_votes(&mut self, votes: &[OpenVote]) {
         for vote in votes {
             if self.find(&vote.candidate).is_some_and(|key| key != self.myself) {
@@ -199,9 +203,9 @@ impl ClusterState {
         self.open_votes.iter().any(|vote| vote.candidate == node.id)
     }
 
-    /// Closes the votes whose result a heartbeat shows. The sets of this heartbeat must be stored already.
+    /// Closes each open vote whose result this heartbeat shows. The caller must store the sets of the heartbeat first.
     pub(super) fn close_votes(&mut self, header: &Header, extensions: &Extensions, is_answer: bool) {
-        // If the candidate has won, its answer contains a newer set.
+        // The candidate no longer asks for votes. If it has won, its answer also contains a newer set.
         let has_ended = |vote: &OpenVote| {
             let is_later = is_answer && header.current_epoch >= vote.epoch;
             vote.candidate == header.sender && is_later && !header.has(cairn_flag::ASKS_FOR_VOTES)

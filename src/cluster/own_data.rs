@@ -7,8 +7,9 @@
 //!            |                                     +---------------------------------------------------------+  |
 //!            +------------ no log, a power failure, damage ------------------------------------------------------+
 //! ```
-//! A doubtful replica does not ask for votes. A doubtful primary with `replica-acks` serves neither clients nor
-//! replicas, and hands over to an in-sync replica. If all of these are doubtful too, the primary continues.
+//! A node is **doubtful** if it may have lost acknowledged writes. A doubtful replica does not ask for votes. A
+//! doubtful primary with `replica-acks` serves neither clients nor replicas, and hands over to an in-sync replica. If
+//! all in-sync replicas are doubtful too, the primary continues with its own data.
 
 use super::message::cairn_flag;
 use super::node::{Node, NodeKey};
@@ -50,12 +51,14 @@ impl ClusterState {
         self.needs_acks() && !self.own_data.is_complete()
     }
 
-    /// Returns true if the next process must not trust its stored position. An old log can still have a valid one.
+    /// Returns true if nodes.conf must say that this node lacks writes. Otherwise the next process could trust the
+    /// valid position of an outdated log.
     pub(super) fn must_store_doubt(&self) -> bool {
         (self.own_data == OwnData::Doubtful || !self.settings.has_log) && self.in_sync_set(self.myself()).is_some()
     }
 
-    /// Returns true if the primary need not wait for this node. A running full sync may still bring the writes.
+    /// Returns true if this node tells its primary that it lacks writes. Returns false during a full sync, which may
+    /// still bring these writes.
     pub(super) fn announces_lack_of_writes(&self) -> bool {
         !self.own_data.is_complete() && self.environment.primary_link != PrimaryLink::ReceivingFullSync
     }
@@ -93,7 +96,7 @@ impl ClusterState {
 
     fn may_continue_as_primary(&self) -> bool {
         let is_needed = self.settings.replica_acks == 0 || self.term.is_some() && self.data_holders().next().is_none();
-        // Without the permission, this node may have been replaced. Then it needs the data of its successor.
+        // Without the permission to write, this node may have been replaced. Then it needs the data of its successor.
         is_needed && self.environment.now_ms < self.write_permission_until_ms()
     }
 

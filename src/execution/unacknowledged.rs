@@ -1,5 +1,5 @@
-//! Finds the replies that must wait for `replica-acks`: those that show a change which too few replicas have. The
-//! connection holds them back (`net/connection/held_replies.rs`).
+//! Finds the replies that must wait for `replica-acks`. A reply waits if it shows a change that too few replicas have.
+//! The connection holds such replies back (`net/connection/held_replies.rs`).
 
 use super::context::Cx;
 use super::dispatch::NotRun;
@@ -24,7 +24,7 @@ pub(super) fn shows_missing_key(not_run: &NotRun) -> bool {
     matches!(not_run, NotRun::Rejected(error) if error.code() == "ASK")
 }
 
-/// Stores in the session on which changes the reply depends. The command has ended, but still holds its slots.
+/// Stores in the session the offset on which the reply depends. The command has ended, but must still hold its slots.
 #[inline(never)]
 pub(super) fn note_dependency(cx: &mut Cx<'_>) {
     let (stream, slots) = (&cx.worker.engine.feeds.replication_stream, &cx.keyspace.slots);

@@ -1,7 +1,7 @@
 //! The data set of a full sync, while it is loaded: a keyspace of its own, its libraries, and a new log.
 //!
-//! Clients cannot see it, so its threads need no global lock. If it is dropped, nothing of it remains, in memory or on
-//! the disk.
+//! Clients cannot see this data set, so the loading threads need no global lock. Dropping the data set frees its memory
+//! and removes its files.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -26,10 +26,10 @@ use crate::store::{DbIndex, SlotData};
 
 pub(super) struct NewDataSet<'e> {
     server: &'e Arc<Engine>,
-    /// The owner of the keyspace and the libraries. It has no workers.
+    /// A separate engine without workers. It owns the new keyspace and the new libraries.
     content: Arc<Engine>,
     log: Option<Arc<LogStore>>,
-    /// The directory of `log`, until it is the current one.
+    /// The directory of `log`. `None` after this log has become the current log.
     directory: Option<NewLog>,
 }
 
@@ -70,7 +70,7 @@ impl<'e> NewDataSet<'e> {
                 (header, bases)
             }
         };
-        // The mark of the end follows.
+        // Read the end mark, if there is one.
         std::io::copy(source, &mut std::io::sink())?;
         if !header.library_codes.is_empty() {
             let libraries = functions::compile_all(self.server, &header.library_codes).map_err(SyncError::Invalid)?;
@@ -81,7 +81,7 @@ impl<'e> NewDataSet<'e> {
         Ok(header)
     }
 
-    /// Returns the sequence numbers for the slots of the server. The swap changes each slot that has old or new keys.
+    /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new keys.
     fn sequences_after_swap(&self) -> Vec<u64> {
         let number = |id| {
             let has_new_keys = has_keys(&self.content.keyspace.lock(id));
@@ -91,8 +91,8 @@ impl<'e> NewDataSet<'e> {
         SlotId::all().map(number).collect()
     }
 
-    /// Makes the new log the current one on the disk. The data set of the server must not change any more. After an
-    /// error, the old log is still the current one.
+    /// Makes the new log the current log on the disk. The data set of the server must not change any more. After an
+    /// error, the old log is still the current log.
     pub fn activate_log(&mut self) -> Result<(), SyncError> {
         let Some(log) = &self.log else { return Ok(()) };
         // A writable replica may have changed its old data set while the new one was loaded.
@@ -100,8 +100,8 @@ impl<'e> NewDataSet<'e> {
         self.directory.take().map_or(Ok(()), NewLog::activate).map_err(SyncError::from_storage)
     }
 
-    /// Gives the keys, the libraries and the log to the server, in one step for its clients. The log must be the current
-    /// one on the disk. Returns this log, and the owner of the old keys.
+    /// Gives the keys, the libraries and the log to the server. Clients see this as one atomic change. The caller must
+    /// call `activate_log` first. Returns the new log, and an engine that owns the old keys.
     pub fn swap_in(mut self) -> (Option<Arc<LogStore>>, Arc<Engine>) {
         assert!(self.directory.is_none(), "the disk has the new data set first");
         let (server, log) = (self.server, self.log.take());
@@ -127,7 +127,7 @@ impl<'e> NewDataSet<'e> {
         for (index, key) in old.watched_keys() {
             let has_key = |slot: &SlotData| slot.db(index).and_then(|db| db.find(keyspace.hasher().hash(key), key));
             if has_key(&old).or(has_key(&new)).is_some() {
-                // The result is ignored, so blocked clients wait for the next change.
+                // Ignore the result: blocked clients are served only after the next change of the key.
                 let _ = old.touch_watched_key(index, key);
             }
         }

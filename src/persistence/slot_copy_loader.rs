@@ -26,7 +26,7 @@ use crate::replication::slot_copy::{CopyDecoder, Frame, Records, read_run};
 
 /// Number of frames that can wait for one thread.
 const QUEUED_FRAMES_MAX: usize = 32;
-/// The buffer of a frame grows by at most this many bytes before they have arrived.
+/// Maximum number of bytes that are allocated for a frame before they have arrived.
 const READ_STEP_BYTES: u64 = 1 << 20;
 
 /// Passes each frame of a slot copy to `visit`. Reads no byte after the copy.
@@ -47,7 +47,7 @@ pub fn read_frames(
     Ok(())
 }
 
-/// Reads a copy of all slots. Passes its records to `visit`, and returns the rest.
+/// Reads a copy of all slots, and passes its records to `visit`. Returns the selected database and the libraries.
 fn read_whole_copy(
     source: &mut dyn Read,
     mut visit: impl FnMut(Records) -> Result<(), SyncError>,
@@ -100,7 +100,7 @@ pub(super) fn load(
             let mut write = |records: Arc<Records>| records.runs().try_for_each(|(slot, run)| bases.add_run(slot, run));
             log_frames.into_iter().try_for_each(&mut write)
         });
-        // If another thread has failed, the receiving thread fails, too. So its error comes last.
+        // A failure of another thread also makes the receiving thread fail. So prefer the error of the other thread.
         threads.into_iter().map(join).fold(written.map_err(SyncError::from), Result::and).and(join(receiver))
     })
 }
@@ -156,7 +156,7 @@ impl Loader<'_> {
                     return Ok(());
                 }
                 let mut record = record?;
-                // This becomes the access time of the key.
+                // The time of the record becomes the access time of the key.
                 record.header.time_ms = now_ms;
                 database_index(record.header.database.into(), &config).map_err(SyncError::Invalid)?;
                 replayer.replay_record(&record).map_err(|error| SyncError::Invalid(error.to_string()))?;

@@ -27,7 +27,8 @@ use crate::store::keyspace::{Change, SlotObserver};
 
 /// A frame is sent when the next records would make it longer than this.
 const FRAME_BYTES: usize = 128 << 10;
-/// The readers take turns after this many slots. So they all have work if this node owns only one range of slots.
+/// Number of consecutive slots that belong to one reader. It is small, so that all readers have work even if this node
+/// owns only one range of slots.
 const SLOTS_PER_TURN: usize = 16;
 
 /// The readers of one copy. Each slot belongs to one of them.
@@ -112,7 +113,8 @@ impl FrameOutput<'_> {
         frame.map_or(Ok(()), |last| self.send(|| last.into_records_frame()))
     }
 
-    /// Pauses for `keys` keys. Sends the frame first, so that the replica does not wait for it too long.
+    /// Sleeps for `key_delay` for each of `keys` keys. Sends the frame first, so that the replica gets it without this
+    /// delay.
     fn delay(&self, keys: usize, frame: &mut Option<FrameBuilder>) -> io::Result<()> {
         let Some(frame) = frame.take_if(|_| !self.key_delay.is_zero()) else { return Ok(()) };
         self.send(|| frame.into_records_frame())?;

@@ -5,7 +5,8 @@
 //!    ^                                        |
 //!    +---- it becomes a replica, or its stream is turned off: the term ends
 //! ```
-//! A *term* is a time in which this server is the source of its stream. Offsets of different terms cannot be compared.
+//! A *term* is a period in which this server writes its own stream, as a primary. Offsets of different terms cannot be
+//! compared.
 
 /// The part of the stream on which a reply depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,14 +25,14 @@ pub enum AckStatus {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum TermState {
-    /// No acknowledgement counts. A reply of this time belongs to the next term.
+    /// The server is not a primary, and ignores acknowledgements. A reply from this period belongs to the next term.
     #[default]
     Closed,
-    /// Has the offset up to which enough replicas have the stream, if they have acknowledged anything.
+    /// The term runs. The value is the offset that enough replicas have, or `None` before the first acknowledgement.
     Open(Option<u64>),
 }
 
-/// How much of the stream enough replicas have. This never decreases in a term, even if the replicas disconnect.
+/// The offset that enough replicas have acknowledged. It never decreases in a term, even if the replicas disconnect.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Watermark {
     term: u64,

@@ -23,7 +23,7 @@ pub struct StreamPoint {
     pub offset: u64,
 }
 
-/// The ids of a stream, each with the offset up to which the server has its bytes.
+/// The replication ids of a server. Each id has the offset up to which the server has the stream with this id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     /// The oldest is first.
@@ -31,7 +31,7 @@ pub struct History {
     pub end: StreamPoint,
 }
 
-/// The writes of a server that a sync with its primary discards.
+/// The writes that a server loses if it syncs with its primary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
     Nothing,
@@ -82,7 +82,8 @@ impl History {
         self.points().filter_map(shared).max_by_key(|point| point.offset)
     }
 
-    /// Returns the history of a replica that has this stream up to `end`. The id of `end` can be newer than this history.
+    /// Returns the history of a replica that has this stream up to `end`. The id of `end` can be missing in `self`, if
+    /// it is newer.
     pub fn up_to(&self, end: StreamPoint) -> History {
         let shortened =
             |point: &StreamPoint| StreamPoint { id: point.id.clone(), offset: point.offset.min(end.offset) };
@@ -91,8 +92,8 @@ impl History {
         History { earlier, end }
     }
 
-    /// Returns what a server with this history loses if it takes the data of its primary. `primary_id` is the id in the
-    /// reply to PSYNC. `was_primary` is true if the server has been a primary since its last sync.
+    /// Returns the writes that a server with this history loses if it takes the data of its primary. `primary_id` is
+    /// the id in the reply to PSYNC. `was_primary` is true if the server has been a primary since its last sync.
     pub fn loss(&self, shared_offset: Option<u64>, primary_id: &str, was_primary: bool) -> Loss {
         match shared_offset {
             None if was_primary => Loss::Unknown,

@@ -42,20 +42,20 @@ impl fmt::Display for SyncFormat {
 /// The way in which a replica loads a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadPlan {
-    /// Only one data set is in memory. Clients get the old one until the file is complete, and then LOADING.
+    /// Only one data set is in memory. Clients read the old data set until the file is complete. Then they get LOADING.
     FileFirst,
     /// No temporary file is needed. Both data sets are in memory until the swap.
     Beside(ClientAccess),
 }
 
-/// What clients can do while a full sync is loaded.
+/// The access that clients have while a full sync is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAccess {
-    /// Everything, as while a file is received. REPLICAOF cancels the full sync.
+    /// Clients can use all commands of a replica. REPLICAOF cancels the full sync.
     Unchanged,
-    /// They use the old data set, but cannot change the role. INFO shows `async_loading:1`.
+    /// Clients use the old data set, but cannot change the role. INFO shows `async_loading:1`.
     OldData,
-    /// They get the error LOADING. INFO shows `loading:1`.
+    /// Clients get the error LOADING. INFO shows `loading:1`.
     Refused,
 }
 
@@ -70,7 +70,8 @@ pub struct ReplicaCondition {
 
 impl LoadPlan {
     pub fn select(directive: ReplDisklessLoad, format: SyncFormat, replica: ReplicaCondition) -> LoadPlan {
-        // A file protects the old keys. An RDB file also lets a forked primary end its child process early.
+        // With a file, the old keys stay until the new data is checked. A file also speeds up the transfer, so Redis
+        // can end its child process early.
         let needs_file = !replica.is_empty || format == SyncFormat::Rdb;
         match directive {
             ReplDisklessLoad::Swapdb if replica.has_same_id => LoadPlan::Beside(ClientAccess::OldData),
@@ -97,7 +98,7 @@ pub enum SyncError {
 }
 
 impl SyncError {
-    /// Converts an error of the log, of which only the text is known.
+    /// Converts the text of a log error. The text shows if the disk is full.
     pub fn from_storage(text: String) -> SyncError {
         let is_full = [libc::ENOSPC, libc::EDQUOT].map(|code| io::Error::from_raw_os_error(code).to_string());
         if is_full.iter().any(|reason| text.contains(reason)) { SyncError::DiskFull(text) } else { SyncError::Io(text) }
@@ -184,7 +185,7 @@ impl IncomingSync {
         }
     }
 
-    /// Adds received bytes. The mark counts as a part of the data set.
+    /// Counts received bytes. The end mark counts as a part of the data set.
     pub fn consume(&mut self, bytes: &[u8]) {
         let count = bytes.len();
         assert_eq!(count, self.readable_bytes(count), "the replication stream is not read");

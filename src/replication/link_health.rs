@@ -1,4 +1,4 @@
-//! Decides if replies wait until the socket of a replica has got their writes.
+//! Decides if replies must wait until their writes are in the socket of a replica.
 //!
 //! ```text
 //! Behind --the replica has nearly caught up--> Level --the socket is full--> Full
@@ -6,13 +6,13 @@
 //!    |                                           +--- the socket took all ----+ |
 //!    +------------------------- the time for waiting is used up ----------------+
 //! ```
-//! Replies wait for links that are `Level` or `Full`. So a large value or a short pause of the replica loses nothing.
-//! The time in the state `Full` is limited, so a slow replica cannot set the pace of its primary.
+//! Replies wait for links that are `Level` or `Full`. So the link stays healthy during a large value or a short pause
+//! of the replica. The time in the state `Full` is limited, so a slow replica slows its primary down only a little.
 
-/// A link may be full for this time in each period.
+/// Maximum time in the state `Full` in each period of [`PERIOD_MS`].
 const FULL_MS_MAX: u64 = 50;
 const PERIOD_MS: u64 = 1000;
-/// A replica has nearly caught up if its socket lacks at most this many bytes.
+/// A replica has nearly caught up if at most this many bytes are not yet written to its socket.
 const LEVEL_LAG_BYTES_MAX: u64 = 64 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl LinkHealth {
         self.condition
     }
 
-    /// Reports how many bytes the socket of a link in the state `Behind` lacks.
+    /// Reports the number of bytes that are not yet written to the socket. The link must be in the state `Behind`.
     pub fn on_lag(&mut self, bytes: u64) {
         assert_eq!(self.condition, LinkCondition::Behind);
         if bytes <= LEVEL_LAG_BYTES_MAX {
@@ -46,7 +46,7 @@ impl LinkHealth {
         }
     }
 
-    /// Reports that the socket has taken all bytes. `now_ms` is only called after a wait.
+    /// Reports that the socket has taken all bytes. Calls `now_ms` only if the link was `Full`.
     pub fn on_sent(&mut self, now_ms: impl FnOnce() -> u64) {
         if let LinkCondition::Full { deadline_ms } = self.condition {
             (self.remaining_ms, self.condition) = (deadline_ms.saturating_sub(now_ms()), LinkCondition::Level);

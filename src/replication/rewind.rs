@@ -1,4 +1,5 @@
-//! The rewind: a replica whose stream has branched off replaces only the slots that have diverged.
+//! The rewind: if the stream of a replica differs from the stream of its primary, the replica replaces only the slots
+//! that have diverged.
 //!
 //! ```text
 //!                  B                 C
@@ -10,8 +11,8 @@
 //! 3. It runs the missed commands on the other slots, and then replaces the diverged slots.
 //! 4. It replaces the discarded commands in its own stream by the missed ones.
 //!
-//! Nothing changes before step 3. If no slot has diverged, C is B and no copy is needed. This also works with a primary
-//! of Redis or Valkey.
+//! Nothing changes before step 3. If no slot has diverged, C is B and no copy is needed. Only this case also works with
+//! a primary of Redis or Valkey.
 
 use std::{fmt, io};
 
@@ -30,7 +31,8 @@ pub enum RewindError {
     UnknownSlots,
     /// The primary cannot send a copy of some slots.
     NoSlotCopies,
-    /// Missed commands have moved data from diverged slots to others. A copy of these slots would be enough.
+    /// Missed commands have moved data between diverged slots and other slots. The value has all slots that the copy
+    /// needs.
     MoreSlots(Box<SlotSet>),
     /// The copy belongs to another stream, or has other slots.
     WrongCopy,
@@ -136,7 +138,7 @@ fn union(one: &SlotSet, other: &SlotSet) -> SlotSet {
     one.iter().chain(other.iter()).collect()
 }
 
-/// The slots whose content on this server differs from that on the primary, at one offset of the stream.
+/// The slots whose content differs between this server and the primary, at one offset of the stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DivergedSlots(SlotSet);
 
@@ -158,8 +160,8 @@ impl DivergedSlots {
         Ok(())
     }
 
-    /// Decides about the next missed command. If a command is skipped, all of its slots have diverged afterwards. No
-    /// client sees the data meanwhile, so a transaction need not run as a whole.
+    /// Decides if the next missed command runs. If the command is skipped, all of its slots count as diverged from then
+    /// on. No client sees the data during a rewind, so a transaction can run in part.
     pub fn add_missed(&mut self, reach: &Reach) -> Result<Replay, RewindError> {
         let Reach::Keys { slots, is_per_key } = reach else {
             return match reach {
@@ -184,7 +186,7 @@ impl DivergedSlots {
     }
 }
 
-/// The point at which the stream of this server leaves that of its primary, before the end of the former.
+/// The point after which this server and its primary have different streams. This server has commands after this point.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Branch {
     pub point: StreamPoint,
@@ -206,7 +208,8 @@ pub struct RewindPlan {
 }
 
 impl RewindPlan {
-    /// `extra` is the result of [`RewindState::extra_slots`].
+    /// Plans to copy the diverged slots and `extra`, which is the result of [`RewindState::extra_slots`]. Fails if a
+    /// copy is needed and the primary cannot send it.
     pub fn new(branch: Branch, database: u16, diverged: DivergedSlots, extra: &SlotSet) -> Result<Self, RewindError> {
         let copied = if diverged.0.is_empty() { SlotSet::default() } else { union(&diverged.0, extra) };
         if !copied.is_empty() && !branch.has_slot_copies {

@@ -62,18 +62,18 @@ pub struct Records {
     runs: Vec<(SlotId, Range<usize>)>,
 }
 
-/// The reason why bytes are no slot copy.
+/// The reason why bytes are not a valid slot copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CopyError {
     Magic,
     Checksum,
     UnknownKind(u8),
-    /// A frame is not allowed at its place, or its content has a wrong length.
+    /// A frame comes in the wrong order, or its content has a wrong length.
     InvalidFrame,
     Record(RecordFault),
     /// A record belongs to a slot that the start frame does not name.
     ForeignSlot(SlotId),
-    /// The end frame counts other frames than those that have arrived.
+    /// The number of frames in the end frame differs from the number of received frames.
     MissingFrames,
 }
 
@@ -202,8 +202,8 @@ struct FrameHeader {
     content_checksum: u32,
 }
 
-/// Decoder of one slot copy. The caller reads [`CopyDecoder::needed_bytes`] bytes and passes them to
-/// [`CopyDecoder::decode`], again and again. So no byte is copied, and no byte after the copy is read.
+/// Decoder of one slot copy. In a loop, the caller reads [`CopyDecoder::needed_bytes`] bytes and passes them to
+/// [`CopyDecoder::decode`]. So the decoder copies no bytes, and the caller reads nothing after the end of the copy.
 #[derive(Debug, Default)]
 pub struct CopyDecoder {
     state: CopyState,

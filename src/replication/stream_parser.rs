@@ -11,7 +11,7 @@ use crate::base::number::parse_i64;
 use crate::log::stream_file::StreamMark;
 use crate::resp::parser::{Parsed, PartialRequest, RequestLimits, resume_parse};
 
-/// The commands were allowed when they first ran.
+/// Limits that accept all commands. The primary has checked its own limits when the commands first ran.
 const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 1 << 40, authenticated: true };
 
 /// The data that a command of the stream uses.
@@ -26,7 +26,8 @@ pub enum Reach {
         slots: SmallVec<[SlotId; 16]>,
         is_per_key: bool,
     },
-    /// All slots, each of them independently, or the functions: FLUSHALL, FLUSHDB, SWAPDB, FUNCTION.
+    /// All slots or the functions: FLUSHALL, FLUSHDB, SWAPDB, FUNCTION. The result for one slot does not depend on the
+    /// other slots.
     Everything,
     /// The state of the server, but no data: CLUSTER SETSLOT.
     Server,

@@ -9,7 +9,7 @@ use crate::support::{
     Client, Node, Random, Reply, run_on_owner, seed_from_environment, start_cluster_with, wait_until,
 };
 
-/// A short node timeout ends the pauses sooner. Without the delay, new replicas are in sync at once.
+/// With a short node timeout, a paused node is replaced sooner. Without the sync delay, new replicas sync at once.
 const ARGUMENTS: [&str; 6] =
     ["--replica-acks", "1", "--cluster-node-timeout", "2000", "--repl-diskless-sync-delay", "0"];
 /// With three shards, each shard has two of these keys. The first key is in the first shard.

@@ -1,7 +1,8 @@
-//! Compares `lag` and `entries-read` of consumer groups with Valkey. The comparison with Redis 7.0 leaves them out.
+//! Compares `lag` and `entries-read` of consumer groups with Valkey. The comparison with Redis 7.0 ignores these two
+//! fields.
 //!
-//! The test removes only entries before the position of each group. After other removals, Valkey can count removed
-//! entries or know less than Cairn. The tests of `ConsumerGroup` compare these cases with the unread entries.
+//! The test removes only entries that each group has already read. After other removals, Valkey can count removed
+//! entries, or report an unknown value where Cairn has a number. The tests of `ConsumerGroup` cover these cases.
 
 use crate::support::{Client, DataDirectory, Random, Reply, Server, check, seed_from_environment};
 

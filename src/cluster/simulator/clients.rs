@@ -25,7 +25,7 @@ struct Request {
     key: usize,
     is_write: bool,
     value: Value,
-    /// The numbers order all calls and replies of a run.
+    /// Sequence number of the call. Calls and replies share one counter, which gives their order.
     call: u64,
     reply: Option<u64>,
     time_ms: u64,
@@ -64,8 +64,9 @@ impl Clients {
         (0..self.slots.len()).all(|key| self.is_served_since(key, time_ms))
     }
 
-    /// Returns the requests of a key that the checker needs, each with a reply. All values differ. So a write without a
-    /// reply has happened before the first read of its value has ended. If nobody has read it, it does not matter.
+    /// Returns the requests of a key that the checker needs, each with a reply. All written values differ. So a write
+    /// without a reply ends no later than the first read of its value. If no client has read the value, the write is
+    /// left out.
     fn complete_requests(&self, key: usize) -> Vec<Request> {
         let requests = || self.requests.iter().filter(|request| request.key == key);
         let mut first_reads = BTreeMap::new();
@@ -154,7 +155,7 @@ impl World {
         }
     }
 
-    /// Gives up the replies of a machine whose process or role has ended.
+    /// Drops the held replies of a machine whose process has ended, or whose role has changed.
     pub fn drop_held_replies(&mut self, id: MachineId) {
         self.clients.held.retain(|reply| reply.machine != id);
     }

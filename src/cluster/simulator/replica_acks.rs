@@ -1,5 +1,5 @@
-//! Tests of clusters with `replica-acks`. Each test ends with the check that all keys are linearizable. With three
-//! shards, machine 0 is the first primary, and the machines 3 and 6 are its replicas.
+//! Tests of clusters with `replica-acks`. They check that the history of each key is linearizable. With three shards,
+//! machine 0 is the first primary, and the machines 3 and 6 are its replicas.
 
 use super::random_failures::{cut_network, for_each_seed, log_fault};
 use super::scenarios::{first_slot, is_replica, settings};
@@ -76,7 +76,7 @@ fn run_until_vote(world: &mut World, limit_ms: u64) {
 
 // ---- random faults --------------------------------------------------------------------------------------------------
 
-/// Returns true if the shard of this machine still has a copy of each acknowledged write without it.
+/// Returns true if this machine may lose its data: another machine of its shard then still has each acknowledged write.
 fn may_lose_writes(world: &World, id: MachineId, shards: usize) -> bool {
     let others = (id % shards..world.machines.len()).step_by(shards).filter(|other| *other != id);
     let is_lost = |other: &MachineId| {
@@ -211,7 +211,7 @@ fn run_seed(seed: u64) {
     assert_all_served(&mut world, HEALING_MS);
 }
 
-/// Many faults come in the middle of an election, or just after it.
+/// Runs for a random time. The run often ends during an election, or just after it.
 fn run_until_next_fault(world: &mut World) {
     let limit_ms = match world.rng.below(4) {
         0 => 1000,
@@ -326,7 +326,7 @@ fn the_primaries_continue_if_all_machines_lose_power() {
     assert!((3..6).all(|id| is_replica(&world, id)));
 }
 
-/// Machine 2 votes, and never learns the result. With it, the old primary has a majority of pongs.
+/// Machine 2 votes, and never learns the result. Its pongs would give the old primary a majority.
 #[test]
 fn a_voter_that_does_not_know_the_winner_does_not_confirm_the_old_primary() {
     let mut world = cluster(7, 2, TIMEOUT_MS);

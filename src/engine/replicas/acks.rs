@@ -1,8 +1,8 @@
-//! The state of `replica-acks`: which changes enough replicas have, and which clients wait for more.
+//! The state of `replica-acks`: the changes that enough replicas have acknowledged, and the clients that still wait.
 //!
 //! Each slot has the offset after its last change. So a command waits only for the changes of the slots that it has
 //! used. The offset of a slot changes under the lock of this slot. The term changes only while the global lock is held
-//! exclusively. One mutex guards the watermark and the clients, and no other lock is taken while it is held.
+//! exclusively. One mutex guards the watermark and the clients. A thread that holds this mutex takes no other lock.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,13 +21,14 @@ use crate::replication::acks::{AckStatus, Dependency, Watermark, offset_of_enoug
 pub struct Acks {
     /// The offset after the last change of each slot. Empty until `replica-acks` is first used.
     slot_offsets: OnceLock<Box<[AtomicU64]>>,
-    /// The offset after all changes that `slot_offsets` does not show.
+    /// Lower limit for the offsets of all slots. It covers changes of all slots, and changes before the tracking began.
     floor: AtomicU64,
     /// Copy of the term of the watermark.
     term: AtomicU64,
-    /// The first offset that is above the watermark.
+    /// The lowest offset that is not acknowledged yet. It is a copy of the watermark plus 1, for reads without the
+    /// mutex.
     unacknowledged: AtomicU64,
-    /// The stream has a request for acknowledgements after all offsets below this one.
+    /// The lowest offset for which the stream has no `REPLCONF GETACK` yet.
     unrequested: AtomicU64,
     state: Mutex<AckState>,
 }
@@ -66,7 +67,7 @@ impl Acks {
         state.wake_all();
     }
 
-    /// Called when this server becomes the source of its stream, which ends at `end`.
+    /// Begins a term when this server starts to write its own stream. `end` is the current end of this stream.
     pub(super) fn begin_term(&self, end: u64) {
         self.slot_offsets.get().into_iter().flatten().for_each(|offset| offset.store(0, Ordering::Relaxed));
         self.floor.store(end, Ordering::Relaxed);
@@ -90,7 +91,7 @@ impl Acks {
         self.slot_offsets.get().is_some()
     }
 
-    /// Records that the stream has the changes of these slots before `end`.
+    /// Records that the last change of these slots ends at the offset `end`.
     pub fn record_change(&self, slots: &[SlotId], end: u64) {
         if let Some(offsets) = self.slot_offsets.get() {
             slots.iter().for_each(|slot| offsets[slot.index()].store(end, Ordering::Relaxed));
@@ -122,7 +123,7 @@ impl Acks {
         self.state.lock().status(dependency)
     }
 
-    /// Like [`Acks::status`]. After `Pending`, the client is woken when the status changes.
+    /// Like [`Acks::status`]. If the result is `Pending`, wakes the client later, when the status changes.
     pub fn poll(&self, dependency: Dependency, client: &Arc<ClientHandle>) -> AckStatus {
         let mut state = self.state.lock();
         let status = state.status(dependency);
@@ -143,7 +144,7 @@ impl Acks {
 }
 
 impl Engine {
-    /// Lets the replies be sent that depend on the stream up to `offset`.
+    /// Advances the watermark to `offset`, and wakes the clients whose replies may now be sent.
     pub fn acknowledge(&self, offset: u64) {
         let stream = &self.feeds.replication_stream;
         let AckState { watermark, clients, .. } = &mut *stream.acks.state.lock();
@@ -169,7 +170,7 @@ impl Engine {
     /// Asks the replicas to acknowledge `offset`, unless the stream has such a request. Returns true if it has asked.
     pub fn request_acks_for(&self, offset: u64) -> bool {
         let stream = &self.feeds.replication_stream;
-        // A failover needs a final offset. It asks for acknowledgements itself.
+        // The stream must not grow during a failover or a shutdown. These ask for acknowledgements themselves.
         if offset < stream.acks.unrequested.load(Ordering::Relaxed) || self.pause.is_by_server() {
             return false;
         }

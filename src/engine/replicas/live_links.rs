@@ -1,9 +1,10 @@
 //! The links to replicas that have caught up. Each worker writes the stream to their sockets before it replies to a
 //! write. So a killed process has sent all writes that it has acknowledged.
 //!
-//! The connection of a replica lends its cursor and its socket, and takes them back when the link falls behind.
-//! `replication::link_health` decides this. One mutex guards the links. A worker takes it once for all clients that it
-//! has served in a row, and not at all if another thread has sent their writes. The mutex of the stream comes after it.
+//! The connection of a replica gives its cursor and its socket to this list, and takes them back when the link falls
+//! behind. `replication::link_health` decides when. One mutex guards the links. A worker locks it once for all clients
+//! that it has just served. If another thread has already sent their writes, the worker needs no lock. Lock this mutex
+//! before the mutex of the stream.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const CHUNK_BYTES: usize = 48 << 10;
 /// Time until the next attempt, if the next bytes belong to a write that is not in the log yet.
 const RETRY_MS: u64 = 1;
 
-/// What the connection of a replica lends.
+/// The cursor and the socket of a replica that has caught up.
 pub struct LiveLink {
     client: Arc<ClientHandle>,
     socket: Arc<dyn SocketWriter>,
@@ -87,7 +88,7 @@ impl LiveLink {
                 return Ok(());
             }
             if self.sent_offset >= end {
-                // Only a cursor at the end of the stream wakes its connection for new bytes.
+                // A cursor wakes its connection only at the end of the stream. So wake the connection for the rest.
                 self.client.wake();
                 return Ok(());
             }
@@ -143,8 +144,9 @@ impl LiveLinks {
         condition
     }
 
-    /// Sends the stream up to `offset` on all healthy links. If a link cannot take it yet, the error is the time of the
-    /// next attempt, as a value of `clock::steady_ms`. `client` is woken earlier if the links make progress.
+    /// Sends the stream up to `offset` on all healthy links. If a link cannot take all bytes yet, returns the time of
+    /// the next attempt as the error. This time is a value of `clock::steady_ms`. If the links make progress before
+    /// this time, `client` is woken.
     #[inline]
     pub fn send_to_all(&self, offset: u64, client: &Arc<ClientHandle>, stats: &WorkerStats) -> Result<(), u64> {
         if !self.has_links() || self.sent_offset.load(Ordering::Acquire) >= offset {
@@ -165,7 +167,7 @@ impl LiveLinks {
         Err(retry_ms)
     }
 
-    /// Updates the atomic copies, and wakes the waiting clients after progress.
+    /// Updates `sent_offset` and `has_links`. If `sent_offset` has increased, wakes the waiting clients.
     fn publish(&self, list: &mut LinkList) {
         let healthy = list.links.iter().filter(|link| link.is_healthy());
         let sent_offset = healthy.map(|link| link.sent_offset).min().unwrap_or(u64::MAX);

@@ -66,7 +66,7 @@ impl SyncPipe {
             }
         }
         self.read_bytes.fetch_add(count as u64, Ordering::Relaxed);
-        // A writer that wakes has space for several pieces.
+        // Wake the writers only when half of the queue is free. Then each of them can add several pieces.
         if queue.written_bytes - self.read_bytes() <= QUEUED_BYTES_MAX / 2 {
             self.has_space.notify_all();
         }

@@ -1,8 +1,8 @@
-//! What this server remembers about writes that its next primary may lack.
+//! Tracks since when this server has writes that its next primary may lack.
 //!
-//! Usually the backlog has exactly these writes. If it does not, for example after a power failure, they are taken from
-//! the log. This needs the last time at which another server had the writes of this one. A file in the directory of the
-//! log has this time, as 14 digits. One mutex guards the state.
+//! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
+//! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
+//! file `replicated-at` beside the log stores this time as 14 digits. One mutex guards the state.
 
 use parking_lot::Mutex;
 
@@ -12,7 +12,7 @@ use crate::log::storage::Storage;
 use crate::replication::history::Loss;
 
 const FILE_NAME: &str = "replicated-at";
-/// Earlier versions have written this file. Each of its last lines has a time, a space and an offset.
+/// The file of earlier versions. Each line at its end has a time, a space and an offset.
 const OLD_FILE_NAME: &str = "stream-positions";
 const FILE_BYTES_MAX: u64 = 8 << 10;
 /// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
@@ -21,14 +21,14 @@ const ACK_AGE_MAX_S: u64 = 2;
 const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
 /// Minimum time between two writes to the file.
 const SAVE_PERIOD_MS: u64 = 1000;
-/// After the loss of all replicas, and after a start, checkpoints keep all changes for this time.
+/// Time for which checkpoints keep all changes, after the last replica is lost or the server starts.
 const KEEP_CHANGES_MS: u64 = 60_000;
 
 /// All times are Unix times in milliseconds.
 #[derive(Default)]
 struct UnsharedState {
-    /// The last time at which this server was a primary with a replica, or its promotion. `None` if it has been no such
-    /// primary since its last sync.
+    /// The last time at which this server was a primary with a replica, or the time of its promotion. A sync with a
+    /// primary sets this to `None`.
     replicated_ms: Option<u64>,
     /// The time in the file, and the end of the stream when the file was written.
     saved: (Option<u64>, u64),
@@ -50,8 +50,8 @@ fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
 }
 
 impl UnsharedWrites {
-    /// Returns the Unix time in milliseconds since which other servers may lack the changes of this one. Returns `None`
-    /// unless this server was a primary with replicas, or was promoted.
+    /// Returns the Unix time in milliseconds since which other servers may lack the changes of this server. Returns
+    /// `None` unless this server was a primary with replicas, or was promoted.
     pub fn since_ms(&self) -> Option<u64> {
         self.0.lock().replicated_ms.map(|time_ms| time_ms.saturating_sub(LOSS_DELAY_MS))
     }
@@ -62,14 +62,15 @@ impl UnsharedWrites {
         self.since_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms)).unwrap_or(u64::MAX)
     }
 
-    /// Returns false if the last call had the same arguments. So a sync that is repeated makes no second file.
+    /// Remembers a loss. Returns false if the last call had the same arguments. So a repeated sync writes no second
+    /// file.
     pub fn is_new_loss(&self, loss: Loss, end: u64) -> bool {
         self.0.lock().reported.replace((loss, end)) != Some((loss, end))
     }
 }
 
 impl Engine {
-    /// Continues with the time that an earlier process has stored. The log in `storage` must be attached.
+    /// Loads the time that an earlier process has stored. The log in `storage` must be attached.
     pub fn load_replicated_time(&self, storage: &dyn Storage) {
         let mut state = self.replication.unshared_writes.0.lock();
         state.replicated_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
@@ -100,7 +101,7 @@ impl Engine {
         self.save_replicated_time(&mut state);
     }
 
-    /// Notes that the primary has all writes of this server, or that the others are reported.
+    /// Notes that this replica has no unshared writes: the primary has them, or they are reported as discarded.
     pub fn end_unshared_writes(&self) {
         let mut state = self.replication.unshared_writes.0.lock();
         if self.is_replica() && state.replicated_ms.take().is_some() {
@@ -108,7 +109,8 @@ impl Engine {
         }
     }
 
-    /// Notes that this replica follows its primary again. So the next loss is another one.
+    /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
+    /// reported.
     pub fn forget_reported_loss(&self) {
         self.replication.unshared_writes.0.lock().reported = None;
     }

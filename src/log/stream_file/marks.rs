@@ -17,7 +17,7 @@ pub struct StreamMark {
     pub database: u16,
 }
 
-/// Returns the number of places in the file. The stream has `blocks` blocks in the ring, and its last block.
+/// Returns the number of places in the file: one for each block of the ring, and one for the incomplete last block.
 fn places(blocks: u32) -> u64 {
     u64::from(blocks) + 1
 }

@@ -1,11 +1,11 @@
-//! Holds replies back for the replicas, while the worker serves other clients.
+//! Holds replies back until the replicas have the changes. The worker serves other clients meanwhile.
 //!
-//! 1. The other clients that are ready run first. So one write to the socket of a replica has all their changes.
+//! 1. The other ready clients run first. So one write to the socket of a replica contains the changes of all clients.
 //! 2. The sockets of the replicas get the stream (`engine/replicas/live_links.rs`).
 //! 3. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
 //!    an error takes the place of each reply that still waits.
 //!
-//! Meanwhile, no further request of the client runs, and all its new output is held, too.
+//! Meanwhile, the client runs no further request, and its new output is also held back.
 
 use std::pin::Pin;
 use std::task::Context;
@@ -61,8 +61,8 @@ impl HeldReplies {
 }
 
 impl Connection {
-    /// Begins to hold the output if it must wait. The caller must then add the output, in which the dependent replies
-    /// of the session are. `has_changed` is true if its commands have changed the data set.
+    /// Begins to hold the output if it must wait. The caller must then call `send_bytes` with the output that contains
+    /// the session's dependent replies. `has_changed` is true if the commands of this output have changed the data set.
     #[inline]
     pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
         let engine = &worker.engine;
@@ -107,8 +107,8 @@ impl Connection {
         self.held.is_some()
     }
 
-    /// Returns the held output if its wait is over. Otherwise the error is the latest time for the next call. The client
-    /// is woken earlier if the wait ends.
+    /// Returns the held output if its wait is over. Otherwise returns the deadline for the next call as the error.
+    /// `None` means no deadline. If the wait ends earlier, the client is woken.
     pub(super) fn release_replies(&mut self, worker: &Worker) -> Result<Vec<u8>, Option<u64>> {
         let Some(held) = &mut self.held else { return Ok(Vec::new()) };
         let (engine, stream) = (&worker.engine, &worker.engine.feeds.replication_stream);

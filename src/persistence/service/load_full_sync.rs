@@ -24,8 +24,8 @@ use crate::replication::incoming_sync::{ClientAccess, LoadPlan, ReplicaCondition
 use crate::store::DbIndex;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
-/// The fsync rounds of a new log begin this far after those of the old log, which runs on until the swap. So each
-/// ticket of the old log counts as durable afterwards.
+/// Distance between the fsync rounds of the old log and the first round of the new log. The old log runs until the
+/// swap, but never reaches this round. So after the swap, each ticket of the old log counts as durable.
 const FSYNC_ROUND_GAP: u64 = 1 << 32;
 const FILE_BUFFER_BYTES: usize = 64 << 10;
 
@@ -38,7 +38,7 @@ pub struct SyncOffer<'a> {
     pub total_bytes: Option<u64>,
 }
 
-/// The old log after it was closed, and what is needed to go back to it.
+/// The closed old log, with the state that is needed to open it again.
 struct ClosedLog {
     log: Arc<LogStore>,
     sequences: Vec<u64>,
@@ -46,11 +46,11 @@ struct ClosedLog {
 }
 
 impl PersistenceService {
-    /// Replaces the data set by the bytes of `source`: an RDB file or a slot copy. Returns the database that is selected
-    /// in the replication stream of the primary.
+    /// Replaces the data set by the bytes of `source`: an RDB file or a slot copy. Returns the database that is
+    /// selected in the replication stream of the primary.
     ///
-    /// After an error, the server has its old data set and position. There is one exception, without a log: if a full
-    /// sync passes the check of [`LoadPlan::FileFirst`] and then fails to load, the data set is empty.
+    /// After an error, the server has its old data set and position. A server without a log has one exception. If the
+    /// file of [`LoadPlan::FileFirst`] passes its check and then fails to load, the data set is empty.
     pub fn load_full_sync(&self, offer: &SyncOffer<'_>, source: &mut (dyn Read + Send)) -> Result<DbIndex, SyncError> {
         let (engine, started_ms) = (&self.engine, clock::steady_ms());
         let mut first_bytes = [0; SyncFormat::FIRST_BYTES];
@@ -90,7 +90,7 @@ impl PersistenceService {
             SyncFormat::SlotCopy => slot_copy_loader::check(&mut reader, &config),
             SyncFormat::Rdb => import::check_snapshot(&mut reader, &config).map_err(SyncError::Invalid),
         };
-        // The mark of the end follows.
+        // Read the end mark, if there is one.
         let checked = checked.and_then(|()| Ok(io::copy(&mut reader, &mut io::sink())?));
         copier.write_error.map_or(checked, |error| Err(error.into()))?;
         tracing::info!("The full sync was received: {} bytes", copier.file.stream_position()?);
@@ -109,7 +109,7 @@ impl PersistenceService {
         let _progress_logger = LoadProgressLogger::start(engine);
         let closed = self.close_old_log();
         drop(NewDataSet::new(engine).swap_in());
-        // Other threads load the new keys, and cannot use this memory until the system has it. An error only costs memory.
+        // Return the freed memory to the system, so that the loading threads can use it. An error only costs memory.
         let _ = memory::purge_allocator();
         let mut source =
             ProgressReader { source: BufReader::with_capacity(FILE_BUFFER_BYTES, file), engine, generation };
@@ -154,7 +154,7 @@ impl PersistenceService {
             feeds.set_log(None);
             (engine.keyspace.sequences(), was_position_stored)
         });
-        // `None` cannot fail, because it writes nothing.
+        // This call writes nothing, so it cannot fail.
         let _ = functions::set_storage(engine, None);
         log.stop_checkpoints();
         if let Err(error) = log.close() {
@@ -163,8 +163,8 @@ impl PersistenceService {
         Some(ClosedLog { log, sequences, was_position_stored })
     }
 
-    /// Makes `new` the data set of the server if it is `loaded`. After an error, loads the old log again. `is_old_removed`
-    /// is true if the old data set is not in memory.
+    /// If `loaded` is `Ok`, makes `new` the data set of the server. After an error, loads the old log again.
+    /// `is_old_removed` is true if the old data set is no longer in memory.
     fn switch_or_go_back(
         &self,
         mut new: NewDataSet<'_>,

@@ -1,8 +1,8 @@
 //! Changes the data set, the log and the stream for a rewind. `replication::rewind` describes the steps.
 //!
-//! Between the first and the last change, the slots are at different offsets. So clients get LOADING meanwhile, and the
-//! directory of the log has the file `rewinding`. After an error, and at a start with this file, a replica removes all
-//! keys and needs a full sync.
+//! While the rewind runs, the slots are at different offsets. So clients get LOADING, and the directory of the log has
+//! the marker file `rewinding`. If the rewind fails, or if a start finds this file, the replica removes all keys and
+//! needs a full sync.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
@@ -34,11 +34,11 @@ const MARKER_FILE_NAME: &str = "rewinding";
 /// Log space for the effect that empties one database of a slot.
 const FLUSH_EFFECT_BYTES: usize = 64;
 const BUFFER_BYTES: usize = 64 << 10;
-/// The log must have space for this many times the received bytes: records are longer than short commands, and a
-/// checkpoint copies them.
+/// Free disk space that the log needs for each received byte. Records are longer than short commands, and a checkpoint
+/// copies them.
 const SPACE_FACTOR: u64 = 3;
 
-/// What the primary has sent for a rewind.
+/// Temporary files with the data that the primary has sent for a rewind.
 pub struct RewindFiles {
     /// The stream from the branch to the offset of the copy.
     pub missed: File,
@@ -50,7 +50,7 @@ fn read_from_start(mut file: &File) -> io::Result<BufReader<&File>> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, file))
 }
 
-/// Calls `visit` for each missed command. Returns the end of these commands.
+/// Calls `visit` for each missed command. Returns the offset and the selected database after the last command.
 fn visit_missed(
     plan: &RewindPlan,
     missed: &File,
@@ -86,7 +86,7 @@ fn visit_copy(
     Ok(())
 }
 
-/// Runs commands as a primary has sent them, but without a change of the replication stream.
+/// A session that runs commands of the primary, but does not add them to the replication stream.
 struct CommandRunner {
     executor: Executor,
     session: Session,
@@ -103,7 +103,7 @@ impl CommandRunner {
         CommandRunner { executor, session, replies: Vec::new() }
     }
 
-    /// The database must exist.
+    /// Runs one command in the database `db`, which must exist.
     fn run(&mut self, db: DbIndex, arguments: &[&[u8]]) -> Result<(), RewindError> {
         self.session.select(db);
         self.replies.clear();
@@ -117,8 +117,8 @@ impl CommandRunner {
     }
 }
 
-/// Removes the keys of these slots, and writes this to the log. After an error of the log, the keys are removed only
-/// from memory. Nobody else may use the background lane.
+/// Removes the keys of these slots, and writes this change to the log. If the log fails, removes the keys only from
+/// memory, and returns an error. No other thread may use the background lane.
 fn empty_slots(engine: &Engine, slots: &SlotSet) -> Result<(), RewindError> {
     let (sink, mut is_logged) = (engine.effect_sink(), true);
     for id in slots.iter() {
@@ -162,8 +162,8 @@ fn remove_marker(log: &LogStore) -> Result<(), RewindError> {
     Ok(log.directory.storage.sync_directory()?)
 }
 
-/// Returns true if a rewind has changed only a part of this log. Fails if this server starts as a primary, because it
-/// then gets no full sync.
+/// Returns true if a rewind has changed only a part of this log. In this case, fails if this server is a primary,
+/// because only a full sync repairs the data set.
 pub(super) fn is_interrupted(engine: &Engine, directory: &LockedDirectory) -> Result<bool, String> {
     let path = directory.path.join(MARKER_FILE_NAME);
     let names = directory.storage.file_names().map_err(|error| format!("{}: {error}", directory.path.display()))?;
@@ -189,7 +189,7 @@ fn discard_data_set(engine: &Engine, log: Option<&LogStore>) {
     }
 }
 
-/// Removes the position of a log that [`is_interrupted`], and its keys.
+/// Removes the stored position and all keys, after [`is_interrupted`] has returned true for this log.
 pub(super) fn discard_loaded_data(engine: &Engine, log: &LogStore) -> Result<(), String> {
     StreamFile::remove(&*log.directory.storage)
         .map_err(|error| format!("{}: {error}", log.directory.path.display()))?;
@@ -202,7 +202,7 @@ impl PersistenceService {
     pub fn plan_rewind(&self, branch: Branch) -> Option<RewindPlan> {
         let engine = &self.engine;
         let extra = engine.replication.rewind.lock().extra_slots()?;
-        // Only a full sync repairs these.
+        // Only a full sync repairs refused slots or a failed log.
         if engine.slots.has_refused() || engine.effect_sink().is_some_and(|log| log.has_failed()) {
             return None;
         }
@@ -218,7 +218,8 @@ impl PersistenceService {
         plan.inspect_err(|error| tracing::info!("A rewind is impossible, because {error}.")).ok()
     }
 
-    /// Checks that the missed commands can run, and that the copy has all slots that they leave diverged.
+    /// Checks that the missed commands can run. Also checks that the plan copies all slots that are diverged after
+    /// these commands.
     pub fn check_missed(&self, plan: &RewindPlan, missed: &File) -> Result<(), RewindError> {
         let mut diverged = plan.diverged.clone();
         visit_missed(plan, missed, |command, reach| match diverged.add_missed(&reach)? {
@@ -234,8 +235,8 @@ impl PersistenceService {
     }
 
     /// Makes this server a copy of its primary at the end of `history`. [`PersistenceService::check_missed`] must have
-    /// accepted the files. Calls `before_change` if nothing prevents the rewind. After an error, the data set is
-    /// unchanged or empty.
+    /// accepted the files. Calls `before_change` after it has checked the copy. The rewind can still fail after this
+    /// call. After an error, the data set is unchanged or empty.
     pub fn rewind(
         &self,
         generation: u64,

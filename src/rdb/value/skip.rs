@@ -1,6 +1,7 @@
 //! Skips values without building them. This needs no memory, whatever the size of a value.
 //!
-//! It checks the type and the lengths, but not the content of strings. The files of the types describe their formats.
+//! This module checks the type and the lengths, but not the content of strings. The module of each type describes its
+//! format.
 
 use std::io::Read;
 

@@ -15,7 +15,8 @@ pub enum GroupPart<'a> {
     ConsumerPending(&'a Consumer, StreamId),
 }
 
-/// The place of a part in its group. The part need not exist. `Name` is the type for the name of a consumer.
+/// A position in the sequence of parts. A part with this position need not exist. `Name` is the type of a consumer's
+/// name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place<Name> {
     Head,
@@ -78,7 +79,8 @@ impl ConsumerGroup {
     ) -> impl DoubleEndedIterator<Item = GroupPart<'a>> {
         assert!(start <= end);
         let single = move |part: GroupPart<'a>| (start..end).contains(&part.place()).then_some(part).into_iter();
-        // Returns the ids that are in the range, for a list of pending entries with the places `first` to `last`.
+        // Returns the bounds of the ids that are in `start..end`. `first` and `last` are the places at the two ends of
+        // one list of pending entries.
         let ids = move |first: Place<&[u8]>, last: Place<&[u8]>| {
             let from = start.id().filter(|_| start > first).map_or(Bound::Unbounded, Bound::Included);
             let to = end.id().filter(|_| end <= last).map_or(Bound::Unbounded, Bound::Excluded);

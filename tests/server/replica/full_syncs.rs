@@ -1,5 +1,5 @@
-//! Tests of full syncs: slot copies, the values of `repl-diskless-load`, crashes, slow replicas, large keys, and servers
-//! without a writable directory.
+//! Tests of full syncs: slot copies, the values of `repl-diskless-load`, crashes, slow replicas, large keys, and
+//! servers without a writable directory.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -213,7 +213,7 @@ fn a_cache_needs_no_writable_directory() {
     assert!(writer.run("SAVE").is_error());
     check(&mut writer, "DEBUG POPULATE 2000 key 10000 => +OK");
     check(&mut reader, "SET old value => +OK");
-    // The old values of this copy do not fit into the memory for a spool.
+    // The old values that this copy needs exceed the memory limit of a spool.
     let _stalled = stalled_replica(&primary);
     check(&mut writer, "EVAL \"for i = 0, 1999 do redis.call('SET', 'key:' .. i, i) end\" 0");
     follow(&mut reader, &primary);

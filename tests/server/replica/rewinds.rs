@@ -54,9 +54,9 @@ fn the_old_primary_ends_with_the_stream_of_the_new_primary() {
     let group = "XGROUP CREATE {large}stream group 0\nXREADGROUP GROUP group reader COUNT 5 STREAMS {large}stream >";
     let shared = format!("EVAL \"{collections}\" 0\n{group}\nSELECT 1\nMSET a 1 b 1 c 1 d 1\n{large}");
     let (mut old, new) = start_branches(&directory, &shared);
-    // No PING may come between the reads of the streams.
+    // A PING between the reads of the two streams would make them differ.
     check(&mut new.client(), "CONFIG SET repl-ping-replica-period 3600");
-    // The branch is then no longer in the memory of the old primary.
+    // After these large writes, the old primary has the branch point only in the backlog on its disk.
     let lost = format!("SELECT 1\nINCR a\nRENAME b moved\n{large}\n{large}\nSELECT 4\nSET added 1");
     check(&mut old.client(), &lost);
     check(

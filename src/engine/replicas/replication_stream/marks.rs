@@ -1,7 +1,7 @@
 //! Marks: the offsets from which this server can parse its own backlog.
 //!
-//! A reader must know where a command begins, and which database is selected there. So the stream notes both after each
-//! block of bytes. If the stream is stored, so are the marks.
+//! A reader must know where a command begins, and which database is selected there. A mark has both. The stream adds
+//! about one mark for each block. If the stream is stored on the disk, the marks are stored too.
 
 use std::sync::Arc;
 
@@ -13,7 +13,8 @@ impl BacklogState {
         StreamMark { offset: self.end, database: self.database }
     }
 
-    /// Adds a mark if the last one is far away. The stream must end with a complete command or transaction.
+    /// Adds a mark if the last mark is at least one block old. The stream must end with a complete command or
+    /// transaction.
     #[inline]
     pub(super) fn add_mark_if_due(&mut self) {
         if self.marks.back().is_none_or(|last| self.end >= last.offset + BLOCK_BYTES) {
@@ -41,8 +42,8 @@ impl BacklogState {
 }
 
 impl ReplicationStream {
-    /// Returns the last mark that is not after `offset`, and a cursor at this mark. Returns `None` if the backlog has no
-    /// such mark.
+    /// Returns the last mark that is not after `offset`, and a cursor at this mark. Returns `None` if the backlog has
+    /// no such mark.
     pub fn cursor_at_mark(self: &Arc<ReplicationStream>, offset: u64) -> Option<(StreamMark, ReplicationCursor)> {
         let mut state = self.state.lock();
         let mark = *state.marks.iter().rfind(|mark| mark.offset <= offset)?;

@@ -17,7 +17,7 @@ use crate::replication::incoming_sync::IncomingSync;
 
 /// Time between two empty lines to the primary.
 const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
-/// Time between two checks if the full sync must end, while the primary sends nothing.
+/// Time between two checks for a cancellation, while the primary sends nothing.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
 
 impl ConnectAttempt<'_> {
@@ -72,14 +72,14 @@ fn with_keepalive<R>(mut socket: &TcpStream, work: impl FnOnce() -> R) -> io::Re
     })
 }
 
-/// The bytes of a full sync, with the mark of its end if it has one.
+/// A reader for the bytes of a full sync, including its end mark if it has one.
 struct SyncSource<'a> {
     attempt: &'a ConnectAttempt<'a>,
     /// Bytes that were read together with the handshake.
     buffered: &'a [u8],
     socket: &'a TcpStream,
     incoming: IncomingSync,
-    /// The reason why the link has failed. Then the full sync itself may be fine.
+    /// The reason why the link has failed. Such a failure does not mean that the data of the full sync is invalid.
     failure: Option<String>,
 }
 

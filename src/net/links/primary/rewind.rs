@@ -1,5 +1,5 @@
-//! Receives what a rewind needs: the missed commands, and a copy of the diverged slots on a second connection. Both go
-//! to temporary files, so a failed connection changes nothing. `replication::rewind` describes the steps.
+//! Receives the data for a rewind: the missed commands, and on a second connection a copy of the diverged slots. Both
+//! go to temporary files, so a failed connection changes nothing. `replication::rewind` describes the steps.
 
 use std::fs::File;
 use std::io::Write;
@@ -64,13 +64,14 @@ impl ConnectAttempt<'_> {
         service.check_missed(plan, &files.missed)?;
         self.receive_copy(&mut copy_socket, plan, end.offset, &mut files.copy).await?;
         drop(copy_socket);
-        // PSYNC FAILOVER has promoted the primary after it has sent its first history. So the second one is more exact.
+        // PSYNC FAILOVER promotes the primary after the first handshake has read its history. So use the history of the
+        // second handshake.
         let shared_offset = engine.stream_history().branch_point(&history).map(|point| point.offset);
         let save = || service.save_discarded_writes(shared_offset, id);
         service.rewind(self.generation, plan, &files, &history.up_to(end), save)
     }
 
-    /// Opens the second connection. Also returns the history of the primary, and the position of the copy.
+    /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
     async fn request_copy(&self, plan: &RewindPlan) -> Result<(PrimarySocket, History, StreamPoint), String> {
         let mut socket = self.connect().await?;
         let info =
@@ -95,7 +96,7 @@ impl ConnectAttempt<'_> {
         offset: u64,
         file: &mut File,
     ) -> Result<(), RewindError> {
-        // The copy shows its own end. So the length or mark in the line before it is not needed.
+        // Skip the line with the length or the end mark. The last frame shows where the copy ends.
         while self.read_line(socket).await.map_err(RewindError::Link)?.is_empty() {}
         let mut decoder = CopyDecoder::default();
         while let Some(bytes) = decoder.needed_bytes() {
