@@ -43,6 +43,7 @@ use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::{Engine, Session};
 use crate::execution::dispatch::CLIENT_TIME_SLICE_NS;
+use crate::replication::acks::Dependency;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::PartialRequest;
 
@@ -68,6 +69,8 @@ pub struct Connection {
     unsent: OutputBuffer,
     /// Output that waits for the replicas. It follows `unsent`.
     held: Option<HeldReplies>,
+    /// What a reply has waited for in vain. Only set while the input of this client has no gap.
+    timed_out: Option<Dependency>,
     /// Why requests must wait, or `None` if they can run.
     delay: Option<RequestDelay>,
     /// Log position that must be on disk before the replies in `unsent` are sent. Only set with `appendfsync always`.
@@ -133,6 +136,7 @@ impl Connection {
             partial_request: PartialRequest::default(),
             unsent: OutputBuffer::default(),
             held: None,
+            timed_out: None,
             delay: None,
             awaited_ticket: None,
             wait_timer: None,
@@ -188,7 +192,11 @@ impl Connection {
                 // The reply of a blocked command is held.
                 continue;
             }
-            match ready!(self.read_and_run(cx, shared)) {
+            let read = self.read_and_run(cx, shared);
+            if read.is_pending() && self.input.is_empty() {
+                self.timed_out = None;
+            }
+            match ready!(read) {
                 Ok(true) => {}
                 Ok(false) | Err(_) => {
                     // The client has closed its side. It still gets the replies to its requests.

@@ -305,6 +305,9 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         if old.replica_acks != new.replica_acks {
             let stream = &acceptor.engine.feeds.replication_stream;
             stream.acks.set_required_count(new.replica_acks as usize, || stream.end());
+            if new.replica_acks > 0 && !new.cluster_enabled {
+                acceptor.engine.count_acknowledgements(new.replica_acks as usize);
+            }
         }
         if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
             acceptor.engine.resize_stored_stream(new);

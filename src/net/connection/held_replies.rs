@@ -83,7 +83,11 @@ impl Connection {
         }
         if !held.waits_for_acks() {
             let timeout_ms = worker.config().replica_acks_timeout;
-            held.deadline_ms = (timeout_ms > 0).then(|| clock::steady_ms().saturating_add(timeout_ms));
+            let acks = &worker.engine.feeds.replication_stream.acks;
+            self.timed_out = self.timed_out.filter(|earlier| acks.status(*earlier) == AckStatus::Pending);
+            // The rest of a pipeline has waited together with the reply that has timed out.
+            let wait_ms = if self.timed_out.is_some() { 0 } else { timeout_ms };
+            held.deadline_ms = (timeout_ms > 0).then(|| clock::steady_ms().saturating_add(wait_ms));
         }
         let start = held.bytes.len();
         replies.iter_mut().for_each(|reply| reply.bytes = start + reply.bytes.start..start + reply.bytes.end);
@@ -128,6 +132,7 @@ impl Connection {
                 }
                 AckStatus::Acknowledged | AckStatus::Pending | AckStatus::Unknown => {
                     stream.acks.remove_client(&self.handle);
+                    self.timed_out.get_or_insert(last);
                     held.replace_unacknowledged(worker);
                 }
             }

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use crate::replication::{wait_for_link, wait_until_in_sync};
-use crate::support::{Client, Reply, Server, check, encode_command, wait_until};
+use crate::support::{Client, Reply, Server, Stopwatch, check, encode_command, wait_until};
 
 /// Without this, a full sync with redis-server waits five seconds.
 const NO_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
@@ -144,6 +145,17 @@ fn a_timeout_replaces_only_the_replies_that_wait() {
     let _second = follow(Server::start(), &primary);
     assert_eq!(client.run("INCR count").integer(), 3);
     assert_eq!(replica.client().run("GET count"), Reply::bulk("3"));
+}
+
+#[test]
+fn a_long_pipeline_waits_only_once() {
+    // One timeout for each request would take two minutes.
+    const REQUESTS: usize = 400;
+    let primary = Server::start_with(&["--replica-acks", "1", "--replica-acks-timeout", "300"]);
+    let mut stopwatch = Stopwatch::start(&primary);
+    let mut client = send(&primary, &format!("SET key {}\n", "v".repeat(20_000)).repeat(REQUESTS));
+    (0..REQUESTS).for_each(|_| assert_unknown(client.reply()));
+    assert!(stopwatch.elapsed() < Duration::from_secs(30));
 }
 
 #[test]
