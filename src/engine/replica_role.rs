@@ -277,7 +277,12 @@ impl Engine {
     pub fn become_primary(&self) {
         self.set_link_target(None);
         self.set_replicaof(None);
-        self.change_replication_ids(|ids| ids.branch(self.feeds.replication_stream.end()));
+        if std::mem::take(&mut *self.replication.rewind.lock()) == RewindState::NoExactCopy {
+            // Other servers with the old ids have other data. So they must not continue or rewind from here.
+            self.require_full_sync();
+        } else {
+            self.change_replication_ids(|ids| ids.branch(self.feeds.replication_stream.end()));
+        }
         self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
         self.begin_unshared_writes();

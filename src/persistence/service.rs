@@ -81,6 +81,8 @@ pub struct PersistenceService {
     data_set_lock: OrderedRwLock,
     /// True during a shutdown. Cancels checkpoints and background saves.
     is_shutting_down: AtomicBool,
+    /// Held while a rewind changes the data set. It comes before all other locks.
+    rewind_lock: Mutex<()>,
     state: OrderedMutex<ServiceState>,
 }
 
@@ -151,6 +153,7 @@ impl PersistenceService {
             new_log_lock: OrderedMutex::new(LockRank::NewLog, ()),
             data_set_lock: OrderedRwLock::new(LockRank::DataSet),
             is_shutting_down: AtomicBool::new(false),
+            rewind_lock: Mutex::default(),
             state: OrderedMutex::new(
                 LockRank::ServiceState,
                 ServiceState { saved_ms: started_ms, ..ServiceState::default() },
@@ -262,8 +265,10 @@ impl PersistenceService {
     /// has all changes, the shutdown continues with a warning. A service manager might soon kill the server anyway.
     pub fn shut_down(self: &Arc<PersistenceService>, kind: ShutdownKind) -> Result<(), String> {
         let save = kind != ShutdownKind::NoSave;
-        self.engine.pause.set_shutdown(true);
         self.is_shutting_down.store(true, Ordering::Relaxed);
+        // An interrupted rewind would cost the data set.
+        drop(self.rewind_lock.lock());
+        self.engine.pause.set_shutdown(true);
         self.engine.replication.replicas.full_syncs.cancel_all();
         if save && self.has_refused_slots() {
             tracing::warn!(

@@ -156,11 +156,6 @@ pub fn encode_end(content_frames: u64) -> Vec<u8> {
 }
 
 impl Records {
-    /// Returns the length of all records in bytes.
-    pub fn total_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
     /// Returns the records in their order, as runs of records that belong to the same slot.
     pub fn runs(&self) -> impl Iterator<Item = (SlotId, &[u8])> {
         self.runs.iter().map(|(slot, range)| (*slot, &self.bytes[range.clone()]))

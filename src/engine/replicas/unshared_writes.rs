@@ -115,6 +115,13 @@ impl Engine {
         self.replication.unshared_writes.0.lock().reported = None;
     }
 
+    /// Writes the time to a new log, which must be attached.
+    pub fn copy_replicated_time(&self) {
+        let mut state = self.replication.unshared_writes.0.lock();
+        state.saved.0 = None;
+        self.save_replicated_time(&mut state);
+    }
+
     fn save_replicated_time(&self, state: &mut UnsharedState) {
         if let Some(log) = self.effect_sink().filter(|_| state.replicated_ms != state.saved.0) {
             log.write_file(FILE_NAME, format!("{:014}\n", state.replicated_ms.unwrap_or(0)).as_bytes());

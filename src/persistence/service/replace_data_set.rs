@@ -84,6 +84,7 @@ impl PersistenceService {
         initial_log_writer::attach_and_fill(engine, &log, &mut pacer).map_err(|error| error.to_string())?;
         log.activate(new)?;
         engine.change_feeds(|_| engine.store_position());
+        engine.copy_replicated_time();
         *self.log.lock() = Some(log);
         Ok(())
     }

@@ -65,6 +65,11 @@ fn visit_missed(
     Ok(parser.finish()?)
 }
 
+/// Returns true if a transaction is open after a command.
+fn is_transaction_open(was_open: bool, reach: &Reach) -> bool {
+    *reach == Reach::Multi || was_open && *reach != Reach::Exec
+}
+
 /// Calls `visit` for each record of a copy, with its database.
 fn visit_copy(
     copy: &File,
@@ -221,11 +226,17 @@ impl PersistenceService {
     /// Checks that the missed commands can run. Also checks that the plan copies all slots that are diverged after
     /// these commands.
     pub fn check_missed(&self, plan: &RewindPlan, missed: &File) -> Result<(), RewindError> {
-        let mut diverged = plan.diverged.clone();
-        visit_missed(plan, missed, |command, reach| match diverged.add_missed(&reach)? {
-            Replay::Run => self.check_database(command.database),
-            Replay::Skip => Ok(()),
+        let (mut diverged, mut is_in_transaction) = (plan.diverged.clone(), false);
+        visit_missed(plan, missed, |command, reach| {
+            is_in_transaction = is_transaction_open(is_in_transaction, &reach);
+            match diverged.add_missed(&reach)? {
+                Replay::Run => self.check_database(command.database),
+                Replay::Skip => Ok(()),
+            }
         })?;
+        if is_in_transaction {
+            return Err(RewindError::WrongCopy);
+        }
         diverged.check_copied(&plan.copied)
     }
 
@@ -253,6 +264,10 @@ impl PersistenceService {
             }
             _ => Err(RewindError::WrongCopy),
         })?;
+        let _rewind = self.rewind_lock.lock();
+        if self.is_shutting_down.load(Ordering::Relaxed) {
+            return Err(RewindError::Link("the server shuts down".into()));
+        }
         before_change();
         engine.replication.replicas.full_syncs.cancel_piped();
         let (_data_set, _background) = (self.data_set_lock.lock_exclusive(), engine.background_lock.lock());
@@ -309,16 +324,14 @@ impl PersistenceService {
         engine.change_feeds(|_| engine.truncate_stream(start, history));
         let end = visit_missed(plan, missed, |command, reach| {
             pending.extend_from_slice(command.bytes);
-            is_in_transaction = reach == Reach::Multi || is_in_transaction && reach != Reach::Exec;
+            is_in_transaction = is_transaction_open(is_in_transaction, &reach);
             if !is_in_transaction {
                 engine.feeds.replication_stream.relay(&pending, command.database);
                 pending.clear();
             }
             Ok(())
         })?;
-        if is_in_transaction {
-            return Err(RewindError::WrongCopy);
-        }
+        assert!(!is_in_transaction, "`check_missed` has refused an open transaction");
         engine.replication.role.selected_db.store(end.database, Ordering::Relaxed);
         Ok(())
     }

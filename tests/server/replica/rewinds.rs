@@ -145,6 +145,38 @@ fn changes_in_unknown_slots_need_a_full_sync() {
 }
 
 #[test]
+fn a_stop_waits_for_a_rewind() {
+    let directory = DataDirectory::new();
+    let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
+    check(&mut old.client(), "INCR {a}1\nCONFIG SET key-load-delay 300000 save \"\"");
+    check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", new.port()));
+    wait_until("the rewind has begun", || {
+        directory.path("cairn-log/rewinding").exists() || old.log().contains("The rewind is complete")
+    });
+    old.signal("TERM");
+    assert_eq!(old.wait_exit(), Some(0));
+    let old = Server::start_on(&directory, OPTIONS);
+    assert_eq!(old.client().run("DEBUG DIGEST"), new.client().run("DEBUG DIGEST"));
+}
+
+#[test]
+fn a_promoted_replica_that_differs_from_its_stream_gives_a_full_sync() {
+    let evict = "CONFIG SET replica-ignore-maxmemory no maxmemory-policy allkeys-random maxmemory 1";
+    for change in ["CONFIG SET replica-read-only no\nDEL b", evict] {
+        let (old, new) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
+        follow(&new, &old);
+        check(&mut old.client(), "MSET a 1 b 1");
+        assert_equal(&old, &new);
+        check(&mut new.client(), change);
+        new.client().wait_for("EXISTS b", &Reply::Integer(0));
+        check(&mut new.client(), "CONFIG SET maxmemory 0\nREPLICAOF NO ONE");
+        check(&mut old.client(), "INCR a");
+        follow(&old, &new);
+        assert_equal(&new, &old);
+    }
+}
+
+#[test]
 fn a_kill_during_a_rewind_leads_to_a_full_sync() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
