@@ -73,11 +73,23 @@ impl ClusterState {
         self.changes.commitment |= is_changed && self.in_sync_set(self.myself()).is_some();
     }
 
+    /// Call this after a sync, before the replica acknowledges anything. Otherwise it could be killed with a stored
+    /// doubt, although the primary already counts it as a copy.
+    pub fn on_synced(&mut self) {
+        if self.is_synced_replica() {
+            self.complete_own_data();
+        }
+    }
+
+    fn is_synced_replica(&self) -> bool {
+        self.my_primary().is_some() && self.environment.data == ShardData::Synced
+    }
+
     /// Called at each tick.
     pub(super) fn check_own_data(&mut self) {
         let is_replica = self.myself().is_replica();
         let next = match self.own_data {
-            _ if self.my_primary().is_some() && self.environment.data == ShardData::Synced => OwnData::Complete,
+            _ if self.is_synced_replica() => OwnData::Complete,
             OwnData::Complete | OwnData::Missing if !self.environment.has_lost_data => OwnData::Complete,
             OwnData::Complete => OwnData::Missing,
             OwnData::Doubtful if !is_replica && self.may_continue_as_primary() => {
@@ -88,6 +100,15 @@ impl ClusterState {
             }
             OwnData::Unchecked | OwnData::Missing | OwnData::Doubtful => OwnData::Doubtful,
         };
+        if self.own_data == OwnData::Unchecked
+            && next == OwnData::Doubtful
+            && self.needs_acks()
+            && self.myself().is_voter()
+        {
+            tracing::warn!(
+                "This primary may have lost writes. It serves nothing while an in-sync replica may have them."
+            );
+        }
         self.set_own_data(next);
         if self.must_refuse_replicas() && !self.manual_failover.is_running() {
             self.offer_slots();

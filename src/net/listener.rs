@@ -16,6 +16,7 @@ use tokio::task::AbortHandle;
 use super::socket::AcceptedSocket;
 use super::worker::{NewConnection, WorkerHandle};
 use crate::base::{clock, open_files};
+use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, Peer, flag};
@@ -267,6 +268,7 @@ impl Acceptor {
         handle.set_flag(flag::PRIMARY, true);
         self.engine.clients.reserve(usize::MAX);
         if self.engine.attach_link(generation, &handle) {
+            self.engine.administer_cluster(ClusterState::on_synced);
             self.assign_worker(NewConnection { socket, handle, primary_input: Some(first_bytes) });
         } else {
             self.engine.clients.release();
