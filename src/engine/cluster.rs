@@ -13,8 +13,9 @@
 //! marks slots that this node does not own, and slots that are migrating away. The flags are updated a little later
 //! than the topology. Until then, all commands read the topology.
 //!
-//! Locks are taken in this order: slots (the caller may hold some), `Cluster::driver_lock`, `Cluster::state`,
-//! `Cluster::topology`, `Cluster::actions`. No other lock is taken while `Cluster::unsent_bytes` is locked.
+//! Locks are taken in this order: slots (the caller may hold some), `Cluster::transaction_lock`, `Cluster::driver_lock`,
+//! `Cluster::state`, `Cluster::topology`, `Cluster::actions`. No other lock is taken while `Cluster::unsent_bytes` is
+//! locked.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -73,6 +74,8 @@ pub struct Cluster {
     actions: Mutex<Vec<Action>>,
     /// Held while a thread carries out actions. So two threads cannot change the order of the actions.
     driver_lock: Mutex<()>,
+    /// Held exclusively by a transaction that changes the cluster. So no message of the bus comes between its commands.
+    transaction_lock: RwLock<()>,
     /// The open connections of the bus, each with the size of its messages that are not sent yet. Only the thread
     /// "cluster-bus" changes this map.
     pub unsent_bytes: Mutex<BTreeMap<LinkId, usize>>,
@@ -125,6 +128,11 @@ impl Cluster {
         if let Some(driver) = self.driver.get() {
             driver.wake(wake);
         }
+    }
+
+    /// Delays the inputs of the bus until the result is dropped.
+    pub fn delay_bus(&self) -> impl Sized {
+        self.transaction_lock.write()
     }
 
     /// Reads the state. Returns `None` if cluster mode is off.
@@ -247,6 +255,7 @@ impl Engine {
 
     /// Handles an input of the cluster bus.
     pub fn step_cluster(&self, input: Input) {
+        let _no_transaction = self.cluster.transaction_lock.read();
         self.change_cluster(|state, environment| ((), state.step(environment, input)));
     }
 

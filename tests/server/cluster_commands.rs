@@ -191,3 +191,11 @@ fn a_link_with_a_large_buffer_is_closed() {
     stopped.server.signal("CONT");
     wait_until("the nodes are connected again", || nodes.iter().all(Node::is_ok) && unsent_bytes(node) == 0);
 }
+
+#[test]
+fn no_heartbeat_comes_between_the_commands_of_a_transaction() {
+    // With this timeout, the owner of slot 1 sends a heartbeat during the pause.
+    let nodes = start_cluster_with("cc", 2, &["--cluster-node-timeout", "1000"]);
+    let mut client = nodes[1].server.client();
+    check(&mut client, "MULTI\nCLUSTER DELSLOTS 1\nDEBUG SLEEP 0.8\nCLUSTER ADDSLOTS 1\nEXEC => [+OK +OK +OK]");
+}
