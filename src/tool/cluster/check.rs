@@ -51,6 +51,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         };
         report(format!("{lost} slots are not served."), remedy);
     }
+    let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
         let (name, id) = (&node.address, &node.id);
         if node.has("noaddr") && node.slot_count() == 0 {
@@ -60,6 +61,10 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         if node.is_silent() {
             let replica = replicas_of(nodes, node).next();
             let remedy = match (node.slot_count(), replica) {
+                (0, _) if needs_acks => format!(
+                    "Start it again. With replica-acks, it may have the only copy of acknowledged writes. Only if it is \
+                     lost for good: cairn cluster remove {id} {any_node}"
+                ),
                 (0, _) => format!("Start it again, or remove it: cairn cluster remove {id} {any_node}"),
                 (_, Some(replica)) => format!(
                     "Start it again. If that is impossible and {0} does not take over, see the server log of {0}. \
@@ -77,8 +82,12 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             report(format!("{name} has an unfinished move: {slot}."), format!("cairn cluster finish-moves {any_node}"));
         }
         if node.slot_count() > 0 && replicas_of(nodes, node).next().is_none() {
+            let result = match own.as_ref().is_ok_and(NodeReport::needs_acks) {
+                true => "With replica-acks, it acknowledges no writes.",
+                false => "If it fails, its slots are unavailable.",
+            };
             report(
-                format!("{name} has no replica. If it fails, its slots are unavailable."),
+                format!("{name} has no replica. {result}"),
                 format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}"),
             );
         }

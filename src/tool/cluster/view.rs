@@ -96,6 +96,11 @@ impl NodeReport {
         Ok(NodeReport { view: read(client)?, info: client.text(&["INFO"])? })
     }
 
+    /// Returns true if the node has `replica-acks`.
+    pub fn needs_acks(&self) -> bool {
+        !Client::field(&self.info, "clients_waiting_for_acks").is_empty()
+    }
+
     pub fn myself(&self) -> Option<&NodeView> {
         self.view.iter().find(|node| node.has("myself"))
     }
