@@ -18,7 +18,7 @@
 
 use std::collections::VecDeque;
 
-use super::history::History;
+use super::history::{History, StreamPoint};
 use super::ids::is_replication_id;
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
@@ -221,7 +221,11 @@ impl Handshake {
 
     fn branch(&self) -> Option<Branch> {
         let (own, primary_history) = (&self.info.history, self.primary_history.clone()?);
-        let point = own.branch_point(&primary_history).filter(|point| point.offset < own.end.offset)?;
+        // A node that was elected and has written nothing differs only in its id. Outside a cluster, operators use
+        // REPLICAOF NO ONE in this way to get a full sync.
+        let has_other_id = |point: &StreamPoint| self.info.node_id.is_some() && point.id != own.end.id;
+        let point =
+            own.branch_point(&primary_history).filter(|point| point.offset < own.end.offset || has_other_id(point))?;
         Some(Branch { point, primary_history, has_slot_copies: self.primary_info.is_empty() })
     }
 

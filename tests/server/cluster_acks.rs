@@ -66,6 +66,25 @@ fn a_primary_without_its_data_hands_over() {
     assert!(nodes[1].is_primary());
 }
 
+#[test]
+fn a_successor_without_writes_returns_without_a_full_sync() {
+    let mut nodes = start_cluster_with("cccc", 3, &["--cluster-node-timeout", "2000"]);
+    nodes[0].server.client().wait_for("SET bar 1", &Reply::ok());
+    assert_eq!(nodes[0].run("WAIT 1 0").integer(), 1);
+    nodes[0].server.kill();
+    assert_eq!(nodes[3].run("CLUSTER FAILOVER TAKEOVER"), Reply::ok());
+    wait_until("the replica has taken over", || nodes[3].run("GET bar") == Reply::bulk("1"));
+    nodes[3].server.kill();
+    nodes[0].restart();
+    wait_until("the old primary knows its successor", || !nodes[0].is_primary());
+    assert_eq!(nodes[0].run("CLUSTER FAILOVER TAKEOVER"), Reply::ok());
+    nodes[0].server.client().wait_for("SET bar 2", &Reply::ok());
+    nodes[3].restart();
+    nodes[0].server.client().wait_for("WAIT 1 100", &Reply::Integer(1));
+    assert_eq!(nodes[0].server.client().info("stats", "sync_full"), "0");
+    assert_eq!(nodes[0].run("DEBUG DIGEST"), nodes[3].run("DEBUG DIGEST"));
+}
+
 /// Clients that increment counters and read them.
 #[derive(Default)]
 struct Load {
