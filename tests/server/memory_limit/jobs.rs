@@ -68,14 +68,15 @@ fn used_memory_returns_after_full_syncs_and_imports() {
     let (mut writer, mut reader) = (primary.client(), replica.client());
     write_data(&mut writer);
     let mut first = None;
-    for _ in 0..3 {
+    // A SET leads to a rewind, and a SWAPDB to a full sync.
+    for change in ["SWAPDB 8 9", "SWAPDB 8 9", "SET local 1", "SET local 1"] {
         assert_eq!(reader.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port())), Reply::ok());
         wait_for_link(&mut reader);
-        check(&mut reader, "REPLICAOF NO ONE => +OK\nSET local 1 => +OK\nSAVE => +OK");
+        check(&mut reader, &format!("REPLICAOF NO ONE => +OK\n{change} => +OK\nSAVE => +OK"));
         let (on_primary, on_replica) =
             *first.get_or_insert_with(|| (settled_bytes(&mut writer), settled_bytes(&mut reader)));
-        wait_for_used_bytes(&mut writer, on_primary, "a full sync on the primary");
-        wait_for_used_bytes(&mut reader, on_replica, "a full sync on the replica");
+        wait_for_used_bytes(&mut writer, on_primary, "a sync on the primary");
+        wait_for_used_bytes(&mut reader, on_replica, "a sync on the replica");
     }
     assert_eq!(writer.info("stats", "sync_full"), "3");
 
