@@ -175,6 +175,21 @@ pub fn is_closed_by_peer(socket: i32) -> bool {
     count == 0
 }
 
+/// Lets the kernel accept at least `bytes` on an open TCP socket while nobody reads it, up to half of `tcp_rmem`.
+///
+/// `SO_RCVBUF` has a low limit on many systems, and ends the automatic growth of the buffer. Linux also enlarges the
+/// buffer for `SO_RCVLOWAT`, and keeps this size when the option is 1 again.
+pub fn grow_receive_buffer(socket: i32, bytes: i32) -> io::Result<()> {
+    for value in [bytes, 1] {
+        let (pointer, length) = (std::ptr::from_ref(&value).cast(), size_of_val(&value) as libc::socklen_t);
+        // SAFETY: the pointer is to a live integer of this length, which the call only reads.
+        if unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_RCVLOWAT, pointer, length) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,5 @@
 //! The links to replicas that have caught up. Each worker writes the stream to their sockets before it replies to a
-//! write. So a killed process has sent all writes that it has acknowledged.
+//! write. So a killed process has given its kernel all writes that it has acknowledged.
 //!
 //! The connection of a replica gives its cursor and its socket to this list, and takes them back when the link falls
 //! behind. `replication::link_health` decides when. One mutex guards the links. A worker locks it once for all clients

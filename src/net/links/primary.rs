@@ -12,6 +12,7 @@ mod full_sync;
 mod rewind;
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +23,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::base::{clock, supervisor};
+use crate::base::{clock, process, supervisor};
 use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::config::choices::{AppendFsync, PropagationError};
@@ -49,6 +50,9 @@ const FAILOVER_POLL: Duration = Duration::from_millis(10);
 const RESUME_POLL: Duration = Duration::from_millis(100);
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
+/// The kernel of a replica that lags must still take the stream. If the primary is killed, its kernel can drop the bytes
+/// that it has not sent.
+const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 const OUTDATED: &str = "the primary was changed meanwhile";
 
@@ -313,6 +317,9 @@ impl ConnectAttempt<'_> {
         };
         let stream = timeout(self.timeout(), connecting).await.map_err(|_| "Timeout connecting")?.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
+        if let Err(error) = process::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
+            tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
+        }
         Ok(tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream))
     }
 
