@@ -89,6 +89,19 @@ EXPECTATIONS = (
         (_stopped("        $master set foo 0\n"), _stopped("        $master multi\n")),
     ),
     Expectation(
+        "tests/unit/memefficiency.tcl",
+        "the test waits for the end of the eviction before it takes a digest, because a busy machine needs more than 120 ms",
+        "unit/memefficiency",
+        ("Active defrag",),
+        (
+            (
+                "            r config set maxmemory 110mb ;#",
+                "            wait_for_condition 600 100 {[s used_memory] < 105 * 1024 * 1024} else {fail {eviction goes on}}\n"
+                "            r config set maxmemory 110mb ;#",
+            ),
+        ),
+    ),
+    Expectation(
         "tests/unit/introspection.tcl",
         "Redis 7 does not have cluster-databases, which cannot be changed at run time, so the test must skip it",
         "unit/introspection",
