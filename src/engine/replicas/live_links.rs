@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use super::replication_stream::ReplicationCursor;
 use crate::base::clock;
-use crate::engine::clients::ClientHandle;
+use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::mailbox::SocketWriter;
 use crate::metrics::WorkerStats;
 use crate::replication::link_health::{LinkCondition, LinkHealth};
@@ -68,6 +68,10 @@ impl LiveLink {
     }
 
     fn write_until(&mut self, end: u64, stats: &WorkerStats) -> io::Result<()> {
+        if self.client.has_flag(flag::CLOSE_ASAP) {
+            // A killed replica gets no later write, although its connection is still open.
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
         loop {
             let mut has_more = true;
             while has_more && self.unsent.len() < CHUNK_BYTES {
