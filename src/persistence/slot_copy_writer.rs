@@ -67,8 +67,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
     std::thread::scope(|scope| {
         let spawn = |reader| {
             let output = &output;
-            let work =
-                move || memory::run_job(|| output.write_records(engine, reader)).inspect_err(|_| full_sync.cancel());
+            let work = move || memory::run_job(|| output.write_records(engine, reader));
             std::thread::Builder::new().name("full-sync".into()).spawn_scoped(scope, work)
         };
         let threads: Vec<_> = readers.0.iter().map(spawn).collect();
