@@ -24,7 +24,9 @@ use cairn::log::record::{self, Record, RecordHeader, RecordKind};
 use cairn::log::segment::{self, SegmentHeader};
 use cairn::log::slot_tailer::SlotTailer;
 use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
-use cairn::log::stream_file::{self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, WriteOrigin};
+use cairn::log::stream_file::{
+    self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, WriteOrigin,
+};
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
 use cairn::replication::ids::ReplicationIds;
 use cairn::replication::resume::{self, LoadedLog};
