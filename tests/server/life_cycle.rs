@@ -38,7 +38,7 @@ const JOURNAL_BYTES_MAX: u64 = 450 << 20;
 const QUIET_JOURNAL_BYTES_MAX: u64 = 64 << 20;
 /// Longest time until this checkpoint ends. It starts after five seconds with few writes, and uses only a part of a
 /// core.
-const SHRINK_MAX: Duration = Duration::from_secs(180);
+const SHRINK_MAX: Duration = Duration::from_secs(60);
 /// For the journal, the slot logs, spare files and a snapshot.
 const DISK_BYTES_MAX: u64 = 1 << 30;
 /// The data needs about 10 MB.

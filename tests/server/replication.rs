@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::differential::any_command;
 use crate::support::{
-    Client, DataDirectory, PROMPT, Random, Reply, Server, Stopwatch, TIMEOUT, check, encode_command, escape,
+    Client, DataDirectory, PROMPT, Random, Reply, Server, Stopwatch, check, encode_command, escape,
     seed_from_environment, wait_until,
 };
 
@@ -69,7 +69,7 @@ pub fn write_commands(client: &mut Client, random: &mut Random, count: usize, is
             continue;
         }
         client.send(&encode_command(&command));
-        let reply = client.reply_within(TIMEOUT);
+        let reply = client.reply_in_time();
         assert!(reply.is_some(), "no reply to {:?}", command.iter().map(|word| escape(word)).collect::<Vec<_>>());
     }
     // A transaction may still be open.

@@ -20,7 +20,7 @@ mod templates;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Protocol, Random, Reply, Server, TIMEOUT, encode_command, escape, seed_from_environment};
+use crate::support::{Client, Protocol, Random, Reply, Server, encode_command, escape, seed_from_environment};
 
 pub use commands::any_command;
 use commands::{random_command, subscriber_command};
@@ -170,7 +170,7 @@ impl Pair {
         self.oracle.send(&request);
         [("tested", &mut self.tested), ("oracle", &mut self.oracle)].map(|(side, client)| {
             loop {
-                let reply = client.reply_within(TIMEOUT).unwrap_or_else(|| {
+                let reply = client.reply_in_time().unwrap_or_else(|| {
                     panic!("the {side} server does not reply to {}; queued: {}", format_command(command), self.queued)
                 });
                 // The templates never turn tracking on, but a command with a removed argument can.

@@ -1,13 +1,13 @@
 //! Connections that subscribe to channels. Replies are compared at once. Messages are compared at the end of a
 //! sequence, because they do not arrive from both servers at the same moment.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{Pair, Servers, format_command};
-use crate::support::{Protocol, Reply, encode_command, escape};
+use crate::support::{Deadline, Protocol, Reply, encode_command, escape};
 
 /// Longest delay of a message.
-const DELAY_MAX: Duration = Duration::from_secs(30);
+const DELAY_MAX: Duration = Duration::from_secs(5);
 /// Argument of the PING that is sent after every command. Its reply shows that all replies to the command have arrived.
 const END: &[u8] = b"the end of the replies";
 
@@ -51,8 +51,8 @@ impl Subscriber {
 
     /// Ends all subscriptions. Returns a report if the two servers sent different messages.
     pub fn finish(&mut self) -> Option<String> {
-        let deadline = Instant::now() + DELAY_MAX;
-        while self.messages[0].len() != self.messages[1].len() && Instant::now() < deadline {
+        let mut deadline = Deadline::after(DELAY_MAX);
+        while self.messages[0].len() != self.messages[1].len() && !deadline.has_passed() {
             self.compare(&[b"PING".to_vec()]);
         }
         self.compare(&[b"RESET".to_vec()]);

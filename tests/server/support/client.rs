@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::conversation::{encode_command, escape, split_line};
 use super::reply::Reply;
-use super::{TIMEOUT, wait_until};
+use super::{Deadline, TIMEOUT, wait_until};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Protocol {
@@ -102,7 +102,7 @@ impl Client {
 
     /// Returns the next reply and its bytes.
     pub fn reply_bytes(&mut self) -> (Reply, Vec<u8>) {
-        match self.reply_within(TIMEOUT) {
+        match self.reply_in_time() {
             Some(found) => found,
             None => panic!("no reply; received: {:?}", escape(&self.received[self.consumed..])),
         }
@@ -110,12 +110,12 @@ impl Client {
 
     /// Returns the next reply, or `None` if the server closes the connection. Panics after [`TIMEOUT`].
     pub fn try_reply(&mut self) -> Option<Reply> {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         loop {
             if let Some((reply, _)) = self.take_reply() {
                 return Some(reply);
             }
-            match self.receive(deadline.saturating_duration_since(Instant::now())) {
+            match self.receive_before(&mut deadline) {
                 ReceiveResult::Data => {}
                 ReceiveResult::TimedOut => panic!("no reply, and the connection is still open"),
                 ReceiveResult::Closed => return None,
@@ -123,7 +123,13 @@ impl Client {
         }
     }
 
-    /// Returns the next reply, or `None` after `timeout`. Panics if the server closes the connection.
+    /// Returns the next reply, or `None` after [`TIMEOUT`]. Panics if the server closes the connection.
+    pub fn reply_in_time(&mut self) -> Option<(Reply, Vec<u8>)> {
+        let mut deadline = Deadline::after(TIMEOUT);
+        std::iter::from_fn(|| deadline.next_wait()).find_map(|wait| self.reply_within(wait))
+    }
+
+    /// Like [`Client::reply_in_time`], but ends after `timeout`, however busy the machine is.
     pub fn reply_within(&mut self, timeout: Duration) -> Option<(Reply, Vec<u8>)> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -158,9 +164,9 @@ impl Client {
 
     /// Reads until the received bytes end with `end`, and returns them.
     pub fn read_raw_until(&mut self, end: &[u8]) -> Vec<u8> {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         while !self.received[self.consumed..].ends_with(end) {
-            match self.receive(deadline.saturating_duration_since(Instant::now())) {
+            match self.receive_before(&mut deadline) {
                 ReceiveResult::Data => {}
                 ReceiveResult::TimedOut => panic!("only received {:?}", escape(&self.received[self.consumed..])),
                 ReceiveResult::Closed => {
@@ -176,9 +182,9 @@ impl Client {
 
     /// Waits for exactly `length` raw bytes.
     pub fn read_raw(&mut self, length: usize) -> Vec<u8> {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         while self.received.len() - self.consumed < length {
-            match self.receive(deadline.saturating_duration_since(Instant::now())) {
+            match self.receive_before(&mut deadline) {
                 ReceiveResult::Data => {}
                 ReceiveResult::TimedOut => panic!("only received {:?}", escape(&self.received[self.consumed..])),
                 ReceiveResult::Closed => {
@@ -193,9 +199,9 @@ impl Client {
 
     /// Reads until the server closes the connection, and returns the received bytes. Panics after [`TIMEOUT`].
     pub fn read_until_closed(&mut self) -> Vec<u8> {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         loop {
-            match self.receive(deadline.saturating_duration_since(Instant::now())) {
+            match self.receive_before(&mut deadline) {
                 ReceiveResult::Data => {}
                 ReceiveResult::TimedOut => panic!("still open; received {:?}", escape(&self.received[self.consumed..])),
                 ReceiveResult::Closed => return self.received.split_off(self.consumed),
@@ -264,6 +270,16 @@ impl Client {
     /// Repeats the command until it returns the expected reply.
     pub fn wait_for(&mut self, line: &str, expected: &Reply) {
         wait_until(&format!("{line} => {expected:?}"), || self.run(line) == *expected);
+    }
+
+    fn receive_before(&mut self, deadline: &mut Deadline) -> ReceiveResult {
+        loop {
+            let wait = deadline.next_wait();
+            match self.receive(wait.unwrap_or_default()) {
+                ReceiveResult::TimedOut if wait.is_some() => {}
+                result => return result,
+            }
+        }
     }
 
     fn receive(&mut self, timeout: Duration) -> ReceiveResult {

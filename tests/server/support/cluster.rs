@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Client, DataDirectory, Reply, Server, free_port, wait_until, wait_within};
 
 /// Longer than the default node timeout.
-pub const SILENT_TIMEOUT: Duration = Duration::from_secs(90);
+pub const SILENT_TIMEOUT: Duration = Duration::from_secs(40);
 
 pub struct Node {
     pub server: Server,

@@ -11,18 +11,20 @@ mod client;
 mod cluster;
 mod conversation;
 mod dataset;
+mod deadline;
 mod memory;
 mod process;
 mod random;
 mod reply;
 mod stopwatch;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub use client::{Client, Protocol};
 pub use cluster::{Node, SILENT_TIMEOUT, run_on_owner, start_cluster, start_cluster_with};
 pub use conversation::{check, encode_command, escape, split_line};
 pub use dataset::{Dataset, StoredString, assert_same, read_dataset};
+pub use deadline::{Deadline, wait_within};
 pub use process::{
     DataDirectory, Server, free_port, raise_file_limit, run_to_exit, server_binary, temporary_directory,
 };
@@ -30,22 +32,10 @@ pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
 pub use stopwatch::{PROMPT, Stopwatch};
 
-/// Timeout for everything that normally takes no time. It is long because the machine may be busy. To show that
-/// something does not wait for a timer of the server, make this timer much longer, or use a [`Stopwatch`].
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for everything that normally takes no time. Use it with a [`Deadline`].
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Polls until `condition` returns true. Panics with `what` after [`TIMEOUT`].
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
     wait_within(TIMEOUT, what, condition);
-}
-
-/// Like [`wait_until`], with another timeout.
-pub fn wait_within(timeout: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + timeout;
-    let mut pause = Duration::from_millis(1);
-    while !condition() {
-        assert!(Instant::now() < deadline, "not within {timeout:?}: {what}");
-        std::thread::sleep(pause);
-        pause = (pause * 2).min(Duration::from_millis(20));
-    }
 }

@@ -17,13 +17,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::net::TcpSocket;
 
 use super::client::Client;
 use super::reply::Reply;
-use super::{TIMEOUT, memory, wait_until};
+use super::{Deadline, TIMEOUT, memory, wait_until};
 
 /// Tested servers listen only on the loopback address.
 const ADDRESS: [&str; 2] = ["--bind", "127.0.0.1"];
@@ -231,15 +231,15 @@ impl Server {
     }
 
     fn wait_ready(&mut self) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         while self.try_client().is_none() {
-            assert!(Instant::now() < deadline, "the server does not accept connections");
+            assert!(!deadline.has_passed(), "the server does not accept connections");
             std::thread::sleep(Duration::from_millis(3));
         }
     }
 
     fn wait_loaded(&mut self) {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         loop {
             match self.try_client().and_then(|mut client| client.try_command(&["PING"])) {
                 Some(Reply::Status(text)) if text == b"PONG" => return,
@@ -247,7 +247,7 @@ impl Server {
                 Some(reply) => panic!("PING => {reply:?}"),
                 None => {}
             }
-            assert!(Instant::now() < deadline, "the server has not loaded its data after {TIMEOUT:?}");
+            assert!(!deadline.has_passed(), "the server has not loaded its data after {TIMEOUT:?}");
             std::thread::sleep(Duration::from_millis(1));
         }
     }
@@ -322,9 +322,9 @@ impl Server {
 
     /// Returns true if the process ends by itself within [`TIMEOUT`].
     pub fn exits_in_time(&mut self) -> bool {
-        let deadline = Instant::now() + TIMEOUT;
+        let mut deadline = Deadline::after(TIMEOUT);
         while self.child.try_wait().expect("the state of the server process").is_none() {
-            if Instant::now() > deadline {
+            if deadline.has_passed() {
                 return false;
             }
             std::thread::sleep(Duration::from_millis(3));
@@ -383,9 +383,9 @@ pub fn run_to_exit(arguments: &[&str], input: &str) -> ProcessExit {
         .expect("start the server");
     // The process may end before it reads anything.
     let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
-    let deadline = Instant::now() + TIMEOUT;
+    let mut deadline = Deadline::after(TIMEOUT);
     while child.try_wait().expect("the state of the process").is_none() {
-        if Instant::now() > deadline {
+        if deadline.has_passed() {
             let _ = child.kill();
             panic!("still running: {arguments:?}");
         }

@@ -5,13 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use super::{Server, wait_within};
+use super::Server;
 
 /// Limit for an event that must not wait for a slow timer of the server. The shortest such timer is the longest pause
 /// between two elections, which takes 30 seconds.
 pub const PROMPT: Duration = Duration::from_secs(20);
-/// Ends a wait if the machine is so busy that the stopwatch hardly advances.
-const WAIT_MAX: Duration = Duration::from_secs(180);
 
 /// Measures the time without the time in which a server or the calling thread was ready to run, but had no core.
 /// Work, sleeps and waits for locks or the disk count in full.
@@ -30,7 +28,17 @@ impl Stopwatch {
     }
 
     pub fn start_all<'a>(servers: impl IntoIterator<Item = &'a Server>) -> Stopwatch {
-        let threads = servers.into_iter().map(|server| format!("/proc/{}/task", server.process_id()).into()).collect();
+        Stopwatch::start_processes(servers.into_iter().map(Server::process_id))
+    }
+
+    /// Like [`Stopwatch::start_all`], for the processes that the calling thread has started.
+    pub(super) fn start_children() -> Stopwatch {
+        let children = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();
+        Stopwatch::start_processes(children.split_whitespace().flat_map(str::parse))
+    }
+
+    fn start_processes(ids: impl Iterator<Item = u32>) -> Stopwatch {
+        let threads = ids.map(|id| format!("/proc/{id}/task").into()).collect();
         let mut watch =
             Stopwatch { started: Instant::now(), threads, waits_ns: HashMap::new(), waited_at_start: Duration::ZERO };
         watch.waited_at_start = watch.waited();
@@ -40,15 +48,6 @@ impl Stopwatch {
 
     pub fn elapsed(&mut self) -> Duration {
         self.started.elapsed().saturating_sub(self.waited().saturating_sub(self.waited_at_start))
-    }
-
-    /// Polls until `condition` returns true. Panics with `what` if this takes until `limit` after the start.
-    pub fn wait_within(&mut self, limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-        wait_within(WAIT_MAX, what, || {
-            let is_met = condition();
-            assert!(self.elapsed() < limit, "not within {limit:?}: {what}");
-            is_met
-        });
     }
 
     /// Returns how long all threads have waited for a core. Returns zero if the kernel does not count this.
