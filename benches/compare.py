@@ -19,7 +19,7 @@ from pathlib import Path
 
 from harness import background, cluster, collections, disk, families, full_sync, machine, memory, publish, replication, restart, rows, speed, stall
 from harness.load import Load, LoadOptions
-from harness.server import HarnessError, Program, Server, pin_self, stop_all_at_exit
+from harness.server import HarnessError, Program, Server, pin_self, stop_all, stop_all_at_exit
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
@@ -49,13 +49,16 @@ def main() -> int:
     else:
         # The committed page is replaced only after a full run.
         page, plots = WORK / "quick.md", WORK / "plots"
+    failed: list[str] = []
     try:
         if arguments.report_only:
             results = json.loads(results_path.read_text())
         else:
             WORK.mkdir(exist_ok=True)
             stop_all_at_exit()
-            results = Comparison(arguments).run()
+            comparison = Comparison(arguments)
+            results = comparison.run()
+            failed = comparison.failed_sections
             results_path.write_text(json.dumps(results, indent=1) + "\n")
         report.write(results, page, plots, findings)
         speed.write(results, page.with_name("speed.svg"))
@@ -63,7 +66,9 @@ def main() -> int:
         print(f"compare.py: {error}", file=sys.stderr)
         return 1
     print(f"wrote {os.path.relpath(page)} and {os.path.relpath(results_path)}")
-    return 0
+    if failed:
+        print(f"compare.py: the results lack these sections, which have failed: {', '.join(failed)}", file=sys.stderr)
+    return 1 if failed else 0
 
 
 class Comparison:
@@ -89,6 +94,7 @@ class Comparison:
             raise HarnessError(f"no such section: {', '.join(sorted(unknown))} (there are {', '.join(SECTIONS)})")
         self.started = time.monotonic()
         self.port = arguments.port
+        self.failed_sections: list[str] = []
 
     def run(self) -> dict:
         os.chdir(ROOT)
@@ -112,7 +118,13 @@ class Comparison:
         for section in SECTIONS:
             if section in self.only and not (self.arguments.quick and section == "control"):
                 self.say(f"== {section}")
-                results[section] = getattr(self, "_" + section)()
+                try:
+                    results[section] = getattr(self, "_" + section)()
+                except HarnessError as error:
+                    # Keep the results of the other sections, which take an hour.
+                    self.say(f"{section} has failed: {error}")
+                    self.failed_sections.append(section)
+                    stop_all()
         results["minutes"] = (time.monotonic() - self.started) / 60
         return results
 

@@ -18,7 +18,8 @@ from .server import HarnessError, Program, Server
 
 # Twice the default node timeout, so that all nodes ping each other several times.
 IDLE_S = 30.0
-VIEW_TIMEOUT_S = 60.0
+# 100 nodes of Redis on two cores can need more than a minute to agree.
+VIEW_TIMEOUT_S = 300.0
 FAILOVER_TIMEOUT_S = 60.0
 POLL_S = 0.005
 MOVED_SLOTS = 1_000
