@@ -130,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Delays the inputs of the bus until the result is dropped.
+    /// Delays the inputs of the bus until the result is dropped. Meanwhile, the caller must not wait for the bus.
     pub fn delay_bus(&self) -> impl Sized {
         self.transaction_lock.write()
     }

@@ -5,7 +5,7 @@ use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::registry::{self, CommandId};
-use super::spec::ADMIN;
+use super::spec::{ADMIN, PUBSUB, RUNS_SCRIPT};
 use super::{copy_check, effects, statistics};
 use crate::base::clock;
 use crate::engine::effect::Effect;
@@ -29,7 +29,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         return Ok(());
     }
     let cluster = &cx.worker.engine.cluster;
-    let delayed_bus = (cluster.is_enabled() && changes_cluster(transaction)).then(|| cluster.delay_bus());
+    let delayed_bus = (cluster.is_enabled() && delays_bus(transaction)).then(|| cluster.delay_bus());
     run_queue(cx, transaction);
     drop(delayed_bus);
     if !cx.keyspace.pending_effects.is_empty() {
@@ -39,10 +39,12 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
     cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
 }
 
-/// Returns true for a transaction such as DELSLOTS, ADDSLOTS and BUMPEPOCH, which `redis-cli --cluster fix` sends.
-fn changes_cluster(transaction: &Transaction) -> bool {
+/// Returns true for a transaction such as DELSLOTS, ADDSLOTS and BUMPEPOCH, which `redis-cli --cluster fix` sends. Returns
+/// false if it can also publish messages: a publisher waits for the bus when the queues are full.
+fn delays_bus(transaction: &Transaction) -> bool {
     let mut commands = transaction.queue.iter().map(|queued| registry::by_id(CommandId(queued.command)));
-    commands.any(|command| command.has(ADMIN) && command.full_name.starts_with("cluster|"))
+    !commands.clone().any(|command| command.has(PUBSUB | RUNS_SCRIPT))
+        && commands.any(|command| command.has(ADMIN) && command.full_name.starts_with("cluster|"))
 }
 
 /// Returns true if a watched key was changed or has expired.

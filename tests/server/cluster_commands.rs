@@ -1,7 +1,7 @@
 //! CLUSTER commands whose result depends on other nodes or on the connections between them.
 
 use crate::cluster::move_key;
-use crate::support::{Node, Reply, check, start_cluster, start_cluster_with, wait_until};
+use crate::support::{Node, Reply, check, encode_command, start_cluster, start_cluster_with, wait_until};
 
 #[test]
 fn keys_of_all_databases_move() {
@@ -198,4 +198,16 @@ fn no_heartbeat_comes_between_the_commands_of_a_transaction() {
     let nodes = start_cluster_with("cc", 2, &["--cluster-node-timeout", "1000"]);
     let mut client = nodes[1].server.client();
     check(&mut client, "MULTI\nCLUSTER DELSLOTS 1\nDEBUG SLEEP 0.8\nCLUSTER ADDSLOTS 1\nEXEC => [+OK +OK +OK]");
+}
+
+#[test]
+fn a_transaction_can_change_the_cluster_and_fill_the_bus() {
+    let nodes = start_cluster("cc", 2);
+    let (mut client, message) = (nodes[0].server.client(), "m".repeat(1 << 20));
+    check(&mut client, "MULTI\nCLUSTER SAVECONFIG");
+    for _ in 0..48 {
+        client.send(&encode_command(&["PUBLISH", "channel", &message]));
+        assert!(!client.reply().is_error());
+    }
+    assert_eq!(client.run("EXEC").items().len(), 49);
 }
