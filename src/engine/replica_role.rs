@@ -383,8 +383,9 @@ impl Engine {
     }
 
     /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
-    /// Returns false if there was a newer REPLICAOF. The caller must not hold the global lock.
-    pub fn begin_relay(&self, generation: u64, id: &str, offset: u64) -> bool {
+    /// `is_exact` is false if the data set of the primary differs from its stream. Returns false if there was a newer
+    /// REPLICAOF. The caller must not hold the global lock.
+    pub fn begin_relay(&self, generation: u64, id: &str, offset: u64, is_exact: bool) -> bool {
         let exclusive_guard = self.global_lock.lock_exclusive();
         if !self.replication.role.is_current(generation) {
             return false;
@@ -396,7 +397,7 @@ impl Engine {
         }
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
-        *self.replication.rewind.lock() = RewindState::Ready;
+        *self.replication.rewind.lock() = if is_exact { RewindState::Ready } else { RewindState::NoExactCopy };
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();
@@ -487,7 +488,7 @@ mod tests {
         engine.forget_old_data_set();
         assert_ne!(engine.replication.ids.lock().current(), first_id);
         engine.end_sync_load();
-        assert!(engine.begin_relay(target.generation, "abc", 100));
+        assert!(engine.begin_relay(target.generation, "abc", 100, true));
         let link = Arc::new(ClientHandle::placeholder());
         assert!(engine.attach_link(target.generation, &link));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA);
@@ -533,7 +534,7 @@ mod tests {
             engine.begin_sync_load(old_generation, ClientAccess::Refused, 1).is_err()
                 && !engine.persistence.is_loading()
         );
-        assert!(!engine.begin_relay(old_generation, "abc", 100) && !engine.attach_link(old_generation, &link));
+        assert!(!engine.begin_relay(old_generation, "abc", 100, true) && !engine.attach_link(old_generation, &link));
         assert!(!engine.continue_relay(old_generation, Some("abc")));
         engine.replication.role.set_link_state(old_generation, LinkState::Sync);
         assert_eq!(engine.replication.role.status().map(|status| status.link_state), Some(LinkState::Connect));

@@ -166,3 +166,11 @@ fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
     let generation = role.link_target().generation;
     role.link().filter(|link| link.id == session.handle.id).map(|_| generation)
 }
+
+/// Notes that this replica differs from its primary, if it is a replica and the running command comes from a client.
+/// Every way to change data must call this: plain commands, scripts, blocked clients and DEBUG.
+pub fn note_local_write(cx: &Cx<'_>) {
+    if !cx.session.must_obey() && cx.engine().is_replica() {
+        cx.engine().note_inexact_copy("a client writes to this replica");
+    }
+}

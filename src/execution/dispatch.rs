@@ -552,7 +552,7 @@ fn set_replica_expiry(cx: &mut Cx<'_>) {
     } else if cx.config().replica_read_only || !is_write(cx.session, cx.command) {
         cx.keyspace.keeps_expired = true;
     } else {
-        cx.engine().note_inexact_copy("a client writes to this replica");
+        copy_check::note_local_write(cx);
         cx.keyspace.local_expiries = Some(&cx.worker.engine.replication.role.local_expiries);
     }
 }

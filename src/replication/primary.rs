@@ -11,6 +11,9 @@
 
 use crate::config::Config;
 
+/// Ends the line `+FULLRESYNC` of a replica whose data set differs from its stream. The copy then differs, too.
+pub(super) const INEXACT_WORD: &str = "inexact";
+
 /// Largest part of the RDB file that is sent at once.
 pub const CHUNK_BYTES: u64 = 64 << 10;
 /// Interval of the empty lines that a replica gets while it waits for the data set.
@@ -126,6 +129,8 @@ pub enum LinkAction {
 pub struct LinkInput<'a> {
     /// The current replication id.
     pub replication_id: &'a str,
+    /// True if the data set differs from the stream, and the replica understands [`INEXACT_WORD`].
+    pub announces_inexact: bool,
     pub sync_progress: FullSyncProgress,
     /// True if the replica has sent an acknowledgement.
     pub has_acked: bool,
@@ -167,7 +172,8 @@ impl ReplicaLink {
                     if !self.wants_offset {
                         return self.step(input);
                     }
-                    LinkAction::Send(format!("+FULLRESYNC {} {offset}\r\n", input.replication_id).into_bytes())
+                    let note = if input.announces_inexact { format!(" {INEXACT_WORD}") } else { String::new() };
+                    LinkAction::Send(format!("+FULLRESYNC {} {offset}{note}\r\n", input.replication_id).into_bytes())
                 }
             },
             SyncState::WaitForRdb if self.eof_mark.is_none() && !sync_progress.is_complete => {
@@ -274,13 +280,21 @@ mod tests {
         {
             now_ms += KEEPALIVE_MS;
             loop {
-                sent.push(match link.step(LinkInput { replication_id: "abc", sync_progress, has_acked, now_ms }) {
-                    LinkAction::Send(bytes) => String::from_utf8(bytes).unwrap(),
-                    LinkAction::SendRdb { offset: from, bytes } => format!("{from}+{bytes}"),
-                    LinkAction::GoOnline => "online".into(),
-                    LinkAction::Close => return [sent, vec!["close".into()]].concat(),
-                    LinkAction::SendCommands | LinkAction::Wait { .. } => break,
-                });
+                sent.push(
+                    match link.step(LinkInput {
+                        replication_id: "abc",
+                        announces_inexact: false,
+                        sync_progress,
+                        has_acked,
+                        now_ms,
+                    }) {
+                        LinkAction::Send(bytes) => String::from_utf8(bytes).unwrap(),
+                        LinkAction::SendRdb { offset: from, bytes } => format!("{from}+{bytes}"),
+                        LinkAction::GoOnline => "online".into(),
+                        LinkAction::Close => return [sent, vec!["close".into()]].concat(),
+                        LinkAction::SendCommands | LinkAction::Wait { .. } => break,
+                    },
+                );
             }
         }
         sent
@@ -329,6 +343,7 @@ mod tests {
     fn a_failed_full_sync_closes_the_link() {
         let failed = LinkInput {
             replication_id: "abc",
+            announces_inexact: false,
             sync_progress: FullSyncProgress { has_failed: true, ..FullSyncProgress::default() },
             has_acked: false,
             now_ms: 0,

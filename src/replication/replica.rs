@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 
 use super::history::{History, StreamPoint};
 use super::ids::is_replication_id;
+use super::primary::INEXACT_WORD;
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
@@ -78,8 +79,9 @@ pub enum HandshakeAction {
     /// Send these bytes, if there are any. Then read the next line.
     Send(Vec<u8>),
     /// Receive a full sync. The stream continues at `offset`. `shared_offset` tells how much of this
-    /// server's stream the primary has. `None` means unknown.
-    FullSync { replication_id: String, offset: u64, shared_offset: Option<u64> },
+    /// server's stream the primary has. `None` means unknown. `is_exact` is false if the data set of the primary differs
+    /// from its stream.
+    FullSync { replication_id: String, offset: u64, shared_offset: Option<u64>, is_exact: bool },
     /// Continue the stream. The primary may have a new replication id.
     PartialSync { replication_id: Option<String> },
     /// This server has commands that the primary lacks. Send the result of [`Handshake::request_sync`].
@@ -278,7 +280,8 @@ fn parse_psync_reply(line: &[u8], shared_offset: Option<u64>) -> Result<Handshak
         (Some("+FULLRESYNC"), Some(id), Some(offset)) => {
             let offset = offset.parse().ok().filter(|_| is_replication_id(id));
             let offset = offset.ok_or(format!("the primary sent an invalid +FULLRESYNC: {text}"))?;
-            Ok(HandshakeAction::FullSync { replication_id: id.to_owned(), offset, shared_offset })
+            let is_exact = words.next() != Some(INEXACT_WORD);
+            Ok(HandshakeAction::FullSync { replication_id: id.to_owned(), offset, shared_offset, is_exact })
         }
         (Some("+CONTINUE"), id, None) => Ok(HandshakeAction::PartialSync {
             replication_id: id.filter(|id| is_replication_id(id)).map(str::to_owned),
@@ -318,7 +321,7 @@ mod tests {
         let mut sent = vec![words(&first)];
         sent.extend(lines.iter().map(|line| match handshake.handle_line(line.as_bytes()) {
             Ok(HandshakeAction::Send(commands)) => words(&commands),
-            Ok(HandshakeAction::FullSync { replication_id: id, offset, shared_offset: None }) => {
+            Ok(HandshakeAction::FullSync { replication_id: id, offset, shared_offset: None, .. }) => {
                 format!("full sync {id} {offset}")
             }
             Ok(HandshakeAction::FullSync { shared_offset: Some(offset), .. }) => format!("full sync, shared {offset}"),

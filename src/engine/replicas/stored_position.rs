@@ -65,6 +65,11 @@ impl Engine {
         *self.replication.rewind.lock() = RewindState::NoExactCopy;
     }
 
+    /// Returns true if this server is a replica whose data set differs from its stream.
+    pub fn is_inexact_copy(&self) -> bool {
+        self.is_replica() && *self.replication.rewind.lock() == RewindState::NoExactCopy
+    }
+
     /// Removes the stream of this replica after `end`, and takes the ids of `history`. The stored position then belongs
     /// to the log as it is now. The caller holds the global lock exclusively.
     pub fn truncate_stream(&self, end: StreamMark, history: &History) {
@@ -86,8 +91,7 @@ impl Engine {
     /// effects are propagated.
     pub fn store_position(&self) {
         let stream = &self.feeds.replication_stream;
-        let is_inexact = self.is_replica() && *self.replication.rewind.lock() == RewindState::NoExactCopy;
-        if is_inexact || stream.is_stored() || stream.backlog_info().is_none() {
+        if self.is_inexact_copy() || stream.is_stored() || stream.backlog_info().is_none() {
             return;
         }
         self.store_stream(|log, mut header, StreamMark { offset: end, database }| {

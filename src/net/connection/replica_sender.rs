@@ -270,7 +270,8 @@ impl ReplicaSender {
         let was_sending = self.link.is_sending_rdb();
         let has_acked = self.replica.has_acked();
         let id = engine.replication.ids.lock().current().to_owned();
-        match self.link.step(LinkInput { replication_id: &id, sync_progress, has_acked, now_ms }) {
+        let announces_inexact = engine.is_inexact_copy() && self.replica.options.lock().supports_slot_copy;
+        match self.link.step(LinkInput { replication_id: &id, announces_inexact, sync_progress, has_acked, now_ms }) {
             LinkAction::Send(bytes) => {
                 if self.link.is_sending_rdb() && !was_sending {
                     self.replica.set_state(ReplicaState::SendBulk, now_ms);

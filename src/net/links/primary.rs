@@ -281,11 +281,11 @@ impl ConnectAttempt<'_> {
                     return Err(OUTDATED.into());
                 }
             }
-            HandshakeAction::FullSync { replication_id: id, offset, shared_offset } => {
+            HandshakeAction::FullSync { replication_id: id, offset, shared_offset, is_exact } => {
                 tracing::info!("Full resync from primary: {id}:{offset}");
                 self.set_link_state(LinkState::Sync);
                 self.link.service.save_discarded_writes(shared_offset, &id);
-                let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset).await?;
+                let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset, is_exact).await?;
                 return self.hand_to_worker(socket, first_bytes);
             }
             HandshakeAction::Rewind { plan, replication_id: id } => self.rewind(&mut socket, &plan, &id).await?,

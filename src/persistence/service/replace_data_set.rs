@@ -158,7 +158,7 @@ mod tests {
         let service = start_service(&directory, true);
         load(&service, &snapshot("abc")).unwrap();
         assert_eq!(keys(&service), "abc");
-        assert!(service.engine.begin_relay(0, &"a".repeat(40), 100));
+        assert!(service.engine.begin_relay(0, &"a".repeat(40), 100, true));
         let position = |service: &PersistenceService| {
             let (engine, id) = (&service.engine, service.engine.replication.ids.lock().clone());
             (id.end_of("a".repeat(40).as_bytes()).is_some(), engine.feeds.replication_stream.end())

@@ -282,6 +282,42 @@ fn changes_outside_of_the_stream_lead_to_a_full_sync() {
     assert_eq!(sync_counts(&mut replica.server.client()), (1, 0));
 }
 
+#[test]
+fn each_way_to_write_to_a_replica_costs_its_position() {
+    let (primary, mut replica) = start_pair();
+    for write in [r#"EVAL "return redis.call('SET', KEYS[1], 1)" 1 local"#, "DEBUG POPULATE 1"] {
+        check(&mut replica.server.client(), &format!("CONFIG SET replica-read-only no\n{write}"));
+        replica.stop(Stop::Kill);
+        replica.start_again(Some(&primary.server));
+        wait_until_equal(&primary.server, &replica.server);
+    }
+
+    // The client has blocked before the last full sync.
+    let (mut client, mut blocked) = (replica.server.client(), replica.server.client());
+    check(&mut client, "CONFIG SET replica-read-only no");
+    blocked.send_line("BLPOP queue 0");
+    wait_until("the client blocks", || client.info("clients", "blocked_clients") == "1");
+    let other = Node::start(None);
+    follow(&replica.server, &other.server);
+    wait_until_equal(&other.server, &replica.server);
+    check(&mut other.server.client(), "RPUSH queue 1 2");
+    assert_eq!(blocked.reply().items().len(), 2);
+    replica.stop(Stop::Terminate);
+    replica.start_again(Some(&other.server));
+    wait_until_equal(&other.server, &replica.server);
+}
+
+#[test]
+fn a_copy_of_a_changed_replica_is_no_copy_of_the_primary() {
+    let (primary, middle) = start_pair();
+    check(&mut middle.server.client(), "CONFIG SET replica-read-only no\nSET local value");
+    let last = Node::start(Some(&middle.server));
+    wait_until_level(&primary.server, &last.server);
+    check(&mut last.server.client(), "REPLICAOF NO ONE");
+    follow(&primary.server, &last.server);
+    wait_until_equal(&last.server, &primary.server);
+}
+
 /// The promotion waits for the global lock, and the next requests of the old primary wait behind it.
 #[test]
 fn a_promoted_replica_runs_no_more_requests_of_its_old_primary() {

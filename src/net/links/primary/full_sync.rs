@@ -28,6 +28,7 @@ impl ConnectAttempt<'_> {
         mut socket: PrimarySocket,
         id: &str,
         offset: u64,
+        is_exact: bool,
     ) -> Result<(TcpStream, Vec<u8>), AttemptError> {
         let incoming = loop {
             if let Some(incoming) = IncomingSync::parse_header(&self.read_line(&mut socket).await?)? {
@@ -49,7 +50,7 @@ impl ConnectAttempt<'_> {
         })?;
         let engine = &self.link.engine;
         engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
-        if !engine.begin_relay(self.generation, id, offset) {
+        if !engine.begin_relay(self.generation, id, offset, is_exact) {
             return Err(OUTDATED.into());
         }
         let first_bytes = source.buffered.to_vec();

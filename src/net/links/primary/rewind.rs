@@ -81,7 +81,7 @@ impl ConnectAttempt<'_> {
             self.send(&mut socket, &commands).await?;
             match (handshake.handle_line(&self.read_line(&mut socket).await?)?, handshake.primary_history()) {
                 (HandshakeAction::Send(more), _) => commands = more,
-                (HandshakeAction::FullSync { replication_id: id, offset, .. }, Some(history)) => {
+                (HandshakeAction::FullSync { replication_id: id, offset, is_exact: true, .. }, Some(history)) => {
                     return Ok((socket, history.clone(), StreamPoint { id, offset }));
                 }
                 _ => return Err("the primary does not send a copy".into()),
