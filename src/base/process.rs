@@ -175,7 +175,7 @@ pub fn is_closed_by_peer(socket: i32) -> bool {
     count == 0
 }
 
-/// Lets the kernel accept at least `bytes` on an open TCP socket while nobody reads it, up to half of `tcp_rmem`.
+/// Enlarges the receive buffer of an open TCP socket to at least `bytes`. Linux limits this to half of `tcp_rmem`.
 ///
 /// `SO_RCVBUF` has a low limit on many systems, and ends the automatic growth of the buffer. Linux also enlarges the
 /// buffer for `SO_RCVLOWAT`, and keeps this size when the option is 1 again.

@@ -73,8 +73,8 @@ impl ClusterState {
         self.changes.commitment |= is_changed && self.in_sync_set(self.myself()).is_some();
     }
 
-    /// Call this after a sync, before the replica acknowledges anything. Otherwise it could be killed with a stored
-    /// doubt, although the primary already counts it as a copy.
+    /// Call this after a sync, before the replica acknowledges anything. The primary then relies on this replica.
+    /// So the replica must already have stored that its data is complete, in case it is killed.
     pub fn on_synced(&mut self) {
         if self.is_synced_replica() {
             self.complete_own_data();

@@ -167,7 +167,7 @@ fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
     role.link().filter(|link| link.id == session.handle.id).map(|_| generation)
 }
 
-/// Notes that this replica differs from its primary, if it is a replica and the running command comes from a client.
+/// Records that a client has changed the data of this replica. Does nothing on a primary, or for the primary's commands.
 /// Every way to change data must call this: plain commands, scripts, blocked clients and DEBUG.
 pub fn note_local_write(cx: &Cx<'_>) {
     if !cx.session.must_obey() && cx.engine().is_replica() {

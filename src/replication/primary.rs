@@ -11,7 +11,7 @@
 
 use crate::config::Config;
 
-/// Ends the line `+FULLRESYNC` of a replica whose data set differs from its stream. The copy then differs, too.
+/// The last word of the reply `+FULLRESYNC` if the data set of the sender differs from its stream.
 pub(super) const INEXACT_WORD: &str = "inexact";
 
 /// Largest part of the RDB file that is sent at once.

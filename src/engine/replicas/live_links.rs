@@ -1,5 +1,5 @@
 //! The links to replicas that have caught up. Each worker writes the stream to their sockets before it replies to a
-//! write. So a killed process has given its kernel all writes that it has acknowledged.
+//! write. So if the process is killed, the kernel already has all acknowledged writes.
 //!
 //! The connection of a replica gives its cursor and its socket to this list, and takes them back when the link falls
 //! behind. `replication::link_health` decides when. One mutex guards the links. A worker locks it once for all clients
@@ -69,7 +69,7 @@ impl LiveLink {
 
     fn write_until(&mut self, end: u64, stats: &WorkerStats) -> io::Result<()> {
         if self.client.has_flag(flag::CLOSE_ASAP) {
-            // A killed replica gets no later write, although its connection is still open.
+            // The connection will close soon, for example after CLIENT KILL. Send no more writes on it.
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         loop {

@@ -50,8 +50,8 @@ const FAILOVER_POLL: Duration = Duration::from_millis(10);
 const RESUME_POLL: Duration = Duration::from_millis(100);
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
-/// The kernel of a replica that lags must still take the stream. If the primary is killed, its kernel can drop the bytes
-/// that it has not sent.
+/// A large buffer receives the stream even while this replica is slow. Otherwise the bytes wait in the kernel of the
+/// primary, and can be lost if the primary is killed.
 const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 const OUTDATED: &str = "the primary was changed meanwhile";

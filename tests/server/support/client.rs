@@ -129,7 +129,7 @@ impl Client {
         std::iter::from_fn(|| deadline.next_wait()).find_map(|wait| self.reply_within(wait))
     }
 
-    /// Like [`Client::reply_in_time`], but ends after `timeout`, however busy the machine is.
+    /// Like [`Client::reply_in_time`], but waits at most `timeout`, even on a busy machine.
     pub fn reply_within(&mut self, timeout: Duration) -> Option<(Reply, Vec<u8>)> {
         let deadline = Instant::now() + timeout;
         loop {

@@ -1,4 +1,4 @@
-//! Time limits that do not end earlier because the machine is busy.
+//! Time limits that do not count the time in which a process waits for a core.
 
 use std::time::{Duration, Instant};
 
@@ -6,10 +6,10 @@ use super::Stopwatch;
 
 /// Most waits end within this time. They need no stopwatch, which reads many files.
 const PLAIN_TIME: Duration = Duration::from_secs(1);
-/// Ends a wait if the machine is so busy that the stopwatch hardly advances.
+/// Ends a wait if the machine is so busy that the stopwatch counts almost no time.
 const WAIT_MAX: Duration = Duration::from_secs(180);
 
-/// Passes when a [`Stopwatch`] of the processes that this thread has started reaches a limit.
+/// A time limit. A [`Stopwatch`] measures the time, for the processes that this thread has started.
 pub struct Deadline {
     started: Instant,
     limit: Duration,

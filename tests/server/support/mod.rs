@@ -32,7 +32,7 @@ pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
 pub use stopwatch::{PROMPT, Stopwatch};
 
-/// Timeout for everything that normally takes no time. Use it with a [`Deadline`].
+/// Time limit for steps that are normally quick. Use it with a [`Deadline`].
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Polls until `condition` returns true. Panics with `what` after [`TIMEOUT`].
