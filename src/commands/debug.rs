@@ -64,6 +64,11 @@ pub fn debug(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             cx.reply.ok();
             Ok(())
         }
+        (b"replicate", command @ [_, ..]) => {
+            cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, command);
+            cx.reply.ok();
+            Ok(())
+        }
         (b"mallctl", [name]) => {
             let number = memory::read_mallctl(name);
             let number = number.ok_or(ReplyError::new("ERR mallctl: no such name, or not one that is known here"))?;
@@ -275,6 +280,8 @@ fn help(cx: &mut Cx<'_>) -> CommandResult {
             "QUICKLIST-PACKED-THRESHOLD <size>",
             "REPLYBUFFER (PEAK-RESET-TIME <NEVER|RESET|milliseconds>|RESIZING <0|1>)",
             "    Accepted without effect.",
+            "REPLICATE <command> [<argument> ...]",
+            "    Send a command to the replicas, and do not run it here.",
             "SDSLEN <key>",
             "    Show the lengths of a key and its string value.",
             "SET-ACTIVE-EXPIRE (0|1)",

@@ -295,6 +295,29 @@ fn a_slow_replica_is_disconnected() {
     assert_eq!(client.info("stats", "sync_partial_err"), "1");
 }
 
+/// A reply would damage the replication stream. So the command does not run, and the connection ends.
+#[test]
+fn a_replica_that_sends_a_command_of_a_client_is_disconnected() {
+    let server = Server::start();
+    for command in ["SET key value", "CLIENT REPLY ON"] {
+        let mut replica = server.client();
+        replica.send(format!("PSYNC ? -1\r\nREPLCONF ACK 0\r\n{command}\r\nSET key value\r\n").as_bytes());
+        assert!(!replica.read_until_closed().ends_with(b"+OK\r\n"));
+    }
+    check(&mut server.client(), "EXISTS key => :0");
+    assert_eq!(server.log().matches("needs a reply").count(), 2, "{}", server.log());
+}
+
+#[test]
+fn debug_replicate_runs_a_command_only_on_the_replicas() {
+    let server = Server::start_with(OPTIONS);
+    let replica = start_redis_replica(&server);
+    let mut reader = replica.client();
+    wait_for_link(&mut reader);
+    check(&mut server.client(), "DEBUG REPLICATE INCR a => +OK\nEXISTS a => :0");
+    reader.wait_for("GET a", &Reply::bulk("1"));
+}
+
 /// `redis-cli --functions-rdb` gets a copy that has the functions and no keys.
 #[test]
 fn a_copy_can_have_functions_only() {

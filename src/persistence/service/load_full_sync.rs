@@ -61,6 +61,8 @@ impl PersistenceService {
             has_same_id: engine.replication.ids.lock().current() == offer.replication_id,
             can_write_file: directory::is_writable(Path::new(".")),
         };
+        // This message and the one at the end have the texts of Redis, because scripts wait for them.
+        tracing::info!("MASTER <-> REPLICA sync: Loading DB in memory");
         let loaded = match LoadPlan::select(engine.config.load().repl_diskless_load, format, condition) {
             LoadPlan::FileFirst => {
                 let file = self.receive_into_file(format, &mut source)?;
@@ -78,6 +80,7 @@ impl PersistenceService {
             import::key_count(engine),
             clock::steady_ms().saturating_sub(started_ms) as f64 / 1000.0
         );
+        tracing::info!("MASTER <-> REPLICA sync: Finished with success");
         Ok(selected_db)
     }
 
