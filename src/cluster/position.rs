@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+pub use crate::replication::link_to_primary::ShardData;
+
 /// The name of one history of the replication stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ReplicationId([u8; ReplicationId::BYTES]);
@@ -40,19 +42,6 @@ impl Position {
     pub fn covers(self, other: Position) -> bool {
         self.id == other.id && self.offset >= other.offset
     }
-}
-
-/// Origin of the data set of a replica.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ShardData {
-    /// The data set is empty, incomplete or belongs to another shard.
-    #[default]
-    Missing,
-    /// The data set belongs to this shard, but has no position in the stream of the primary. It comes from an earlier
-    /// primary, or this process has loaded it from its disk.
-    Earlier,
-    /// This process has completed a sync with the primary. The link may be down now.
-    Synced,
 }
 
 #[cfg(test)]

@@ -16,14 +16,12 @@ use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::engine::clients::flag;
-use crate::engine::copy_failure::LinkFault;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::engine::pubsub::SubscriptionKind;
-use crate::engine::replica_role::{LinkState, ReplicaStatus};
-use crate::engine::replicas::ReplicaState;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
+use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::access_clock::AccessClock;
 use crate::store::keyspace::DbStats;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -505,8 +503,9 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
     }
     for (number, replica) in replicas.iter().enumerate() {
         let (address, port) = replica.address();
-        let (state, offset) = (replica.state().name(), replica.acked_offset());
-        let lag_s = if replica.state() == ReplicaState::Online { replica.idle_ms(now_ms) / 1000 } else { 0 };
+        let progress = replica.progress();
+        let (state, offset, lag_s) =
+            (progress.state().name(), progress.acked_offset().unwrap_or(0), progress.lag_s(now_ms));
         let line = format!("ip={},port={port},state={state},offset={offset},lag={lag_s}", item(&address));
         text.field(&format!("slave{number}"), line);
     }
@@ -534,11 +533,10 @@ fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
     text.field("master_port", status.primary.port);
     text.field("master_link_status", if is_linked { "up" } else { "down" });
     text.field("master_last_io_seconds_ago", if is_linked { since_s(status.last_received_ms) as i64 } else { -1 });
-    text.field("master_sync_in_progress", u8::from(status.link_state == LinkState::Sync));
+    text.field("master_sync_in_progress", u8::from(matches!(status.link_state, LinkState::Sync(_))));
     text.field("slave_read_repl_offset", offset + status.unapplied_bytes);
     text.field("slave_repl_offset", offset);
-    if status.link_state == LinkState::Sync {
-        let progress = status.sync_progress;
+    if let LinkState::Sync(progress) = status.link_state {
         let (total, left) = match progress.total_bytes {
             Some(total) => (total, total.saturating_sub(progress.read_bytes) as i64),
             None => (0, -1),

@@ -7,16 +7,15 @@ use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::cluster::{NodeId, SlotSet};
-use crate::engine::Engine;
-use crate::engine::failover::FailoverRequest;
-use crate::engine::persistence_state::restriction;
-use crate::engine::replica_role::{LinkState, PrimaryAddress};
+use crate::engine::replicas::Replica;
 use crate::engine::replicas::full_sync::SyncContent;
-use crate::engine::replicas::{Replica, ReplicaState};
-use crate::engine::session::{BlockedOn, PsyncRequest};
+use crate::engine::session::BlockedOn;
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
 use crate::rdb::RdbDialect;
+use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
+use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
+use crate::replication::psync::{PsyncError, PsyncRequest};
 use crate::replication::slot_copy;
 use crate::resp::ReplyError;
 
@@ -27,7 +26,7 @@ const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
 
 /// SYNC: starts a full sync. The replication stream follows.
 pub fn sync(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    request_stream(cx, PsyncRequest { replication_id: Vec::new(), offset: None, wants_offset: false })
+    request_stream(cx, PsyncRequest::default())
 }
 
 /// Returns true for PSYNC with the option FAILOVER, which makes this replica the primary.
@@ -37,17 +36,17 @@ pub fn is_failover_request(args: &[&[u8]]) -> bool {
 
 /// PSYNC replicationid offset [FAILOVER]: continues the replication stream at `offset`, or starts a full sync.
 pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let Some(next_byte) = parse_i64(args[2]) else {
+        tracing::warn!("Replica {} sent PSYNC with an offset that is not a number", cx.session.handle.peer.address());
+        return Err(ReplyError::NotAnInteger);
+    };
+    let request = PsyncRequest::new(args[1], next_byte);
     if is_failover_request(args) {
         let engine = cx.engine();
         if cx.config().cluster_enabled {
-            return Err(ReplyError::new("ERR PSYNC FAILOVER not allowed in cluster mode."));
+            return Err(PsyncError::FailoverInCluster.into());
         }
-        if !engine.is_replica() {
-            return Err(ReplyError::new("ERR PSYNC FAILOVER can't be sent to a master."));
-        }
-        if engine.replication.ids.lock().current().as_bytes() != args[1] {
-            return Err(ReplyError::new("ERR PSYNC FAILOVER replid must match my replid."));
-        }
+        engine.source_state().check_promotion(&request, &engine.replication.ids.lock())?;
         // The server may have started to load a data set after it admitted this command.
         if engine.persistence.is_loading() {
             return Err(ReplyError::new(LOADING_DATA_SET));
@@ -55,22 +54,15 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         engine.become_primary();
         tracing::warn!("Primary mode enabled (failover request from {})", cx.session.handle.peer.address());
     }
-    // The argument is the position of the next byte that the replica needs, counted from 1.
-    let offset = parse_i64(args[2]).and_then(|first| u64::try_from(first.checked_sub(1)?).ok());
-    request_stream(cx, PsyncRequest { replication_id: args[1].to_vec(), offset, wants_offset: true })
+    request_stream(cx, request)
 }
 
 /// Passes the request to the connection, which replies and then sends the replication stream.
 fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.in_exec {
-        return Err(ReplyError::new("ERR Replication cannot begin inside a transaction"));
+        return Err(PsyncError::InTransaction.into());
     }
-    if cx.engine().persistence.restrictions() & restriction::PRIMARY_DOWN != 0 {
-        return Err(ReplyError::new("NOMASTERLINK Can't SYNC while not connected with my master"));
-    }
-    if cx.engine().cluster.read(|state| state.must_refuse_replicas()) == Some(true) {
-        return Err(ReplyError::new("NOMASTERLINK Can't SYNC while an in-sync replica may have newer data"));
-    }
+    cx.engine().source_state().check_sync()?;
     // Ignore a repeated SYNC or PSYNC from a connected replica.
     if cx.session.is_connected_replica() {
         return Ok(());
@@ -181,8 +173,8 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
         _ => None,
     };
     if let Ok(offset) = parse_u64(words[1]) {
-        let is_first = !replica.has_acked();
-        replica.update_ack(offset, durable, clock::steady_ms());
+        let is_first = replica.progress().acked_offset().is_none();
+        replica.update_progress(|progress| progress.on_ack(offset, durable, clock::steady_ms()));
         if cx.config().replica_acks > 0 {
             cx.engine().count_acknowledgements(cx.config().replica_acks as usize);
         } else if is_first {
@@ -248,13 +240,13 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let engine = cx.engine();
     if args.len() == 2 && args[1].eq_ignore_ascii_case(b"abort") {
         if engine.replication.failover.is_idle() {
-            return Err(ReplyError::new("ERR No failover in progress."));
+            return Err(FailoverError::NotInProgress.into());
         }
         engine.abort_failover("Failover manually aborted");
         cx.reply.ok();
         return Ok(());
     }
-    let (mut target, mut timeout_ms, mut is_forced) = (None, None, false);
+    let (mut target, mut timeout_ms, mut at_deadline) = (None, None, AtDeadline::Abort);
     let mut arguments = ArgumentReader::from(args, 1);
     while !arguments.is_done() {
         if timeout_ms.is_none() && arguments.accept_option("timeout") {
@@ -265,39 +257,17 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         } else if target.is_none() && arguments.accept_option("to") {
             let host = String::from_utf8_lossy(arguments.next_bytes()).into_owned();
             target = Some(PrimaryAddress { host, port: u16::try_from(arguments.next_i64()).unwrap_or(0) });
-        } else if !is_forced && arguments.accept_word("force") {
-            is_forced = true;
+        } else if at_deadline == AtDeadline::Abort && arguments.accept_word("force") {
+            at_deadline = AtDeadline::Force;
         } else {
             arguments.fail(ReplyError::Syntax);
         }
     }
     arguments.finish()?;
-    check_failover(engine, target.as_ref(), is_forced && (target.is_none() || timeout_ms.is_none()))?;
     let deadline_ms = timeout_ms.map(|timeout_ms| clock::steady_ms().saturating_add(timeout_ms as u64));
-    engine.start_failover(FailoverRequest { target, deadline_ms, is_forced });
+    engine.start_failover(FailoverRequest { target, deadline_ms, at_deadline })?;
     cx.reply.ok();
     Ok(())
-}
-
-fn check_failover(engine: &Engine, target: Option<&PrimaryAddress>, lacks_options: bool) -> CommandResult {
-    let replicas = engine.replication.replicas.all();
-    let replica = replicas.iter().find(|replica| target == Some(&replica.address().into()));
-    let error = if !engine.replication.failover.is_idle() {
-        "ERR FAILOVER already in progress."
-    } else if engine.is_replica() {
-        "ERR FAILOVER is not valid when server is a replica."
-    } else if replicas.is_empty() {
-        "ERR FAILOVER requires connected replicas."
-    } else if lacks_options {
-        "ERR FAILOVER with force option requires both a timeout and target HOST and IP."
-    } else if target.is_some() && replica.is_none() {
-        "ERR FAILOVER target HOST and PORT is not a replica."
-    } else if replica.is_some_and(|replica| replica.state() != ReplicaState::Online) {
-        "ERR FAILOVER target replica is not online."
-    } else {
-        return Ok(());
-    };
-    Err(ReplyError::new(error))
 }
 
 /// ROLE
@@ -322,7 +292,7 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         .replicas
         .connected()
         .into_iter()
-        .filter(|replica| replica.state() == ReplicaState::Online)
+        .filter(|replica| replica.progress().is_online())
         .collect();
     cx.reply.array(3);
     cx.reply.bulk_text("master");
@@ -331,7 +301,7 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     for replica in online {
         let (address, port) = replica.address();
         cx.reply.array(3);
-        for text in [address, port.to_string(), replica.acked_offset().to_string()] {
+        for text in [address, port.to_string(), replica.progress().acked_offset().unwrap_or(0).to_string()] {
             cx.reply.bulk_text(&text);
         }
     }
@@ -384,15 +354,15 @@ mod tests {
             let mut server = TestServer::new();
             assert_eq!(server.run(line), "");
             match server.session(0).blocked_on.take() {
-                Some(BlockedOn::Psync(request)) => (request.replication_id, request.offset, request.wants_offset),
+                Some(BlockedOn::Psync(request)) => request,
                 _ => panic!("{line}: no request"),
             }
         };
-        assert_eq!(requested("SYNC"), (Vec::new(), None, false));
-        assert_eq!(requested("PSYNC ? -1"), (b"?".to_vec(), None, true));
-        assert_eq!(requested("PSYNC abc 1"), (b"abc".to_vec(), Some(0), true));
+        assert_eq!(requested("SYNC"), PsyncRequest::default());
+        assert_eq!(requested("PSYNC abc 1"), PsyncRequest::new(b"abc", 1));
         let mut server = TestServer::new();
         server.expect(&[
+            ("PSYNC abc x", "-ERR value is not an integer or out of range\r\n"),
             ("PSYNC abc 1 FAILOVER", "-ERR PSYNC FAILOVER can't be sent to a master.\r\n"),
             ("MULTI", "+OK\r\n"),
             ("SYNC", "-ERR Command not allowed inside a transaction\r\n"),

@@ -29,7 +29,6 @@ use super::feeds::Propagator;
 use super::notify;
 use super::persistence_state::restriction;
 use super::pubsub::SubscriptionKind;
-use super::replica_role::LinkState;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -41,6 +40,7 @@ use crate::cluster::topology::SlotOwner;
 use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings, SlotSet, Topology};
 use crate::config::Config;
 use crate::metrics::counter::SharedCounter;
+use crate::replication::link_to_primary::LinkState;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::{EntryRef, SlotState};
@@ -200,7 +200,7 @@ impl Engine {
         };
         let primary_link = match status.map(|status| status.link_state) {
             Some(LinkState::Connected) => PrimaryLink::Up,
-            Some(LinkState::Sync) => PrimaryLink::ReceivingFullSync,
+            Some(LinkState::Sync(_)) => PrimaryLink::ReceivingFullSync,
             None | Some(LinkState::Connect | LinkState::Connecting | LinkState::Handshake) => PrimaryLink::Down,
         };
         Environment {
@@ -246,10 +246,11 @@ impl Engine {
     }
 
     fn acked_links(&self) -> impl Iterator<Item = AckedLink> {
-        self.replication.replicas.all().into_iter().filter(|replica| replica.has_acked()).map(|replica| {
+        self.replication.replicas.all().into_iter().filter_map(|replica| {
+            let offset = replica.progress().acked_offset()?;
             let node_id = replica.options.lock().node_id;
             let address = if node_id.is_none() { replica.address() } else { Default::default() };
-            AckedLink { node_id, address, offset: replica.acked_offset() }
+            Some(AckedLink { node_id, address, offset })
         })
     }
 

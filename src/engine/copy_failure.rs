@@ -8,8 +8,6 @@
 //! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
 //! it acknowledges only writes that it has. Its clients can still read.
 
-use parking_lot::Mutex;
-
 use super::state::Engine;
 use crate::replication::ids::ReplicationIds;
 
@@ -34,40 +32,10 @@ pub enum FailureCause {
     MissingDatabase,
 }
 
-/// The reason why a replica does not receive the changes of its primary.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LinkFault {
-    /// A command has failed. The replica does not connect again by itself.
-    Stopped(String),
-    /// The last attempt has failed. The replica tries again.
-    Retrying(String),
-}
-
-/// The last fault of the link to the primary, with its role generation. A new primary starts without a fault.
-#[derive(Default)]
-pub struct LastLinkFault(Mutex<Option<(u64, LinkFault)>>);
-
-impl LastLinkFault {
-    pub fn set(&self, generation: u64, fault: Option<LinkFault>) {
-        *self.0.lock() = fault.map(|fault| (generation, fault));
-    }
-}
-
 impl Engine {
-    /// Returns why this replica does not follow its current primary.
-    pub fn link_fault(&self) -> Option<LinkFault> {
-        let (generation, fault) = self.replication.last_link_fault.0.lock().clone()?;
-        self.replication.role.is_current(generation).then_some(fault)
-    }
-
-    /// Returns true if this server is a replica that has stopped at a failed command.
-    pub fn is_replication_stopped(&self) -> bool {
-        matches!(self.link_fault(), Some(LinkFault::Stopped(_)))
-    }
-
     /// Gives the data set a new replication id. Then this server needs a full sync, and so do its replicas.
     pub fn require_full_sync(&self) {
         self.change_replication_ids(|ids| *ids = ReplicationIds::default());
-        self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
+        self.disconnect_replicas();
     }
 }

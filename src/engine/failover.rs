@@ -1,40 +1,12 @@
-//! FAILOVER: a primary outside of a cluster hands over to one of its replicas.
+//! Carries out the steps of the command FAILOVER. `replication::failover` decides them.
 //!
-//! ```text
-//! idle -- FAILOVER --> waiting -- a replica has all writes, or the time limit of FORCE is over --> handing over
-//!  ^                      |                                                                            |
-//!  +-- ABORT, time limit -+------------------- the new primary answers PSYNC --------------------------+
-//! ```
-//! Writes are delayed until the state is `Idle` again. In the state `HandingOver`, this server is already a replica. It
-//! sends `PSYNC ... FAILOVER` to promote the chosen replica. If that replica refuses, this server becomes the primary
-//! again.
-//!
-//! One mutex guards the state. Entering or leaving `HandingOver` also needs the exclusive global lock.
+//! One mutex guards the state. Each change of the state also needs the exclusive global lock.
 
 use parking_lot::Mutex;
 
-use super::replica_role::PrimaryAddress;
-use super::replicas::ReplicaState;
 use super::state::Engine;
 use crate::base::clock;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailoverRequest {
-    /// The replica that must take over. `None` for any replica.
-    pub target: Option<PrimaryAddress>,
-    /// Deadline for a replica to catch up, as a value of [`clock::steady_ms`].
-    pub deadline_ms: Option<u64>,
-    /// After the time limit, the target takes over even if it does not have all writes.
-    pub is_forced: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum FailoverState {
-    #[default]
-    Idle,
-    Waiting(FailoverRequest),
-    HandingOver,
-}
+use crate::replication::failover::{Candidate, FailoverError, FailoverRequest, FailoverState, FailoverStep};
 
 #[derive(Default)]
 pub struct Failover {
@@ -52,64 +24,55 @@ impl Failover {
 
     /// Returns the word that INFO shows.
     pub fn state_name(&self) -> &'static str {
-        match *self.state.lock() {
-            FailoverState::Idle => "no-failover",
-            FailoverState::Waiting(_) => "waiting-for-sync",
-            FailoverState::HandingOver => "failover-in-progress",
-        }
+        self.state.lock().name()
     }
 }
 
 impl Engine {
     /// Starts a failover. The caller must hold the global lock exclusively, so that no write is running.
-    pub fn start_failover(&self, request: FailoverRequest) {
-        *self.replication.failover.state.lock() = FailoverState::Waiting(request);
+    pub fn start_failover(&self, request: FailoverRequest) -> Result<(), FailoverError> {
+        let candidates = (!self.is_replica()).then(|| self.failover_candidates());
+        self.replication.failover.state.lock().start(request, candidates.as_deref())?;
         self.pause.set_failover(Some(u64::MAX));
         self.replication.role.notify_link_thread();
+        Ok(())
     }
 
     /// Hands over if a replica has all writes, or if the time limit is over. The caller must not hold the global lock.
     pub fn advance_failover(&self) {
-        let waiting = self.replication.failover.state.lock().clone();
-        let FailoverState::Waiting(request) = &waiting else { return };
-        let is_late = request.deadline_ms.is_some_and(|deadline_ms| clock::steady_ms() >= deadline_ms);
-        if !is_late && self.replica_with_all_writes(request).is_none() {
-            self.start_full_syncs_now();
-            return;
+        match self.next_failover_step() {
+            None => return,
+            Some(FailoverStep::Wait) => return self.start_full_syncs_now(),
+            Some(_) => {}
         }
         let _exclusive_guard = self.global_lock.lock_exclusive();
-        // FAILOVER ABORT may have run while this thread waited for the lock.
-        if *self.replication.failover.state.lock() != waiting {
-            return;
-        }
-        // Check the replicas again under the lock. Commands that began before the pause may have written since the
-        // first check.
-        let successor = match (self.replica_with_all_writes(request), &request.target) {
-            (Some(replica), _) => {
+        // Decide again. FAILOVER ABORT, or a write that began before the pause, may have run meanwhile.
+        let successor = match self.next_failover_step() {
+            None | Some(FailoverStep::Wait) => return,
+            Some(FailoverStep::Abort) => return self.abort_failover("Replica never caught up before timeout"),
+            Some(FailoverStep::HandOver(replica)) => {
                 tracing::info!("Failover target {}:{} is synced, failing over.", replica.host, replica.port);
                 replica
             }
-            (None, Some(target)) if is_late && request.is_forced => {
-                tracing::info!("Failover to {}:{} time out exceeded, failing over.", target.host, target.port);
-                target.clone()
+            Some(FailoverStep::Force(replica)) => {
+                tracing::info!("Failover to {}:{} time out exceeded, failing over.", replica.host, replica.port);
+                replica
             }
-            (None, _) if is_late => return self.abort_failover("Replica never caught up before timeout"),
-            (None, _) => return,
         };
-        *self.replication.failover.state.lock() = FailoverState::HandingOver;
+        self.replication.failover.state.lock().hand_over();
         self.become_replica_of(successor);
     }
 
-    fn replica_with_all_writes(&self, request: &FailoverRequest) -> Option<PrimaryAddress> {
-        let end = self.feeds.replication_stream.end();
-        let has_all = self.replication.replicas.all().into_iter().filter(|replica| {
-            replica.state() == ReplicaState::Online && replica.has_acked() && replica.acked_offset() == end
-        });
-        let mut addresses = has_all.map(|replica| PrimaryAddress::from(replica.address()));
-        addresses.find(|address| request.target.as_ref().is_none_or(|target| target == address))
+    fn next_failover_step(&self) -> Option<FailoverStep> {
+        let (end, candidates) = (self.feeds.replication_stream.end(), self.failover_candidates());
+        self.replication.failover.state.lock().next_step(&candidates, end, clock::steady_ms())
     }
 
-    /// Ends a failover without a new primary. The caller must hold the global lock exclusively.
+    fn failover_candidates(&self) -> Vec<Candidate> {
+        self.replication.replicas.all().iter().map(|replica| (replica.address().into(), replica.progress())).collect()
+    }
+
+    /// Ends a running failover without a new primary. The caller must hold the global lock exclusively.
     pub fn abort_failover(&self, reason: &str) {
         tracing::warn!("Aborting the failover: {reason}");
         if self.replication.failover.is_handing_over() {
@@ -118,9 +81,9 @@ impl Engine {
         self.end_failover();
     }
 
-    /// Ends a failover, and the delay of writes.
-    pub fn end_failover(&self) {
-        *self.replication.failover.state.lock() = FailoverState::Idle;
+    /// Ends a running failover, and the delay of writes. The caller must hold the global lock exclusively.
+    pub(super) fn end_failover(&self) {
+        self.replication.failover.state.lock().end();
         self.pause.set_failover(None);
     }
 }

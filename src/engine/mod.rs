@@ -16,6 +16,7 @@ pub mod failover;
 pub mod feed_write;
 pub mod feeds;
 pub mod global_lock;
+mod link_attempt;
 pub mod lock_timeout;
 pub mod mailbox;
 pub mod migration;

@@ -1,12 +1,5 @@
-//! The role of this server: primary or replica. A replica also stores the address of its primary and the state of the
-//! link to it.
+//! Holds the role of this server, and carries out its changes. `replication::link_to_primary` has the states.
 //!
-//! ```text
-//! REPLICAOF host port --> Connect --> Connecting --> Handshake --> Sync --> Connected
-//!                            ^                           |                  ^   |
-//!                            |                           +-- partial sync --+   |
-//!                            +-------------- the connection is lost ------------+
-//! ```
 //! The role only changes while the global lock is held exclusively. So it does not change while a worker runs a batch.
 //! The thread `primary-link` connects to the primary and reports the link state here. Commands read the role from
 //! [`PersistenceState::restrictions`](super::persistence_state::PersistenceState::restrictions).
@@ -23,62 +16,18 @@ use super::clients::{ClientHandle, flag};
 use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::clock;
-use crate::cluster::position::ShardData;
 use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::incoming_sync::{ClientAccess, SyncError};
+use crate::replication::link_to_primary::{
+    IncomingSyncProgress, LinkFault, LinkToPrimary, PrimaryAddress, ReplicaStatus, Role,
+};
+use crate::replication::psync::{Exactness, SourceState};
+use crate::replication::replica::ack_command;
 use crate::replication::rewind::RewindState;
-use crate::resp::write_command;
 use crate::store::DbIndex;
 
-/// Address of a primary.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PrimaryAddress {
-    pub host: String,
-    pub port: u16,
-}
-
-impl From<(String, u16)> for PrimaryAddress {
-    fn from((host, port): (String, u16)) -> PrimaryAddress {
-        PrimaryAddress { host, port }
-    }
-}
-
-/// State of the link to the primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LinkState {
-    /// Waits until the next attempt to connect.
-    #[default]
-    Connect,
-    Connecting,
-    Handshake,
-    /// Receives or loads the data set of the primary.
-    Sync,
-    /// Receives the replication stream.
-    Connected,
-}
-
-impl LinkState {
-    /// Returns the word that ROLE shows.
-    pub fn name(self) -> &'static str {
-        match self {
-            LinkState::Connect => "connect",
-            LinkState::Connecting => "connecting",
-            LinkState::Handshake => "handshake",
-            LinkState::Sync => "sync",
-            LinkState::Connected => "connected",
-        }
-    }
-}
-
-/// Progress of a full sync from the primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct IncomingSyncProgress {
-    /// Size of the data set. `None` if the primary did not send the size. Then a mark ends the data set.
-    pub total_bytes: Option<u64>,
-    pub read_bytes: u64,
-    pub last_read_ms: u64,
-}
+type Link = LinkToPrimary<Arc<ClientHandle>>;
 
 /// The primary to which the link thread must connect. Valid until the next REPLICAOF, which changes the generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,21 +35,6 @@ pub struct LinkTarget {
     /// `None` if this server is a primary.
     pub primary: Option<PrimaryAddress>,
     pub generation: u64,
-}
-
-/// Information for INFO and ROLE.
-#[derive(Clone, Debug, Default)]
-pub struct ReplicaStatus {
-    pub primary: PrimaryAddress,
-    pub link_state: LinkState,
-    /// Value of `clock::steady_ms` at which the link was lost or the primary was set. Only valid while there is no link.
-    pub down_since_ms: u64,
-    /// Value of `clock::steady_ms` when data last arrived from the primary. 0 before the first link.
-    pub last_received_ms: u64,
-    /// Bytes of the replication stream that have arrived, but whose commands have not run yet.
-    pub unapplied_bytes: u64,
-    pub sync_progress: IncomingSyncProgress,
-    pub data: ShardData,
 }
 
 /// The keys of a writable replica whose expiry was set by clients of this replica. The replica must expire these keys
@@ -119,22 +53,8 @@ impl LocalExpiries {
 }
 
 #[derive(Default)]
-struct RoleState {
-    primary: Option<PrimaryAddress>,
-    generation: u64,
-    link_state: LinkState,
-    down_since_ms: u64,
-    /// Time of the last data on the previous link. A broken link can stay open for long after this time.
-    last_received_ms: u64,
-    /// The connection on which the primary sends its stream.
-    link: Option<Arc<ClientHandle>>,
-    sync_progress: IncomingSyncProgress,
-    data: ShardData,
-}
-
-#[derive(Default)]
 pub struct ReplicaRole {
-    state: Mutex<RoleState>,
+    state: Mutex<Role<Arc<ClientHandle>>>,
     /// Notifies the link thread of a new primary or a lost connection.
     change_notify: Notify,
     /// The database that the primary's stream has selected. Changes together with the stream, while the global lock is
@@ -146,44 +66,49 @@ pub struct ReplicaRole {
 }
 
 impl ReplicaRole {
+    /// Calls `work` with the link to the primary. Returns `None` if this server is a primary.
+    pub(super) fn with_link<R>(&self, work: impl FnOnce(&mut Link) -> R) -> Option<R> {
+        self.state.lock().link_mut().map(work)
+    }
+
+    /// Like [`ReplicaRole::with_link`], but also returns `None` if there was a REPLICAOF after `generation`.
+    pub(super) fn with_link_of<R>(&self, generation: u64, work: impl FnOnce(&mut Link) -> R) -> Option<R> {
+        self.state.lock().link_of(generation).map(work)
+    }
+
     /// Returns the state of the replica, or `None` if this server is a primary.
     pub fn status(&self) -> Option<ReplicaStatus> {
-        let state = self.state.lock();
-        let primary = state.primary.clone()?;
-        let link = state.link.as_ref();
-        Some(ReplicaStatus {
-            primary,
-            link_state: state.link_state,
-            down_since_ms: state.down_since_ms,
-            last_received_ms: link.map_or(state.last_received_ms, |link| link.last_active_ms.load(Ordering::Relaxed)),
-            unapplied_bytes: link.map_or(0, |link| link.query_buffer_bytes.load(Ordering::Relaxed) as u64),
-            sync_progress: state.sync_progress,
-            data: state.data,
+        self.with_link(|link| match link.connection() {
+            Some(connection) => ReplicaStatus {
+                last_received_ms: connection.last_active_ms.load(Ordering::Relaxed),
+                unapplied_bytes: connection.query_buffer_bytes.load(Ordering::Relaxed) as u64,
+                ..link.status()
+            },
+            None => link.status(),
         })
     }
 
     /// Records that the new primary is in the same shard as the previous one. The caller must have held the global lock
     /// exclusively since it read `before`.
     pub fn keep_earlier_data(&self, before: &ReplicaStatus) {
-        let mut state = self.state.lock();
-        // The link thread needs no global lock for a partial sync. So it may have completed one already.
-        if state.data == ShardData::Synced {
-            return;
-        }
-        state.data = if before.data == ShardData::Missing { ShardData::Missing } else { ShardData::Earlier };
-        state.last_received_ms = before.last_received_ms;
+        self.with_link(|link| link.keep_earlier_data(before));
     }
 
     /// Records that the data set on the disk belongs to the shard of this replica. Call this before the first link.
     pub fn keep_loaded_data(&self) {
-        self.state.lock().data = ShardData::Earlier;
+        self.with_link(Link::keep_loaded_data);
+    }
+
+    /// Stores the reason why this replica closes its link, unless there was a newer REPLICAOF.
+    pub fn set_fault(&self, generation: u64, fault: LinkFault) {
+        self.with_link_of(generation, |link| link.on_fault(fault));
     }
 
     // ---- the link's thread --------------------------------------------------------------------------------------
 
     pub fn link_target(&self) -> LinkTarget {
         let state = self.state.lock();
-        LinkTarget { primary: state.primary.clone(), generation: state.generation }
+        LinkTarget { primary: state.link().map(|link| link.primary().clone()), generation: state.generation() }
     }
 
     pub fn notify_link_thread(&self) {
@@ -197,45 +122,57 @@ impl ReplicaRole {
 
     /// Returns true if `generation` is the current generation, so that there was no newer REPLICAOF.
     pub fn is_current(&self, generation: u64) -> bool {
-        self.state.lock().generation == generation
+        self.state.lock().generation() == generation
     }
 
-    /// Stores the state of the link, unless there was a newer REPLICAOF.
-    pub fn set_link_state(&self, generation: u64, link_state: LinkState) {
-        let mut state = self.state.lock();
-        if state.generation == generation {
-            state.link_state = link_state;
-            state.sync_progress =
-                IncomingSyncProgress { last_read_ms: clock::steady_ms(), ..IncomingSyncProgress::default() };
-        }
+    /// Records that an attempt to connect begins. `link_attempt.rs` has its next steps.
+    pub fn begin_attempt(&self, generation: u64) {
+        self.with_link_of(generation, Link::begin_attempt);
+    }
+
+    /// Records that a full sync or the copy of a rewind begins.
+    pub fn begin_sync(&self, generation: u64) {
+        let progress = IncomingSyncProgress { last_read_ms: clock::steady_ms(), ..IncomingSyncProgress::default() };
+        self.set_sync_progress(generation, progress);
     }
 
     pub fn set_sync_progress(&self, generation: u64, progress: IncomingSyncProgress) {
-        let mut state = self.state.lock();
-        if state.generation == generation {
-            state.sync_progress = progress;
-        }
+        self.with_link_of(generation, |link| link.on_sync_progress(progress));
     }
 
     /// Returns the connection on which the primary sends its stream.
     pub fn link(&self) -> Option<Arc<ClientHandle>> {
-        self.state.lock().link.clone()
+        self.state.lock().link()?.connection().cloned()
     }
 }
 
 impl Engine {
-    /// Builds REPLCONF ACK for the primary. It reports two stream offsets: the received offset and, if known, the
-    /// offset that is on disk.
+    /// Builds REPLCONF ACK for the primary.
     pub fn replconf_ack_command(&self) -> Vec<u8> {
-        let numbers =
-            [self.feeds.replication_stream.end(), self.replication.role.durable_offset.load(Ordering::Relaxed)]
-                .map(|offset| offset.to_string());
-        let [offset, durable] = &numbers;
-        let words = ["REPLCONF", "ACK", offset, "FACK", durable];
-        let words = if durable == "0" { &words[..3] } else { &words };
-        let mut command = Vec::new();
-        write_command(&mut command, words);
-        command
+        ack_command(self.feeds.replication_stream.end(), self.replication.role.durable_offset.load(Ordering::Relaxed))
+    }
+
+    /// Returns why this replica does not follow its current primary.
+    pub fn link_fault(&self) -> Option<LinkFault> {
+        self.replication.role.state.lock().link()?.fault().cloned()
+    }
+
+    /// Returns true if this server is a replica that has stopped at a failed command.
+    pub fn is_replication_stopped(&self) -> bool {
+        matches!(self.link_fault(), Some(LinkFault::Stopped(_)))
+    }
+
+    /// Returns the state that decides if this server accepts SYNC and PSYNC.
+    pub fn source_state(&self) -> SourceState {
+        if self.persistence.restrictions() & restriction::PRIMARY_DOWN != 0 {
+            SourceState::ReplicaWithoutLink
+        } else if self.cluster.read(|state| state.must_refuse_replicas()) == Some(true) {
+            SourceState::PrimaryInDoubt
+        } else if self.is_replica() {
+            SourceState::Replica
+        } else {
+            SourceState::Primary
+        }
     }
 
     /// Returns true if this server is a replica. Does not change while the global lock is held.
@@ -301,14 +238,12 @@ impl Engine {
     }
 
     fn set_link_target(&self, primary: Option<PrimaryAddress>) {
-        let mut state = self.replication.role.state.lock();
-        if let Some(link) = state.link.take() {
-            link.set_flag(flag::FORMER_PRIMARY, true);
-            link.kill();
-        }
         let is_replica = primary.is_some();
-        let generation = state.generation + 1;
-        *state = RoleState { primary, generation, down_since_ms: clock::steady_ms(), ..RoleState::default() };
+        let mut state = self.replication.role.state.lock();
+        if let Some(connection) = state.change(primary, clock::steady_ms()) {
+            connection.set_flag(flag::FORMER_PRIMARY, true);
+            connection.kill();
+        }
         drop(state);
         self.replication.role.local_expiries.take_all();
         self.persistence.set_restriction(restriction::IS_REPLICA | restriction::PRIMARY_DOWN, is_replica);
@@ -352,7 +287,7 @@ impl Engine {
 
     /// Gives up the position of the old data set, because it is replaced or lost. The replicas need a full sync.
     pub fn forget_old_data_set(&self) {
-        self.replication.role.state.lock().data = ShardData::Missing;
+        self.replication.role.with_link(Link::on_data_lost);
         self.require_full_sync();
     }
 
@@ -367,7 +302,7 @@ impl Engine {
         let is_current = self.replication.role.is_current(generation);
         if is_current {
             self.persistence.begin_loading(bytes);
-            self.replication.role.state.lock().data = ShardData::Missing;
+            self.replication.role.with_link(Link::on_data_lost);
             self.disconnect_replicas();
         }
         is_current
@@ -383,9 +318,8 @@ impl Engine {
     }
 
     /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
-    /// `is_exact` is false if the data set of the primary differs from its stream. Returns false if there was a newer
-    /// REPLICAOF. The caller must not hold the global lock.
-    pub fn begin_relay(&self, generation: u64, id: &str, offset: u64, is_exact: bool) -> bool {
+    /// Returns false if there was a newer REPLICAOF. The caller must not hold the global lock.
+    pub fn begin_relay(&self, generation: u64, id: &str, offset: u64, exactness: Exactness) -> bool {
         let exclusive_guard = self.global_lock.lock_exclusive();
         if !self.replication.role.is_current(generation) {
             return false;
@@ -397,7 +331,10 @@ impl Engine {
         }
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
-        *self.replication.rewind.lock() = if is_exact { RewindState::Ready } else { RewindState::NoExactCopy };
+        *self.replication.rewind.lock() = match exactness {
+            Exactness::Exact => RewindState::Ready,
+            Exactness::Inexact => RewindState::NoExactCopy,
+        };
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();
@@ -425,29 +362,27 @@ impl Engine {
     }
 
     /// Stores the connection on which the primary sends its stream. Returns false if there was a newer REPLICAOF.
-    pub fn attach_link(&self, generation: u64, link: &Arc<ClientHandle>) -> bool {
-        let mut state = self.replication.role.state.lock();
-        if state.generation != generation {
-            return false;
-        }
-        (state.link_state, state.link) = (LinkState::Connected, Some(link.clone()));
-        state.data = ShardData::Synced;
-        // The old value may be an offset of another primary.
-        self.replication.role.durable_offset.store(0, Ordering::Relaxed);
-        self.persistence.set_restriction(restriction::PRIMARY_DOWN, false);
-        true
+    pub fn attach_link(&self, generation: u64, connection: &Arc<ClientHandle>) -> bool {
+        let role = &self.replication.role;
+        let attach = |link: &mut Link| {
+            link.on_synced(connection.clone());
+            // The old value may be an offset of another primary.
+            role.durable_offset.store(0, Ordering::Relaxed);
+            self.persistence.set_restriction(restriction::PRIMARY_DOWN, false);
+        };
+        role.with_link_of(generation, attach).is_some()
     }
 
     /// Called when a connection to a primary has closed.
-    pub fn detach_link(&self, link: &ClientHandle) {
+    pub fn detach_link(&self, connection: &ClientHandle) {
         let mut state = self.replication.role.state.lock();
-        if state.link.as_ref().is_some_and(|held| held.id == link.id) {
-            (state.link_state, state.link, state.down_since_ms) = (LinkState::Connect, None, clock::steady_ms());
-            state.last_received_ms = link.last_active_ms.load(Ordering::Relaxed);
+        let is_this = |link: &&mut Link| link.connection().is_some_and(|held| held.id == connection.id);
+        if let Some(link) = state.link_mut().filter(is_this) {
+            link.on_lost(connection.last_active_ms.load(Ordering::Relaxed), clock::steady_ms());
             self.persistence.set_restriction(restriction::PRIMARY_DOWN, true);
             drop(state);
             tracing::warn!("Connection with primary lost.");
-            self.replication.role.change_notify.notify_one();
+            self.replication.role.notify_link_thread();
         }
     }
 }
@@ -458,6 +393,7 @@ mod tests {
     use crate::base::hash::KeyHasher;
     use crate::config::{Config, LiveConfig};
     use crate::replication::ids::ResumePoint;
+    use crate::replication::link_to_primary::{LinkState, ShardData};
 
     fn engine() -> Engine {
         Engine::new(LiveConfig::new(Config::default(), None), 1, 1, KeyHasher::from_entropy())
@@ -488,7 +424,7 @@ mod tests {
         engine.forget_old_data_set();
         assert_ne!(engine.replication.ids.lock().current(), first_id);
         engine.end_sync_load();
-        assert!(engine.begin_relay(target.generation, "abc", 100, true));
+        assert!(engine.begin_relay(target.generation, "abc", 100, Exactness::Exact));
         let link = Arc::new(ClientHandle::placeholder());
         assert!(engine.attach_link(target.generation, &link));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA);
@@ -534,9 +470,12 @@ mod tests {
             engine.begin_sync_load(old_generation, ClientAccess::Refused, 1).is_err()
                 && !engine.persistence.is_loading()
         );
-        assert!(!engine.begin_relay(old_generation, "abc", 100, true) && !engine.attach_link(old_generation, &link));
+        assert!(
+            !engine.begin_relay(old_generation, "abc", 100, Exactness::Exact)
+                && !engine.attach_link(old_generation, &link)
+        );
         assert!(!engine.continue_relay(old_generation, Some("abc")));
-        engine.replication.role.set_link_state(old_generation, LinkState::Sync);
+        engine.replication.role.begin_attempt(old_generation);
         assert_eq!(engine.replication.role.status().map(|status| status.link_state), Some(LinkState::Connect));
         assert_ne!(engine.replication.ids.lock().current(), "abc");
     }

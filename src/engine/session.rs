@@ -21,6 +21,7 @@ use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
 use crate::replication::acks::Dependency;
+use crate::replication::psync::PsyncRequest;
 use crate::resp::Protocol;
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
@@ -65,17 +66,6 @@ pub enum BlockedOn {
     Migrate { no_reply: bool },
     /// CLUSTER SETSLOT: the replicas must know the change.
     SlotChange(SlotChangeWait),
-}
-
-/// The arguments of SYNC or PSYNC.
-#[derive(Clone, Debug)]
-pub struct PsyncRequest {
-    /// The replication id that the replica knows.
-    pub replication_id: Vec<u8>,
-    /// The offset up to which the replica has received the stream, if it knows this offset.
-    pub offset: Option<u64>,
-    /// True for PSYNC: the reply must contain the offset at which the stream starts.
-    pub wants_offset: bool,
 }
 
 /// A reply that may be sent only when enough replicas have a part of the stream.

@@ -34,12 +34,9 @@ impl SlotChangeWait {
     }
 
     pub fn poll(&mut self, engine: &Engine) -> Poll<AdminResult> {
-        let lagging = engine.replication.replicas.count_online(|replica| {
-            replica.sends_acks()
-                && replica.acked_offset() < self.offset
-                && replica.idle_ms(clock::steady_ms()) < ACK_TIMEOUT_MS
-        });
-        if lagging > 0 && clock::steady_ms() < self.ack_deadline_ms {
+        let (replicas, now_ms) = (&engine.replication.replicas, clock::steady_ms());
+        let lagging = replicas.count_if(|progress| progress.is_catching_up(self.offset, now_ms, ACK_TIMEOUT_MS));
+        if lagging > 0 && now_ms < self.ack_deadline_ms {
             return Poll::Pending;
         }
         engine.administer_cluster(|state| state.poll_slot_change(&mut self.pending)).unwrap_or(Poll::Ready(Ok(())))

@@ -8,7 +8,6 @@ use parking_lot::Mutex;
 
 use super::clients::{Clients, flag};
 use super::cluster::Cluster;
-use super::copy_failure::LastLinkFault;
 use super::eviction::{self, OverLimitTimer, SharedKeyCounts};
 use super::failover::Failover;
 use super::feeds::Feeds;
@@ -90,7 +89,6 @@ pub struct Replication {
     pub replicas: Replicas,
     /// The primary of this server, if it is a replica.
     pub role: ReplicaRole,
-    pub last_link_fault: LastLinkFault,
     /// The replication ids of this data set. Change them with [`Engine::change_replication_ids`].
     pub ids: Mutex<ReplicationIds>,
     pub unshared_writes: UnsharedWrites,

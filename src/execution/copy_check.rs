@@ -9,9 +9,10 @@ use super::keys::KeyPositions;
 use super::registry::Command;
 use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::config::choices::PropagationError;
-use crate::engine::copy_failure::{CommandFailure, FailureCause, LinkFault};
+use crate::engine::copy_failure::{CommandFailure, FailureCause};
 use crate::engine::session::CloseMode;
 use crate::engine::{Engine, Session, Worker};
+use crate::replication::link_to_primary::LinkFault;
 use crate::resp::ReplyError;
 
 /// Codes of errors that depend on the state of the server, and not on the command.
@@ -145,7 +146,7 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
         if failures.iter().any(|failure| failure.may_have_changed) {
             engine.require_full_sync();
         }
-        engine.replication.last_link_fault.set(generation, Some(fault));
+        engine.replication.role.set_fault(generation, fault);
     }
 }
 
@@ -156,7 +157,7 @@ pub fn note_protocol_error(worker: &Worker, session: &Session, error: &[u8]) {
     if let Some(generation) = session.relay_buffer.as_ref().and_then(|_| link_generation(&worker.engine, session)) {
         let text = format!("the replication stream cannot be read: {}", quote(error));
         tracing::warn!("Closing the link to the primary for now, because {text}");
-        worker.engine.replication.last_link_fault.set(generation, Some(LinkFault::Retrying(text)));
+        worker.engine.replication.role.set_fault(generation, LinkFault::Retrying(text));
     }
 }
 

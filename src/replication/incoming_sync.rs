@@ -8,12 +8,13 @@
 
 use std::{fmt, io};
 
+use super::link_error::ReplyFault;
 use super::slot_copy::{self, CopyError};
 use super::sync_retry::SyncFault;
 use crate::config::choices::ReplDisklessLoad;
 
-/// Length of the mark that ends a full sync.
-const EOF_MARK_BYTES: usize = 40;
+/// Length of the delimiter that ends a full sync.
+const DELIMITER_BYTES: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyncFormat {
@@ -146,32 +147,30 @@ impl std::error::Error for SyncError {}
 /// The bytes of a full sync that the replica is receiving.
 #[derive(Debug)]
 pub struct IncomingSync {
-    /// `None` if a mark ends the data set.
+    /// `None` if a delimiter ends the data set.
     pub total_bytes: Option<u64>,
-    eof_mark: Vec<u8>,
+    delimiter: Vec<u8>,
     pub read_bytes: u64,
-    /// The last bytes that were received, at most as many as a mark has.
+    /// The last bytes that were received, at most as many as a delimiter has.
     last_bytes: Vec<u8>,
 }
 
 impl IncomingSync {
     /// Parses the line before the data set, without its line end. Returns `None` for an empty line.
-    pub fn parse_header(line: &[u8]) -> Result<Option<IncomingSync>, String> {
-        let incoming = |total_bytes, mark: &[u8]| {
-            Ok(Some(IncomingSync { total_bytes, eof_mark: mark.to_vec(), read_bytes: 0, last_bytes: Vec::new() }))
+    pub fn parse_header(line: &[u8]) -> Result<Option<IncomingSync>, ReplyFault> {
+        let incoming = |total_bytes, delimiter: &[u8]| {
+            Ok(Some(IncomingSync { total_bytes, delimiter: delimiter.to_vec(), read_bytes: 0, last_bytes: Vec::new() }))
         };
         if line.is_empty() {
             return Ok(None);
         }
-        if let Some(mark) = line.strip_prefix(b"$EOF:").filter(|mark| mark.len() == EOF_MARK_BYTES) {
-            return incoming(None, mark);
+        if let Some(delimiter) = line.strip_prefix(b"$EOF:").filter(|delimiter| delimiter.len() == DELIMITER_BYTES) {
+            return incoming(None, delimiter);
         }
         let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
         match length {
             Some(length) => incoming(Some(length), b""),
-            None => {
-                Err(format!("expected the data set of the primary, but received: {}", String::from_utf8_lossy(line)))
-            }
+            None => Err(ReplyFault::NoDataSet(String::from_utf8_lossy(line).into_owned())),
         }
     }
 
@@ -179,19 +178,19 @@ impl IncomingSync {
     pub fn readable_bytes(&self, wanted: usize) -> usize {
         match self.total_bytes {
             Some(total_bytes) => (total_bytes - self.read_bytes).min(wanted as u64) as usize,
-            // Checking the last bytes is enough: after the mark, the primary waits for an acknowledgement.
-            None if self.last_bytes == self.eof_mark => 0,
+            // Checking the last bytes is enough: after the delimiter, the primary waits for an acknowledgement.
+            None if self.last_bytes == self.delimiter => 0,
             None => wanted,
         }
     }
 
-    /// Counts received bytes. The end mark counts as a part of the data set.
+    /// Counts received bytes. The delimiter counts as a part of the data set.
     pub fn consume(&mut self, bytes: &[u8]) {
         let count = bytes.len();
         assert_eq!(count, self.readable_bytes(count), "the replication stream is not read");
         self.read_bytes += count as u64;
-        self.last_bytes.extend_from_slice(&bytes[count.saturating_sub(EOF_MARK_BYTES)..count]);
-        let surplus = self.last_bytes.len().saturating_sub(EOF_MARK_BYTES);
+        self.last_bytes.extend_from_slice(&bytes[count.saturating_sub(DELIMITER_BYTES)..count]);
+        let surplus = self.last_bytes.len().saturating_sub(DELIMITER_BYTES);
         self.last_bytes.drain(..surplus);
     }
 }
@@ -200,10 +199,10 @@ impl IncomingSync {
 mod tests {
     use super::*;
 
-    const MARK: &str = "0123456789abcdef0123456789abcdef01234567";
+    const DELIMITER: &str = "0123456789abcdef0123456789abcdef01234567";
 
     #[test]
-    fn a_full_sync_ends_by_its_length_or_with_a_mark() {
+    fn a_full_sync_ends_by_its_length_or_with_a_delimiter() {
         assert!(IncomingSync::parse_header(b"").unwrap().is_none());
         for line in [&b"-ERR no"[..], b"$x", b"$EOF:short", b"hello"] {
             assert!(IncomingSync::parse_header(line).is_err());
@@ -213,12 +212,12 @@ mod tests {
             with_length.consume(b"12345");
             assert_eq!(with_length.readable_bytes(7), readable_bytes);
         }
-        let mut with_mark = IncomingSync::parse_header(format!("$EOF:{MARK}").as_bytes()).unwrap().unwrap();
-        for piece in ["data", &MARK[..20], &MARK[..39], &MARK[39..]] {
-            assert_eq!(with_mark.readable_bytes(7), 7, "{piece}");
-            with_mark.consume(piece.as_bytes());
+        let mut with_delimiter = IncomingSync::parse_header(format!("$EOF:{DELIMITER}").as_bytes()).unwrap().unwrap();
+        for piece in ["data", &DELIMITER[..20], &DELIMITER[..39], &DELIMITER[39..]] {
+            assert_eq!(with_delimiter.readable_bytes(7), 7, "{piece}");
+            with_delimiter.consume(piece.as_bytes());
         }
-        assert_eq!(with_mark.readable_bytes(7), 0);
+        assert_eq!(with_delimiter.readable_bytes(7), 0);
     }
 
     #[test]

@@ -2,12 +2,17 @@
 //! has the sockets, `engine/` has the replication stream and the list of replicas, `persistence/` writes full syncs.
 
 pub mod acks;
+pub mod failover;
 pub mod history;
 pub mod ids;
 pub mod incoming_sync;
+pub mod link_error;
 pub mod link_health;
+pub mod link_to_primary;
 pub mod primary;
+pub mod psync;
 pub mod replica;
+pub mod replica_progress;
 pub mod resume;
 pub mod rewind;
 pub mod slot_copy;

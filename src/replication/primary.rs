@@ -1,18 +1,17 @@
 //! The primary's side of the replication protocol: what each replica gets next.
 //!
 //! ```text
-//! with length:   WaitForOffset --+FULLRESYNC--> WaitForRdb --$length----> SendRdb --> Online
-//! with mark:     WaitForOffset --+FULLRESYNC--> WaitForRdb --$EOF:mark--> SendRdb --mark--> WaitForAck --> Online
-//! partial sync:  Online
+//! with length:     WaitForOffset --+FULLRESYNC--> WaitForRdb --$length--> SendRdb --> Online
+//! with delimiter:  WaitForOffset --+FULLRESYNC--> WaitForRdb --$EOF:...-> SendRdb --delimiter--> WaitForAck --> Online
+//! partial sync:    Online
 //! ```
 //! The data set is an RDB file or a slot copy: see [`SyncMethod`]. If its length is sent first, it must be complete.
-//! Otherwise it is sent while it is written, and a mark shows its end. After the mark, the primary waits for an acknowledgement before it
-//! sends the stream. Otherwise the replica could not find the end of the file.
+//! Otherwise it is sent while it is written, and a random *delimiter* shows its end. After the delimiter, the primary
+//! waits for an acknowledgement before it sends the stream. Otherwise the replica could not find the end of the file.
 
+use super::psync::{Exactness, PsyncReply, SyncCommand};
+use super::replica_progress::ReplicaState;
 use crate::config::Config;
-
-/// The last word of the reply `+FULLRESYNC` if the data set of the sender differs from its stream.
-pub(super) const INEXACT_WORD: &str = "inexact";
 
 /// Largest part of the RDB file that is sent at once.
 pub const CHUNK_BYTES: u64 = 64 << 10;
@@ -27,7 +26,7 @@ pub enum SyncMethod {
     /// An RDB file for one replica, which never is on the disk. It starts at once.
     RdbPipe,
     /// A temporary RDB file that is sent while it grows. It waits for more replicas before it starts.
-    RdbFileWithMark,
+    RdbFileWithDelimiter,
     /// A temporary RDB file that is sent when it is complete.
     RdbFileWithLength,
 }
@@ -51,7 +50,7 @@ impl SyncMethod {
         } else if !can_write_file() {
             SyncMethod::RdbPipe
         } else if config.repl_diskless_sync {
-            SyncMethod::RdbFileWithMark
+            SyncMethod::RdbFileWithDelimiter
         } else {
             SyncMethod::RdbFileWithLength
         }
@@ -59,12 +58,12 @@ impl SyncMethod {
 
     /// Returns true if several replicas can share the full sync. Each of them reads the file at its own speed.
     pub fn has_file(self) -> bool {
-        matches!(self, SyncMethod::RdbFileWithMark | SyncMethod::RdbFileWithLength)
+        matches!(self, SyncMethod::RdbFileWithDelimiter | SyncMethod::RdbFileWithLength)
     }
 
     /// Returns how long the full sync waits for more replicas.
     pub fn delay_ms(self, config: &Config) -> u64 {
-        if self == SyncMethod::RdbFileWithMark { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 }
+        if self == SyncMethod::RdbFileWithDelimiter { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 }
     }
 }
 
@@ -93,10 +92,9 @@ enum SyncState {
 #[derive(Debug)]
 pub struct ReplicaLink {
     state: SyncState,
-    /// True for PSYNC: the replica must get the offset at which the stream starts.
-    wants_offset: bool,
-    /// The mark that ends the RDB file. `None` if the length is sent first.
-    eof_mark: Option<String>,
+    command: SyncCommand,
+    /// The delimiter that ends the RDB file. `None` if the length is sent first.
+    delimiter: Option<String>,
     /// The replica wants only the data set, not the stream.
     rdb_only: bool,
     /// Value of `clock::steady_ms` at the last empty line.
@@ -129,8 +127,8 @@ pub enum LinkAction {
 pub struct LinkInput<'a> {
     /// The current replication id.
     pub replication_id: &'a str,
-    /// True if the data set differs from the stream, and the replica understands [`INEXACT_WORD`].
-    pub announces_inexact: bool,
+    /// What the replica is told about the data set.
+    pub exactness: Exactness,
     pub sync_progress: FullSyncProgress,
     /// True if the replica has sent an acknowledgement.
     pub has_acked: bool,
@@ -139,24 +137,27 @@ pub struct LinkInput<'a> {
 
 impl ReplicaLink {
     /// Creates a link that starts with a full sync.
-    pub fn full_sync(wants_offset: bool, eof_mark: Option<String>, rdb_only: bool, now_ms: u64) -> ReplicaLink {
-        ReplicaLink { state: SyncState::WaitForOffset, wants_offset, eof_mark, rdb_only, last_keepalive_ms: now_ms }
+    pub fn full_sync(command: SyncCommand, delimiter: Option<String>, rdb_only: bool, now_ms: u64) -> ReplicaLink {
+        ReplicaLink { state: SyncState::WaitForOffset, command, delimiter, rdb_only, last_keepalive_ms: now_ms }
     }
 
     /// Creates a link that continues the stream.
     pub fn partial_sync() -> ReplicaLink {
         ReplicaLink {
             state: SyncState::Online,
-            wants_offset: true,
-            eof_mark: None,
+            command: SyncCommand::Psync,
+            delimiter: None,
             rdb_only: false,
             last_keepalive_ms: 0,
         }
     }
 
-    /// Returns true if the RDB file is being sent, or was sent but is not acknowledged yet.
-    pub fn is_sending_rdb(&self) -> bool {
-        matches!(self.state, SyncState::SendRdb { .. } | SyncState::WaitForAck)
+    pub fn replica_state(&self) -> ReplicaState {
+        match self.state {
+            SyncState::WaitForOffset | SyncState::WaitForRdb => ReplicaState::WaitBgsave,
+            SyncState::SendRdb { .. } | SyncState::WaitForAck => ReplicaState::SendBulk,
+            SyncState::Online => ReplicaState::Online,
+        }
     }
 
     /// Returns the next action. The caller must carry it out before the next call.
@@ -169,20 +170,20 @@ impl ReplicaLink {
                 None => self.wait_or_keepalive(input.now_ms),
                 Some(offset) => {
                     self.state = SyncState::WaitForRdb;
-                    if !self.wants_offset {
+                    if self.command == SyncCommand::Sync {
                         return self.step(input);
                     }
-                    let note = if input.announces_inexact { format!(" {INEXACT_WORD}") } else { String::new() };
-                    LinkAction::Send(format!("+FULLRESYNC {} {offset}{note}\r\n", input.replication_id).into_bytes())
+                    let LinkInput { replication_id, exactness, .. } = input;
+                    LinkAction::Send(PsyncReply::FullSync { replication_id, offset, exactness }.encode())
                 }
             },
-            SyncState::WaitForRdb if self.eof_mark.is_none() && !sync_progress.is_complete => {
+            SyncState::WaitForRdb if self.delimiter.is_none() && !sync_progress.is_complete => {
                 self.wait_or_keepalive(input.now_ms)
             }
             SyncState::WaitForRdb => {
                 self.state = SyncState::SendRdb { sent_bytes: 0 };
-                LinkAction::Send(match &self.eof_mark {
-                    Some(mark) => format!("$EOF:{mark}\r\n").into_bytes(),
+                LinkAction::Send(match &self.delimiter {
+                    Some(delimiter) => format!("$EOF:{delimiter}\r\n").into_bytes(),
                     None => format!("${}\r\n", sync_progress.bytes).into_bytes(),
                 })
             }
@@ -195,10 +196,10 @@ impl ReplicaLink {
             SyncState::SendRdb { .. } if !sync_progress.is_complete => {
                 LinkAction::Wait { deadline_ms: input.now_ms + KEEPALIVE_MS }
             }
-            SyncState::SendRdb { .. } => match self.eof_mark.take() {
-                Some(mark) => {
+            SyncState::SendRdb { .. } => match self.delimiter.take() {
+                Some(delimiter) => {
                     self.state = SyncState::WaitForAck;
-                    LinkAction::Send(mark.into_bytes())
+                    LinkAction::Send(delimiter.into_bytes())
                 }
                 None => self.finish_full_sync(),
             },
@@ -257,7 +258,7 @@ pub fn due_actions(status: PrimaryStatus, config: &Config) -> DueActions {
     }
 }
 
-/// Returns true if a replica has sent no acknowledgement for longer than `repl-timeout`.
+/// Returns true if the other side of a link was silent for longer than `repl-timeout`.
 pub fn has_timed_out(idle_ms: u64, config: &Config) -> bool {
     idle_ms > u64::from(config.repl_timeout) * 1000
 }
@@ -283,7 +284,7 @@ mod tests {
                 sent.push(
                     match link.step(LinkInput {
                         replication_id: "abc",
-                        announces_inexact: false,
+                        exactness: Exactness::Exact,
                         sync_progress,
                         has_acked,
                         now_ms,
@@ -303,20 +304,20 @@ mod tests {
     #[test]
     fn an_rdb_file_with_a_known_length_is_sent_when_it_is_complete() {
         assert_eq!(
-            run_steps(ReplicaLink::full_sync(true, None, false, 5000)),
+            run_steps(ReplicaLink::full_sync(SyncCommand::Psync, None, false, 5000)),
             ["\n", "+FULLRESYNC abc 7\r\n", "\n", "\n", "$100000\r\n", "0+65536", "65536+34464", "online"]
         );
         assert_eq!(
-            run_steps(ReplicaLink::full_sync(false, None, true, 5000)),
+            run_steps(ReplicaLink::full_sync(SyncCommand::Sync, None, true, 5000)),
             ["\n", "\n", "\n", "$100000\r\n", "0+65536", "65536+34464", "close"]
         );
     }
 
     #[test]
-    fn an_rdb_file_with_a_mark_is_sent_while_it_grows() {
+    fn an_rdb_file_with_a_delimiter_is_sent_while_it_grows() {
         assert_eq!(
-            run_steps(ReplicaLink::full_sync(true, Some("mark".into()), false, 5000)),
-            ["\n", "+FULLRESYNC abc 7\r\n", "$EOF:mark\r\n", "0+30000", "30000+65536", "95536+4464", "mark", "online"]
+            run_steps(ReplicaLink::full_sync(SyncCommand::Psync, Some("end".into()), false, 5000)),
+            ["\n", "+FULLRESYNC abc 7\r\n", "$EOF:end\r\n", "0+30000", "30000+65536", "95536+4464", "end", "online"]
         );
     }
 
@@ -327,8 +328,8 @@ mod tests {
         for (request, repl_diskless_sync, can_write_file, expected, delay_ms) in [
             (cairn, true, false, SyncMethod::SlotCopy, 0),
             (cairn, false, true, SyncMethod::RdbFileWithLength, 0),
-            (SyncRequest { needs_rdb: true, ..cairn }, true, true, SyncMethod::RdbFileWithMark, 5000),
-            (redis, true, true, SyncMethod::RdbFileWithMark, 5000),
+            (SyncRequest { needs_rdb: true, ..cairn }, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
+            (redis, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
             (redis, true, false, SyncMethod::RdbPipe, 0),
             (redis, false, false, SyncMethod::RdbPipe, 0),
             (SyncRequest { supports_eof: false, ..cairn }, true, true, SyncMethod::RdbFileWithLength, 0),
@@ -343,12 +344,12 @@ mod tests {
     fn a_failed_full_sync_closes_the_link() {
         let failed = LinkInput {
             replication_id: "abc",
-            announces_inexact: false,
+            exactness: Exactness::Exact,
             sync_progress: FullSyncProgress { has_failed: true, ..FullSyncProgress::default() },
             has_acked: false,
             now_ms: 0,
         };
-        assert_eq!(ReplicaLink::full_sync(true, None, false, 0).step(failed), LinkAction::Close);
+        assert_eq!(ReplicaLink::full_sync(SyncCommand::Psync, None, false, 0).step(failed), LinkAction::Close);
         assert_eq!(ReplicaLink::partial_sync().step(failed), LinkAction::SendCommands);
     }
 

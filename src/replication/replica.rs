@@ -8,8 +8,7 @@
 //!          REPLCONF history ?, if this server has a stream
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
-//! primary: +CONTINUE [id]           the stream follows
-//!       or +FULLRESYNC id offset    $length or $EOF:mark follows, then the data set, then the stream
+//! primary: +CONTINUE or +FULLRESYNC: see `psync.rs`
 //! ```
 //! For a rewind, PSYNC has the branch point instead of the end of the stream. The second connection of a rewind adds
 //! `REPLCONF copy-slots bitmap`, and gets a slot copy as its full sync.
@@ -19,8 +18,8 @@
 use std::collections::VecDeque;
 
 use super::history::{History, StreamPoint};
-use super::ids::is_replication_id;
-use super::primary::INEXACT_WORD;
+use super::link_error::ReplyFault;
+use super::psync::{Exactness, PsyncReply};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
@@ -32,8 +31,6 @@ const LINE_END_BYTES: usize = 2;
 const VALKEY_VERSION: &str = "9.0.0";
 /// Errors in reply to PING that do not end the handshake. The replica may have to log in first.
 const IGNORED_PING_ERRORS: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
-/// Errors in reply to PSYNC that can disappear without a change of the configuration.
-const TEMPORARY_PSYNC_ERRORS: [&[u8]; 2] = [b"-NOMASTERLINK", b"-LOADING"];
 
 /// The data that a replica sends in the handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,9 +76,8 @@ pub enum HandshakeAction {
     /// Send these bytes, if there are any. Then read the next line.
     Send(Vec<u8>),
     /// Receive a full sync. The stream continues at `offset`. `shared_offset` tells how much of this
-    /// server's stream the primary has. `None` means unknown. `is_exact` is false if the data set of the primary differs
-    /// from its stream.
-    FullSync { replication_id: String, offset: u64, shared_offset: Option<u64>, is_exact: bool },
+    /// server's stream the primary has. `None` means unknown.
+    FullSync { replication_id: String, offset: u64, shared_offset: Option<u64>, exactness: Exactness },
     /// Continue the stream. The primary may have a new replication id.
     PartialSync { replication_id: Option<String> },
     /// This server has commands that the primary lacks. Send the result of [`Handshake::request_sync`].
@@ -137,7 +133,7 @@ impl Handshake {
     }
 
     /// Processes a line from the primary, without its line end. After an error the connection must be closed.
-    pub fn handle_line(&mut self, line: &[u8]) -> Result<HandshakeAction, String> {
+    pub fn handle_line(&mut self, line: &[u8]) -> Result<HandshakeAction, ReplyFault> {
         if self.unread_info_bytes > 0 {
             self.unread_info_bytes = self.unread_info_bytes.saturating_sub(line.len() + LINE_END_BYTES);
             if line.starts_with(b"master_repl") || line.starts_with(b"second_repl") {
@@ -150,21 +146,21 @@ impl Handshake {
             return Ok(HandshakeAction::Send(Vec::new()));
         }
         let is_error = line.starts_with(b"-");
-        let step = self.pending_steps.pop_front().ok_or("the primary sent an unexpected line")?;
+        let step = self.pending_steps.pop_front().ok_or(ReplyFault::Unrequested)?;
         match step {
             HandshakeStep::Ping if is_error && !IGNORED_PING_ERRORS.iter().any(|error| line.starts_with(error)) => {
-                return Err(format!("Error reply to PING from primary: '{}'", to_text(line)));
+                return Err(ReplyFault::Ping(to_text(line)));
             }
             HandshakeStep::Ping => return Ok(HandshakeAction::Send(self.info_commands())),
-            HandshakeStep::Auth if is_error => return Err(format!("Unable to AUTH to MASTER: {}", to_text(line))),
+            HandshakeStep::Auth if is_error => return Err(ReplyFault::Auth(to_text(line))),
             HandshakeStep::NodeIdLength if line.starts_with(b"$") => {
                 self.pending_steps.push_front(HandshakeStep::NodeId)
             }
             HandshakeStep::NodeId if self.info.primary_node_id != Some(to_text(line)) => {
-                return Err(format!("another node has this address now: {}", to_text(line)));
+                return Err(ReplyFault::OtherNode(to_text(line)));
             }
             HandshakeStep::NodeId => self.is_primary_identified = true,
-            HandshakeStep::CopySlots if is_error => return Err(format!("no slots are copied: {}", to_text(line))),
+            HandshakeStep::CopySlots if is_error => return Err(ReplyFault::NoSlotCopies(to_text(line))),
             HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::CopySlots => {}
             HandshakeStep::History if is_error && self.info.copy_slots.is_none() => {
                 let mut command = Vec::new();
@@ -177,17 +173,24 @@ impl Handshake {
                 let length = line.strip_prefix(b"$").and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
                 self.unread_info_bytes = length.map_or(0, |length: usize| length.saturating_add(LINE_END_BYTES));
             }
-            HandshakeStep::Psync => {
-                return Ok(match (parse_psync_reply(line, self.shared_offset())?, self.rewind_plan.take()) {
-                    (HandshakeAction::PartialSync { replication_id }, Some(plan)) => {
-                        let replication_id = replication_id.unwrap_or_else(|| plan.branch.point.id.clone());
-                        HandshakeAction::Rewind { plan, replication_id }
-                    }
-                    (action, _) => action,
-                });
-            }
+            HandshakeStep::Psync => return Ok(self.handle_psync_reply(PsyncReply::parse(&to_text(line))?)),
         }
         Ok(self.request_sync_if_due())
+    }
+
+    fn handle_psync_reply(&mut self, reply: PsyncReply<'_>) -> HandshakeAction {
+        match (reply, self.rewind_plan.take()) {
+            (PsyncReply::FullSync { replication_id: id, offset, exactness }, _) => {
+                let shared_offset = self.shared_offset();
+                HandshakeAction::FullSync { replication_id: id.to_owned(), offset, shared_offset, exactness }
+            }
+            (PsyncReply::Continue { replication_id: id }, None) => {
+                HandshakeAction::PartialSync { replication_id: id.map(str::to_owned) }
+            }
+            (PsyncReply::Continue { replication_id: id }, Some(plan)) => {
+                HandshakeAction::Rewind { replication_id: id.unwrap_or(&plan.branch.point.id).to_owned(), plan }
+            }
+        }
     }
 
     /// Returns the step after the last reply before PSYNC. Before that reply, there is nothing to send.
@@ -273,24 +276,12 @@ impl Handshake {
     }
 }
 
-fn parse_psync_reply(line: &[u8], shared_offset: Option<u64>) -> Result<HandshakeAction, String> {
-    let text = to_text(line);
-    let mut words = text.split(' ');
-    match (words.next(), words.next(), words.next()) {
-        (Some("+FULLRESYNC"), Some(id), Some(offset)) => {
-            let offset = offset.parse().ok().filter(|_| is_replication_id(id));
-            let offset = offset.ok_or(format!("the primary sent an invalid +FULLRESYNC: {text}"))?;
-            let is_exact = words.next() != Some(INEXACT_WORD);
-            Ok(HandshakeAction::FullSync { replication_id: id.to_owned(), offset, shared_offset, is_exact })
-        }
-        (Some("+CONTINUE"), id, None) => Ok(HandshakeAction::PartialSync {
-            replication_id: id.filter(|id| is_replication_id(id)).map(str::to_owned),
-        }),
-        _ if TEMPORARY_PSYNC_ERRORS.iter().any(|error| line.starts_with(error)) => {
-            Err(format!("the primary cannot start replication now: {text}"))
-        }
-        _ => Err(format!("Unexpected reply to PSYNC from primary: {text}")),
-    }
+/// Returns REPLCONF ACK. `durable_offset` is the offset that is on the disk, or 0 if this is unknown.
+pub fn ack_command(offset: u64, durable_offset: u64) -> Vec<u8> {
+    let words = ["REPLCONF", "ACK", &offset.to_string(), "FACK", &durable_offset.to_string()];
+    let mut command = Vec::new();
+    write_command(&mut command, if durable_offset == 0 { &words[..3] } else { &words });
+    command
 }
 
 #[cfg(test)]

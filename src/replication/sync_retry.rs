@@ -22,8 +22,8 @@ pub enum SyncFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncPause {
     pub length: Duration,
-    /// Free disk space at the start of the pause.
-    free_bytes: u64,
+    /// Free disk space at the start of the pause. `None` after the pause has ended.
+    free_bytes: Option<u64>,
 }
 
 impl SyncPause {
@@ -33,13 +33,19 @@ impl SyncPause {
             SyncFault::DiskFull => PAUSE_MAX,
             SyncFault::NotLoaded => previous.map_or(FIRST_PAUSE, |previous| PAUSE_MAX.min(previous.length * 2)),
         };
-        SyncPause { length, free_bytes }
+        SyncPause { length, free_bytes: Some(free_bytes) }
+    }
+
+    /// Ends the pause, because the next attempt begins. Its length still counts for the next pause.
+    pub fn end(&mut self) {
+        self.free_bytes = None;
     }
 
     /// Returns true if the replica may try again. It does so at once if the disk has much more space than before.
     pub fn is_over(self, elapsed: Duration, free_bytes: u64) -> bool {
-        let freed_bytes = free_bytes.saturating_sub(self.free_bytes);
-        elapsed >= self.length || freed_bytes >= FREED_BYTES_MIN.max(self.free_bytes / 4)
+        self.free_bytes.is_none_or(|before| {
+            elapsed >= self.length || free_bytes.saturating_sub(before) >= FREED_BYTES_MIN.max(before / 4)
+        })
     }
 }
 

@@ -29,13 +29,13 @@ use crate::config::text::parse_cpu_list;
 use crate::config::{Config, LiveConfig, LoadedConfig, directives_without_effect};
 use crate::engine::Engine;
 use crate::engine::cluster::cluster_settings;
-use crate::engine::replica_role::PrimaryAddress;
 use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::links::{self, bus};
 use crate::net::listener::{self, Acceptor, TcpListeners};
 use crate::net::worker;
 use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::{self, PersistenceService};
+use crate::replication::link_to_primary::PrimaryAddress;
 use crate::scripting::LuaEngine;
 
 /// Runs cairn-server with the arguments after the program name. Returns the exit code.

@@ -11,7 +11,6 @@ use crate::engine::Engine;
 use crate::engine::clients::flag;
 use crate::engine::eviction::{self, Evictor};
 use crate::engine::expiry::{self, ExpiryCycle};
-use crate::engine::replicas::ReplicaState;
 use crate::replication::primary::{self, PrimaryStatus};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
@@ -102,8 +101,7 @@ fn replication_cron(engine: &Engine, config: &Config) {
     }
     engine.check_replicated_time();
     for replica in replicas.all() {
-        let must_send_acks = replica.sends_acks() && replica.state() == ReplicaState::Online;
-        if must_send_acks && primary::has_timed_out(replica.idle_ms(now_ms), config) {
+        if replica.progress().has_timed_out(now_ms, config) {
             tracing::warn!("Disconnecting timedout replica {}", replica.client.peer.address());
             replica.client.kill();
         }

@@ -134,12 +134,9 @@ async fn wait_for_replicas(engine: &Arc<Engine>, started_ms: u64) {
     }
     for replica in lagging() {
         let (host, port) = replica.address();
-        match replica.has_acked() {
-            true => tracing::warn!(
-                "Lagging replica {host}:{port} lacks {} bytes.",
-                end.saturating_sub(replica.acked_offset())
-            ),
-            false => tracing::warn!("Lagging replica {host}:{port} has not completed its full sync."),
+        match replica.progress().acked_offset() {
+            Some(offset) => tracing::warn!("Lagging replica {host}:{port} lacks {} bytes.", end.saturating_sub(offset)),
+            None => tracing::warn!("Lagging replica {host}:{port} has not completed its full sync."),
         }
     }
     let replicas = &engine.replication.replicas;

@@ -64,8 +64,8 @@ pub struct FullSync {
     pub pipe: SyncPipe,
     /// Longest time for which the pipe may stay full.
     timeout_ms: u64,
-    /// The mark that ends the RDB file. If `None`, the length is sent first.
-    pub eof_mark: Option<String>,
+    /// The delimiter that ends the RDB file. If `None`, the length is sent first.
+    pub delimiter: Option<String>,
     /// Value of `clock::steady_ms` at which the full sync begins.
     start_ms: AtomicU64,
     /// The full sync begins earlier if this many replicas have joined. 0 turns this off.
@@ -100,7 +100,7 @@ impl FullSync {
             slots: SlotId::all().collect(),
             pipe: SyncPipe::default(),
             timeout_ms: u64::from(config.repl_timeout) * 1000,
-            eof_mark: (method != SyncMethod::RdbFileWithLength).then(|| random::hex_id(20)),
+            delimiter: (method != SyncMethod::RdbFileWithLength).then(|| random::hex_id(20)),
             start_ms: AtomicU64::new(now_ms + method.delay_ms(config)),
             start_at_clients: config.repl_diskless_sync_max_replicas as usize,
             sync_start: OnceLock::new(),
@@ -133,7 +133,7 @@ impl FullSync {
     /// Sets the number of bytes that can be read.
     pub fn set_written_bytes(&self, bytes: u64) {
         self.written_bytes.fetch_max(bytes, Ordering::Release);
-        if self.eof_mark.is_some() {
+        if self.delimiter.is_some() {
             self.wake_clients();
         }
     }
@@ -229,7 +229,7 @@ impl FullSyncs {
             wanted.method.has_file()
                 && copy.method.has_file()
                 && copy.content == options.rdb_content
-                && (copy.eof_mark.is_none() || options.supports_eof)
+                && (copy.delimiter.is_none() || options.supports_eof)
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
         let is_new = fitting.is_none();
@@ -315,13 +315,13 @@ mod tests {
         let config = Config { repl_diskless_sync_max_replicas: 2, ..Config::default() };
         let new = |content, method| FullSync::new(content, method, &config, 0);
         let clients: Vec<_> = (0..4).map(|_| Arc::new(ClientHandle::placeholder())).collect();
-        let (marked, is_new) = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithMark));
+        let (delimited, is_new) = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
         assert!(is_new && copies.take_due(99).is_none() && !copies.is_running());
-        let (same, is_new) = copies.join(&clients[1], &with_eof, new(whole, SyncMethod::RdbFileWithMark));
-        assert!(!is_new && Arc::ptr_eq(&marked, &same) && copies.take_due(99).is_some(), "two are enough");
+        let (same, is_new) = copies.join(&clients[1], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
+        assert!(!is_new && Arc::ptr_eq(&delimited, &same) && copies.take_due(99).is_some(), "two are enough");
         assert!(copies.is_running());
         let (plain, is_new) = copies.join(&clients[2], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
-        assert!(is_new && plain.eof_mark.is_none());
+        assert!(is_new && plain.delimiter.is_none());
         assert!(Arc::ptr_eq(&copies.take_due(0).unwrap(), &plain) && copies.take_due(1000).is_none());
         let stream = Arc::new(ReplicationStream::default());
         let file = tempfile().unwrap();

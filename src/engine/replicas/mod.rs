@@ -5,10 +5,13 @@ mod acks;
 pub mod backlog_commands;
 pub mod full_sync;
 pub mod live_links;
+pub mod replica_feed;
 mod replica_list;
 pub mod replication_stream;
 mod stored_position;
 mod sync_pipe;
 pub mod unshared_writes;
 
-pub use replica_list::{Replica, ReplicaOptions, ReplicaState, Replicas};
+pub use replica_list::{Replica, ReplicaOptions, Replicas};
+
+use crate::replication::replica_progress::ReplicaState;

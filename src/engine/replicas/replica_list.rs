@@ -1,9 +1,10 @@
 //! The connected replicas, and the clients that wait for their acknowledgements (WAIT, WAITAOF, CLUSTER SETSLOT).
 //!
 //! Only the connection of a replica changes its [`Replica`]. Other threads only read this value.
+//! `replication::replica_progress` decides what the progress of a replica means.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -12,28 +13,7 @@ use super::live_links::LiveLinks;
 use crate::cluster::{NodeId, SlotSet};
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
-
-/// State of a replica, as INFO shows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplicaState {
-    /// Waits for the data set of its full sync.
-    WaitBgsave,
-    /// Receives the data set.
-    SendBulk,
-    /// Receives the replication stream.
-    Online,
-}
-
-impl ReplicaState {
-    /// Returns the word that INFO shows.
-    pub fn name(self) -> &'static str {
-        match self {
-            ReplicaState::WaitBgsave => "wait_bgsave",
-            ReplicaState::SendBulk => "send_bulk",
-            ReplicaState::Online => "online",
-        }
-    }
-}
+use crate::replication::replica_progress::{ReplicaProgress, ReplicaState};
 
 /// Options that a replica has sent with REPLCONF.
 #[derive(Clone, Debug, Default)]
@@ -43,7 +23,7 @@ pub struct ReplicaOptions {
     pub address: Option<String>,
     /// The id of the replica in its cluster.
     pub node_id: Option<NodeId>,
-    /// The replica accepts a data set of unknown size, which ends with a mark (`capa eof`).
+    /// The replica accepts a data set of unknown size, which ends with a delimiter (`capa eof`).
     pub supports_eof: bool,
     /// The replica accepts a new replication id in the reply to a partial sync (`capa psync2`).
     pub supports_psync2: bool,
@@ -59,81 +39,38 @@ pub struct ReplicaOptions {
 pub struct Replica {
     pub client: Arc<ClientHandle>,
     pub options: Mutex<ReplicaOptions>,
-    state: AtomicU8,
-    /// False if the replica used SYNC. Then it sends no acknowledgements.
-    sends_acks: AtomicBool,
-    has_acked: AtomicBool,
-    acked_offset: AtomicU64,
-    /// Offset up to which the replica has the stream on its disk.
-    acked_durable_offset: AtomicU64,
-    last_ack_ms: AtomicU64,
+    /// A thread that holds this mutex takes no other lock.
+    progress: Mutex<ReplicaProgress>,
 }
 
 impl Replica {
     pub fn new(client: Arc<ClientHandle>) -> Replica {
-        Replica {
-            client,
-            options: Mutex::default(),
-            state: AtomicU8::new(ReplicaState::WaitBgsave as u8),
-            sends_acks: AtomicBool::new(false),
-            has_acked: AtomicBool::new(false),
-            acked_offset: AtomicU64::new(0),
-            acked_durable_offset: AtomicU64::new(0),
-            last_ack_ms: AtomicU64::new(0),
-        }
+        Replica { client, options: Mutex::default(), progress: Mutex::default() }
     }
 
-    pub fn state(&self) -> ReplicaState {
-        match self.state.load(Ordering::Relaxed) {
-            state if state == ReplicaState::Online as u8 => ReplicaState::Online,
-            state if state == ReplicaState::SendBulk as u8 => ReplicaState::SendBulk,
-            _ => ReplicaState::WaitBgsave,
-        }
+    pub fn progress(&self) -> ReplicaProgress {
+        *self.progress.lock()
     }
 
-    pub fn set_state(&self, state: ReplicaState, now_ms: u64) {
-        self.state.store(state as u8, Ordering::Relaxed);
-        self.last_ack_ms.store(now_ms, Ordering::Relaxed);
+    pub(super) fn state(&self) -> ReplicaState {
+        self.progress().state()
     }
 
-    pub fn set_sends_acks(&self, sends_acks: bool) {
-        self.sends_acks.store(sends_acks, Ordering::Relaxed);
+    pub(super) fn has_acked(&self) -> bool {
+        self.progress().acked_offset().is_some()
     }
 
-    pub fn sends_acks(&self) -> bool {
-        self.sends_acks.load(Ordering::Relaxed)
+    pub(super) fn acked_offset(&self) -> u64 {
+        self.progress().acked_offset().unwrap_or(0)
     }
 
-    /// Stores an acknowledgement. Both offsets can only increase.
-    pub fn update_ack(&self, offset: u64, durable: Option<u64>, now_ms: u64) {
-        self.acked_offset.fetch_max(offset, Ordering::Relaxed);
-        self.has_acked.store(true, Ordering::Release);
-        self.acked_durable_offset.fetch_max(durable.unwrap_or(0), Ordering::Relaxed);
-        self.last_ack_ms.store(now_ms, Ordering::Relaxed);
+    pub fn update_progress(&self, update: impl FnOnce(&mut ReplicaProgress)) {
+        update(&mut self.progress.lock());
     }
 
-    /// Returns true if the replica has sent an acknowledgement.
-    pub fn has_acked(&self) -> bool {
-        self.has_acked.load(Ordering::Acquire)
-    }
-
-    /// Returns true if the replica will acknowledge the stream up to `offset`, but has not done so yet. This includes a
-    /// replica that waits for its full sync.
+    /// Returns true if the replica will acknowledge the stream up to `offset`, but has not done so yet.
     pub fn lacks(&self, offset: u64) -> bool {
-        self.sends_acks() && !self.options.lock().rdb_only && !(self.has_acked() && self.acked_offset() >= offset)
-    }
-
-    pub fn acked_offset(&self) -> u64 {
-        self.acked_offset.load(Ordering::Relaxed)
-    }
-
-    pub fn acked_durable_offset(&self) -> u64 {
-        self.acked_durable_offset.load(Ordering::Relaxed)
-    }
-
-    /// Returns the milliseconds since the last acknowledgement or change of state.
-    pub fn idle_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.last_ack_ms.load(Ordering::Relaxed))
+        self.progress().lacks(offset) && !self.options.lock().rdb_only
     }
 
     /// Returns the address and port that INFO and ROLE show.
@@ -202,26 +139,26 @@ impl Replicas {
         self.no_replicas_since_ms.load(Ordering::Relaxed)
     }
 
-    pub fn count_online(&self, matches: impl Fn(&Replica) -> bool) -> usize {
+    pub fn count_if(&self, matches: impl Fn(ReplicaProgress) -> bool) -> usize {
         if self.count() == 0 {
             return 0;
         }
-        self.all.lock().iter().filter(|replica| replica.state() == ReplicaState::Online && matches(replica)).count()
+        self.all.lock().iter().filter(|replica| matches(replica.progress())).count()
     }
 
     /// Returns how many replicas have received the stream up to this offset.
     pub fn count_with_offset(&self, offset: u64) -> usize {
-        self.count_online(|replica| replica.acked_offset() >= offset)
+        self.count_if(|progress| progress.has_offset(offset))
     }
 
     /// Returns how many replicas have the stream up to this offset on their disks.
     pub fn count_with_durable_offset(&self, offset: u64) -> usize {
-        self.count_online(|replica| replica.acked_durable_offset() >= offset && offset > 0)
+        self.count_if(|progress| progress.has_durable_offset(offset))
     }
 
     /// Returns how many replicas have sent an acknowledgement within the last `lag_max_s` seconds.
     pub fn count_good(&self, now_ms: u64, lag_max_s: u64) -> usize {
-        self.count_online(|replica| replica.idle_ms(now_ms) / 1000 <= lag_max_s)
+        self.count_if(|progress| progress.is_good(now_ms, lag_max_s))
     }
 
     /// Returns the size of the output buffers of all replicas.
@@ -277,10 +214,9 @@ mod tests {
         let (one, other) = (replica(1), replica(2));
         [&one, &other].into_iter().for_each(|replica| replicas.add(replica.clone(), 0));
         assert_eq!((replicas.count(), replicas.count_with_offset(0), replicas.count_good(0, 10)), (2, 0, 0));
-        one.set_state(ReplicaState::Online, 1000);
-        other.set_state(ReplicaState::Online, 1000);
-        one.update_ack(50, None, 5000);
-        one.update_ack(40, Some(20), 6000);
+        one.update_progress(|progress| *progress = ReplicaProgress::partial_sync(50, 1000));
+        other.update_progress(|progress| *progress = ReplicaProgress::partial_sync(0, 1000));
+        one.update_progress(|progress| progress.on_ack(40, Some(20), 6000));
         assert_eq!(
             (replicas.count_with_offset(50), replicas.count_with_offset(51), replicas.count_with_offset(0)),
             (1, 0, 2)

@@ -13,6 +13,7 @@ use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
+use crate::replication::replica_progress;
 
 /// Replies are sent when they have this size, even if more requests can run.
 pub(super) const SEND_BYTES: usize = 64 * 1024;
@@ -152,7 +153,7 @@ impl Connection {
     pub(super) fn output_limit(&self, worker: &Worker) -> OutputBufferLimit {
         let limits = &worker.config().client_output_buffer_limit;
         if self.replica_sender.is_some() {
-            ReplicaSender::output_limit(limits.replica, worker.config())
+            replica_progress::output_limit(limits.replica, worker.config())
         } else if self.session.subscriptions().is_some() {
             limits.pubsub
         } else {

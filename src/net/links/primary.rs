@@ -5,8 +5,8 @@
 //! 3. Give the connection to a worker. The worker runs the commands of the primary like those of a client.
 //! 4. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
 //!
-//! This runs on a thread of its own, because a full sync can take a long time. `engine::replica_role` has the address
-//! of the primary. If the address changes, the thread stops the current attempt and starts again.
+//! This runs on a thread of its own, because a full sync can take a long time. `replication::link_to_primary` has the
+//! states of the link. If the primary changes, the thread stops the current attempt and starts again.
 
 mod full_sync;
 mod rewind;
@@ -26,18 +26,18 @@ use tokio::time::timeout;
 use crate::base::{clock, process, supervisor};
 use crate::cluster::ClusterState;
 use crate::config::Config;
-use crate::config::choices::{AppendFsync, PropagationError};
+use crate::config::choices::AppendFsync;
 use crate::engine::Engine;
-use crate::engine::copy_failure::LinkFault;
 use crate::engine::mailbox::Message;
-use crate::engine::replica_role::{LinkState, PrimaryAddress};
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
 use crate::net::listener::Acceptor;
 use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
-use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
-use crate::replication::sync_retry::{SyncFault, SyncPause};
+use crate::replication::link_error::LinkError;
+use crate::replication::link_to_primary::PrimaryAddress;
+use crate::replication::primary::has_timed_out;
+use crate::replication::replica::HandshakeAction;
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -54,7 +54,6 @@ const LINE_BYTES_MAX: u64 = 4096;
 /// primary, and can be lost if the primary is killed.
 const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
-const OUTDATED: &str = "the primary was changed meanwhile";
 
 type PrimarySocket = tokio::io::BufReader<TcpStream>;
 
@@ -82,19 +81,6 @@ struct ConnectAttempt<'l> {
     config: Arc<Config>,
 }
 
-/// The reason why an attempt has failed.
-struct AttemptError {
-    text: String,
-    /// Set if the primary has sent a full sync that this server could not use.
-    sync_fault: Option<SyncFault>,
-}
-
-impl<T: Into<String>> From<T> for AttemptError {
-    fn from(text: T) -> AttemptError {
-        AttemptError { text: text.into(), sync_fault: None }
-    }
-}
-
 /// Returns the free space in the data directory, in bytes. Returns 0 if it is unknown.
 fn free_disk_bytes() -> u64 {
     Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes()).unwrap_or(0)
@@ -102,8 +88,8 @@ fn free_disk_bytes() -> u64 {
 
 impl PrimaryLink {
     async fn run(&self) {
-        // The last pause after a failed full sync, with its role generation.
-        let mut last_pause = None;
+        // After a panic, this thread starts again. The link may still be up then.
+        self.send_acks().await;
         loop {
             let target = self.engine.replication.role.link_target();
             let Some(primary) = target.primary else {
@@ -122,46 +108,23 @@ impl PrimaryLink {
                 linked = attempt.run() => linked,
                 () = attempt.wait_until_outdated() => continue,
             };
-            let mut pause = None;
             match linked {
-                Ok(()) => {
-                    last_pause = None;
-                    self.send_acks().await;
-                }
-                Err(AttemptError { mut text, sync_fault }) => {
-                    if let Some(fault) = sync_fault {
-                        let previous = last_pause.filter(|(generation, _)| *generation == attempt.generation);
-                        let next = SyncPause::after(fault, previous.map(|(_, pause)| pause), free_disk_bytes());
-                        text += &format!(". The next full sync starts within {} seconds.", next.length.as_secs());
-                        (pause, last_pause) = (Some(next), Some((attempt.generation, next)));
-                    }
-                    tracing::warn!("{}: {text}", attempt.primary_name());
-                    attempt.set_fault(Some(LinkFault::Retrying(text)));
+                Ok(()) => self.send_acks().await,
+                Err(error) => {
+                    let text = self.engine.fail_attempt(attempt.generation, &error, free_disk_bytes());
+                    tracing::warn!("Primary {}:{}: {text}", attempt.primary.host, attempt.primary.port);
                 }
             }
-            self.engine.replication.role.set_link_state(attempt.generation, LinkState::Connect);
+            let ready = async {
+                next_attempt.await;
+                while !self.engine.may_connect(free_disk_bytes) {
+                    tokio::time::sleep(RESUME_POLL).await;
+                }
+            };
             tokio::select! {
-                () = async { tokio::join!(next_attempt, self.wait_until_ready(pause)).0 } => {}
+                () = ready => {}
                 () = attempt.wait_until_outdated() => {}
             }
-        }
-    }
-
-    /// Waits until a new link makes sense: `pause` is over, the log has space, and no failed command stops replication.
-    async fn wait_until_ready(&self, pause: Option<SyncPause>) {
-        let (engine, started_ms) = (&self.engine, clock::steady_ms());
-        let is_ready = || {
-            // A log that has failed does not recover, but a full sync replaces it.
-            let is_log_full = engine.effect_sink().is_some_and(|log| !log.is_running() && !log.has_failed());
-            let ignores_errors = engine.config.load().propagation_error_behavior == PropagationError::Ignore;
-            !is_log_full
-                && (ignores_errors || !engine.is_replication_stopped())
-                && pause.is_none_or(|pause| {
-                    pause.is_over(Duration::from_millis(clock::steady_ms() - started_ms), free_disk_bytes())
-                })
-        };
-        while !is_ready() {
-            tokio::time::sleep(RESUME_POLL).await;
         }
     }
 
@@ -174,7 +137,7 @@ impl PrimaryLink {
             let acknowledge = || link.send(&Message::raw(self.engine.replconf_ack_command()));
             acknowledge();
             let silent_ms = clock::steady_ms().saturating_sub(link.last_active_ms.load(Ordering::Relaxed));
-            if silent_ms > u64::from(self.engine.config.load().repl_timeout) * 1000 {
+            if has_timed_out(silent_ms, &self.engine.config.load()) {
                 tracing::warn!("The primary has sent nothing for repl-timeout seconds. Closing the link.");
                 link.kill();
             }
@@ -242,16 +205,8 @@ impl PrimaryLink {
 }
 
 impl ConnectAttempt<'_> {
-    fn primary_name(&self) -> String {
-        format!("Primary {}:{}", self.primary.host, self.primary.port)
-    }
-
-    fn set_link_state(&self, link_state: LinkState) {
-        self.link.engine.replication.role.set_link_state(self.generation, link_state);
-    }
-
-    fn set_fault(&self, fault: Option<LinkFault>) {
-        self.link.engine.replication.last_link_fault.set(self.generation, fault);
+    fn begin_sync(&self) {
+        self.link.engine.replication.role.begin_sync(self.generation);
     }
 
     fn is_current(&self) -> bool {
@@ -269,41 +224,33 @@ impl ConnectAttempt<'_> {
     }
 
     /// Connects, synchronizes and gives the connection to a worker.
-    async fn run(&self) -> Result<(), AttemptError> {
-        self.set_link_state(LinkState::Connecting);
+    async fn run(&self) -> Result<(), LinkError> {
+        self.link.engine.replication.role.begin_attempt(self.generation);
         tracing::info!("Connecting to primary {}:{}", self.primary.host, self.primary.port);
         let mut socket = self.connect().await?;
-        self.set_link_state(LinkState::Handshake);
         match self.handshake(&mut socket).await? {
-            HandshakeAction::PartialSync { replication_id: id } => {
-                tracing::info!("Successful partial resynchronization with primary.");
-                if !self.link.engine.continue_relay(self.generation, id.as_deref()) {
-                    return Err(OUTDATED.into());
-                }
-            }
-            HandshakeAction::FullSync { replication_id: id, offset, shared_offset, is_exact } => {
+            HandshakeAction::PartialSync { .. } => {}
+            HandshakeAction::FullSync { replication_id: id, offset, shared_offset, exactness } => {
                 tracing::info!("Full resync from primary: {id}:{offset}");
-                self.set_link_state(LinkState::Sync);
+                self.begin_sync();
                 self.link.service.save_discarded_writes(shared_offset, &id);
-                let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset, is_exact).await?;
+                let (socket, first_bytes) = self.receive_full_sync(socket, &id, offset, exactness).await?;
                 return self.hand_to_worker(socket, first_bytes);
             }
             HandshakeAction::Rewind { plan, replication_id: id } => self.rewind(&mut socket, &plan, &id).await?,
-            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => {}
+            HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => unreachable!("the handshake has ended"),
         }
         let first_bytes = socket.buffer().to_vec();
-        let socket = socket.into_inner().into_std().map_err(|error| error.to_string())?;
+        let socket = socket.into_inner().into_std().map_err(LinkError::Socket)?;
         self.hand_to_worker(socket, first_bytes)
     }
 
     /// Gives the connection to a worker. `first_bytes` is the part of the replication stream that was read already.
-    fn hand_to_worker(&self, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> Result<(), AttemptError> {
-        self.set_fault(None);
-        self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(|error| error.to_string().into())
+    fn hand_to_worker(&self, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> Result<(), LinkError> {
+        self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(LinkError::Socket)
     }
 
-    async fn connect(&self) -> Result<PrimarySocket, String> {
-        let failed = |error: io::Error| format!("Unable to connect: {error}");
+    async fn connect(&self) -> Result<PrimarySocket, LinkError> {
         let PrimaryAddress { host, port } = &self.primary;
         let connecting = async {
             let mut last = io::Error::from(io::ErrorKind::NotFound);
@@ -315,8 +262,11 @@ impl ConnectAttempt<'_> {
             }
             Err(last)
         };
-        let stream = timeout(self.timeout(), connecting).await.map_err(|_| "Timeout connecting")?.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
+        let stream = timeout(self.timeout(), connecting)
+            .await
+            .map_err(|_| LinkError::ConnectTimeout)?
+            .map_err(LinkError::Connect)?;
+        stream.set_nodelay(true).map_err(LinkError::Connect)?;
         if let Err(error) = process::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
             tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
         }
@@ -324,30 +274,26 @@ impl ConnectAttempt<'_> {
     }
 
     /// Does the handshake. Returns the kind of sync that the primary offers.
-    async fn handshake(&self, socket: &mut PrimarySocket) -> Result<HandshakeAction, String> {
-        let (mut handshake, mut commands) = Handshake::start(self.replica_info());
+    async fn handshake(&self, socket: &mut PrimarySocket) -> Result<HandshakeAction, LinkError> {
+        let engine = &self.link.engine;
+        let (mut handshake, mut commands) = engine.begin_handshake(self.generation);
         loop {
             self.send(socket, &commands).await?;
-            let action = handshake.handle_line(&self.read_line(socket).await?);
-            if let Ok(HandshakeAction::Send(more)) = action {
-                commands = more;
-                continue;
-            }
-            if let Ok(HandshakeAction::Diverged(branch)) = action {
-                commands = handshake.request_sync(self.link.service.plan_rewind(*branch));
-                continue;
-            }
-            self.finish_failover(action.is_err())?;
-            if matches!(action, Ok(HandshakeAction::FullSync { .. })) && !handshake.is_primary_identified() {
-                self.identify_primary_on_bus().await?;
-            }
-            return action;
+            let line = self.read_line(socket).await?;
+            commands = match engine.handle_handshake_line(self.generation, &mut handshake, &line)? {
+                HandshakeAction::Send(more) => more,
+                HandshakeAction::Diverged(branch) => handshake.request_sync(self.link.service.plan_rewind(*branch)),
+                action @ HandshakeAction::FullSync { .. } if !handshake.is_primary_identified() => {
+                    return self.identify_primary_on_bus().await.map(|()| action);
+                }
+                action => return Ok(action),
+            };
         }
     }
 
     /// Waits until the primary of this node answers a ping on the cluster bus. This shows that it still has the address
     /// to which this attempt has connected. A full sync from another server would erase the data set.
-    async fn identify_primary_on_bus(&self) -> Result<(), String> {
+    async fn identify_primary_on_bus(&self) -> Result<(), LinkError> {
         let (engine, PrimaryAddress { host, port }) = (&self.link.engine, &self.primary);
         let Some(since_ms) = engine.administer_cluster(ClusterState::ping_primary) else { return Ok(()) };
         let answered = async {
@@ -355,60 +301,21 @@ impl ConnectAttempt<'_> {
                 tokio::time::sleep(IDENTIFY_POLL).await;
             }
         };
-        timeout(IDENTIFY_TIME, answered).await.map_err(|_| {
-            "the primary does not answer on the cluster bus, so another server may have this address now".to_owned()
-        })
+        timeout(IDENTIFY_TIME, answered).await.map_err(|_| LinkError::NotIdentified)
     }
 
-    /// Ends a running FAILOVER after the handshake. If the target has refused, this server becomes the primary again.
-    fn finish_failover(&self, is_refused: bool) -> Result<(), String> {
-        let engine = &self.link.engine;
-        if !engine.replication.failover.is_handing_over() {
-            return Ok(());
-        }
-        let _exclusive_guard = engine.global_lock.lock_exclusive();
-        // FAILOVER ABORT may have run while this thread waited for the lock.
-        if !self.is_current() {
-            return Err(OUTDATED.into());
-        }
-        match is_refused {
-            true => engine.abort_failover("Failover target rejected psync request"),
-            false => engine.end_failover(),
-        }
-        Ok(())
-    }
-
-    fn replica_info(&self) -> ReplicaInfo {
-        let (config, engine) = (&self.config, &self.link.engine);
-        let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        ReplicaInfo {
-            user: some(&config.masteruser),
-            password: some(&config.masterauth),
-            listening_port: if config.replica_announce_port > 0 { config.replica_announce_port } else { config.port },
-            address: some(&config.replica_announce_ip),
-            node_id: engine.cluster.read(|state| state.myself().id.to_string()),
-            primary_node_id: engine
-                .cluster
-                .read(|state| Some(state.node(state.my_primary()?).id.to_string()))
-                .flatten(),
-            history: engine.stream_history(),
-            must_promote_target: engine.replication.failover.is_handing_over(),
-            copy_slots: None,
-        }
-    }
-
-    async fn send(&self, socket: &mut PrimarySocket, bytes: &[u8]) -> Result<(), String> {
+    async fn send(&self, socket: &mut PrimarySocket, bytes: &[u8]) -> Result<(), LinkError> {
         let sent = timeout(self.timeout(), socket.write_all(bytes)).await;
-        sent.map_err(|_| "Timeout sending")?.map_err(|error| format!("Error sending: {error}"))
+        sent.map_err(|_| LinkError::SendTimeout)?.map_err(LinkError::Send)
     }
 
     /// Reads a line. Returns it without the line end.
-    async fn read_line(&self, socket: &mut PrimarySocket) -> Result<Vec<u8>, String> {
+    async fn read_line(&self, socket: &mut PrimarySocket) -> Result<Vec<u8>, LinkError> {
         let mut line = Vec::new();
         let mut limited = socket.take(LINE_BYTES_MAX);
         let outcome = timeout(self.timeout(), limited.read_until(b'\n', &mut line)).await;
-        outcome.map_err(|_| "Timeout waiting for a reply")?.map_err(|error| format!("Error reading: {error}"))?;
-        let line = line.strip_suffix(b"\n").ok_or("the connection was closed, or a line is too long")?;
+        outcome.map_err(|_| LinkError::ReplyTimeout)?.map_err(LinkError::Read)?;
+        let line = line.strip_suffix(b"\n").ok_or(LinkError::BrokenLine)?;
         Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
     }
 }

@@ -108,6 +108,7 @@ mod tests {
     use crate::persistence::service::SyncOffer;
     use crate::persistence::{import, restore};
     use crate::replication::incoming_sync::SyncError;
+    use crate::replication::psync::Exactness;
 
     fn start_service(directory: &Path, appendonly: bool) -> Arc<PersistenceService> {
         let config = Config { appendonly, ..Config::default() };
@@ -158,7 +159,7 @@ mod tests {
         let service = start_service(&directory, true);
         load(&service, &snapshot("abc")).unwrap();
         assert_eq!(keys(&service), "abc");
-        assert!(service.engine.begin_relay(0, &"a".repeat(40), 100, true));
+        assert!(service.engine.begin_relay(0, &"a".repeat(40), 100, Exactness::Exact));
         let position = |service: &PersistenceService| {
             let (engine, id) = (&service.engine, service.engine.replication.ids.lock().clone());
             (id.end_of("a".repeat(40).as_bytes()).is_some(), engine.feeds.replication_stream.end())

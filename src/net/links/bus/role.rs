@@ -11,7 +11,7 @@ use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
-use crate::engine::replica_role::{PrimaryAddress, ReplicaStatus};
+use crate::replication::link_to_primary::{PrimaryAddress, ReplicaStatus};
 
 /// Time between two checks if a migration has ended.
 const MIGRATION_POLL: Duration = Duration::from_millis(5);

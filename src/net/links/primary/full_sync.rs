@@ -9,11 +9,13 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use super::{AttemptError, ConnectAttempt, OUTDATED, PrimarySocket};
+use super::{ConnectAttempt, PrimarySocket};
 use crate::base::clock;
-use crate::engine::replica_role::IncomingSyncProgress;
 use crate::persistence::service::SyncOffer;
 use crate::replication::incoming_sync::IncomingSync;
+use crate::replication::link_error::LinkError;
+use crate::replication::link_to_primary::IncomingSyncProgress;
+use crate::replication::psync::Exactness;
 
 /// Time between two empty lines to the primary.
 const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
@@ -28,14 +30,14 @@ impl ConnectAttempt<'_> {
         mut socket: PrimarySocket,
         id: &str,
         offset: u64,
-        is_exact: bool,
-    ) -> Result<(TcpStream, Vec<u8>), AttemptError> {
+        exactness: Exactness,
+    ) -> Result<(TcpStream, Vec<u8>), LinkError> {
         let incoming = loop {
             if let Some(incoming) = IncomingSync::parse_header(&self.read_line(&mut socket).await?)? {
                 break incoming;
             }
         };
-        let failed = |error: io::Error| error.to_string();
+        let failed = LinkError::Socket;
         let buffered = socket.buffer().to_vec();
         let socket = socket.into_inner().into_std().map_err(failed)?;
         socket.set_nonblocking(false).map_err(failed)?;
@@ -44,14 +46,11 @@ impl ConnectAttempt<'_> {
         let mut source = SyncSource { attempt: self, buffered: &buffered, socket: &socket, incoming, failure: None };
         let loaded =
             with_keepalive(&socket, || self.link.service.load_full_sync(&offer, &mut source)).map_err(failed)?;
-        let selected_db = loaded.map_err(|error| match source.failure.take() {
-            Some(text) => text.into(),
-            None => AttemptError { text: error.to_string(), sync_fault: error.fault() },
-        })?;
+        let selected_db = loaded.map_err(|error| source.failure.take().unwrap_or(LinkError::Load(error)))?;
         let engine = &self.link.engine;
         engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
-        if !engine.begin_relay(self.generation, id, offset, is_exact) {
-            return Err(OUTDATED.into());
+        if !engine.begin_relay(self.generation, id, offset, exactness) {
+            return Err(LinkError::Outdated);
         }
         let first_bytes = source.buffered.to_vec();
         socket.set_nonblocking(true).map_err(failed)?;
@@ -73,7 +72,7 @@ fn with_keepalive<R>(mut socket: &TcpStream, work: impl FnOnce() -> R) -> io::Re
     })
 }
 
-/// A reader for the bytes of a full sync, including its end mark if it has one.
+/// A reader for the bytes of a full sync, including its delimiter if it has one.
 struct SyncSource<'a> {
     attempt: &'a ConnectAttempt<'a>,
     /// Bytes that were read together with the handshake.
@@ -81,26 +80,26 @@ struct SyncSource<'a> {
     socket: &'a TcpStream,
     incoming: IncomingSync,
     /// The reason why the link has failed. Such a failure does not mean that the data of the full sync is invalid.
-    failure: Option<String>,
+    failure: Option<LinkError>,
 }
 
 impl SyncSource<'_> {
-    fn read_socket(&mut self, into: &mut [u8]) -> Result<usize, String> {
+    fn read_socket(&mut self, into: &mut [u8]) -> Result<usize, LinkError> {
         let deadline_ms = clock::steady_ms() + self.attempt.timeout().as_millis() as u64;
         while clock::steady_ms() < deadline_ms {
             if !self.attempt.is_current() {
-                return Err(OUTDATED.into());
+                return Err(LinkError::Outdated);
             }
             if self.attempt.link.service.is_shutting_down() {
-                return Err("the server is shutting down".into());
+                return Err(LinkError::ShuttingDown);
             }
             match self.socket.read(into) {
-                Ok(0) => return Err("the connection was closed during the full sync".into()),
+                Ok(0) => return Err(LinkError::SyncClosed),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-                outcome => return outcome.map_err(|error| error.to_string()),
+                outcome => return outcome.map_err(LinkError::Socket),
             }
         }
-        Err("Timeout receiving the full sync".into())
+        Err(LinkError::SyncTimeout)
     }
 }
 
@@ -111,7 +110,7 @@ impl Read for SyncSource<'_> {
         let count = if into.is_empty() || !self.buffered.is_empty() {
             self.buffered.read(into)?
         } else {
-            self.read_socket(into).map_err(|text| io::Error::other(self.failure.insert(text).clone()))?
+            self.read_socket(into).map_err(|error| io::Error::other(self.failure.insert(error).to_string()))?
         };
         self.incoming.consume(&into[..count]);
         let IncomingSync { total_bytes, read_bytes, .. } = self.incoming;

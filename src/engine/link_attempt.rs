@@ -1,0 +1,87 @@
+//! The steps of an attempt of a replica to sync with its primary, without the socket. `replication::link_to_primary`
+//! has the states, and `replication::replica` has the handshake.
+//!
+//! Each step names the role generation in which its attempt began. After a newer REPLICAOF, it changes nothing. The
+//! caller must not hold the global lock.
+
+use super::state::Engine;
+use crate::base::clock;
+use crate::replication::link_error::LinkError;
+use crate::replication::link_to_primary::LinkToPrimary;
+use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
+
+impl Engine {
+    /// Returns true if a new attempt makes sense: the log has space, no failed command stops replication, and the pause
+    /// after a failed full sync is over.
+    pub fn may_connect(&self, free_disk_bytes: impl FnOnce() -> u64) -> bool {
+        // A log that has failed does not recover, but a full sync replaces it.
+        let is_log_full = self.effect_sink().is_some_and(|log| !log.is_running() && !log.has_failed());
+        let (config, now_ms) = (self.config.load(), clock::steady_ms());
+        let link = self.replication.role.with_link(|link| (link.must_stay_down(&config), link.pause(now_ms)));
+        let (must_stay_down, pause) = link.unwrap_or_default();
+        !is_log_full
+            && !must_stay_down
+            && pause.is_none_or(|(pause, elapsed)| pause.is_over(elapsed, free_disk_bytes()))
+    }
+
+    /// Returns the data that this server sends in a handshake.
+    pub fn replica_info(&self) -> ReplicaInfo {
+        let config = self.config.load();
+        let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        ReplicaInfo {
+            user: some(&config.masteruser),
+            password: some(&config.masterauth),
+            listening_port: if config.replica_announce_port > 0 { config.replica_announce_port } else { config.port },
+            address: some(&config.replica_announce_ip),
+            node_id: self.cluster.read(|state| state.myself().id.to_string()),
+            primary_node_id: self.cluster.read(|state| Some(state.node(state.my_primary()?).id.to_string())).flatten(),
+            history: self.stream_history(),
+            must_promote_target: self.replication.failover.is_handing_over(),
+            copy_slots: None,
+        }
+    }
+
+    /// Starts the handshake on a new connection. Also returns the first command to send.
+    pub fn begin_handshake(&self, generation: u64) -> (Handshake, Vec<u8>) {
+        self.replication.role.with_link_of(generation, LinkToPrimary::begin_handshake);
+        Handshake::start(self.replica_info())
+    }
+
+    /// Handles a line of the primary. The last line also ends a running FAILOVER. After
+    /// [`HandshakeAction::PartialSync`], only [`Engine::attach_link`] remains to be called.
+    pub fn handle_handshake_line(
+        &self,
+        generation: u64,
+        handshake: &mut Handshake,
+        line: &[u8],
+    ) -> Result<HandshakeAction, LinkError> {
+        let action = handshake.handle_line(line);
+        let is_last = !matches!(action, Ok(HandshakeAction::Send(_) | HandshakeAction::Diverged(_)));
+        if is_last && self.replication.failover.is_handing_over() {
+            let _exclusive_guard = self.global_lock.lock_exclusive();
+            // FAILOVER ABORT may have run while this thread waited for the lock.
+            if !self.replication.role.is_current(generation) {
+                return Err(LinkError::Outdated);
+            }
+            match action {
+                Ok(_) => self.end_failover(),
+                Err(_) => self.abort_failover("Failover target rejected psync request"),
+            }
+        }
+        if let Ok(HandshakeAction::PartialSync { replication_id }) = &action {
+            tracing::info!("Successful partial resynchronization with primary.");
+            if !self.continue_relay(generation, replication_id.as_deref()) {
+                return Err(LinkError::Outdated);
+            }
+        }
+        Ok(action?)
+    }
+
+    /// Ends an attempt that has failed. Returns the text for the server log.
+    pub fn fail_attempt(&self, generation: u64, error: &LinkError, free_disk_bytes: u64) -> String {
+        let now_ms = clock::steady_ms();
+        let text =
+            self.replication.role.with_link_of(generation, |link| link.on_failure(error, now_ms, free_disk_bytes));
+        text.unwrap_or_else(|| error.to_string())
+    }
+}
