@@ -33,6 +33,7 @@ FAILOVERS = 20
 FAILOVERS_OF_PEERS = 3
 BUS_NODES = 100
 VALKEY = ROOT / "tests" / "clients" / ".work" / "valkey" / "bin" / "valkey-server"
+REDIS_8 = ROOT / "tests" / "clients" / ".work" / "redis8" / "bin" / "redis-server"
 SYSTEM_PYTHON = "/usr/bin/python3"
 
 
@@ -331,7 +332,7 @@ class Comparison:
         return result
 
     def _replication_programs(self) -> dict[str, Program]:
-        binary = _binary(self.arguments.redis8 or self.arguments.redis, "--redis8 needs a server")
+        binary = _binary(self.arguments.redis8, "tests/setup.sh bench")
         return self.cluster_programs | {"first": Program(self.redis.name, binary)}
 
     def _replication(self) -> dict:
@@ -432,7 +433,7 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--server", default=str(target / "cairn-server"), help="the measured server")
     parser.add_argument("--server-arg", action="append", default=[], help="an argument for this server; can be repeated")
     parser.add_argument("--redis", default="/usr/bin/redis-server", help="the server to compare with")
-    parser.add_argument("--redis8", help="Redis 8, to compare replication with (default: the server of --redis)")
+    parser.add_argument("--redis8", default=str(REDIS_8), help="Redis 8, to compare replication with")
     parser.add_argument("--valkey", default=str(VALKEY), help="another server to compare clusters with")
     parser.add_argument("--load", default=str(target / "examples" / "cairn-load"), help="the load generator")
     parser.add_argument("--port", type=int, default=21200, help="the servers use the ports after this one")

@@ -15,9 +15,11 @@ from .load import Load, LoadOptions
 from .server import HarnessError, Server
 
 # Operations in one round, by pipeline.
-OPERATIONS = {32: 1_000_000, 1: 60_000}
+OPERATIONS = {32: 4_000_000, 1: 600_000}
 WARMUP_OPERATIONS = 10_000
 LEVEL_TIMEOUT_S = 120.0
+# Cairn begins a checkpoint five seconds after the last writes. Each round waits for it, and so pays for all its writes.
+CHECKPOINT_DELAY_S = 5.5
 POLL_S = 0.002
 PEERS = ("first", "third")
 CAIRN = "second"
@@ -63,6 +65,8 @@ class Pair:
         before = {name: cpu.sample(server.pid) for name, server in servers.items()}
         load.run(self.primary, options)
         found = {"level_s": self.wait_until_level()}
+        if self.side not in PEERS:
+            time.sleep(CHECKPOINT_DELAY_S)
         for name, server in servers.items():
             server.wait_until_quiet()
             used_ns = (cpu.sample(server.pid) - before[name]).total_ns
@@ -99,6 +103,8 @@ def measure(load: Load, rounds: int, start: Start, say: Callable[[str], None]) -
         pairs[CAIRN_WITH_ACKS].primary.command("CONFIG", "SET", "replica-acks", "1")
         for pair in pairs.values():
             pair.wait_until_level()
+        time.sleep(CHECKPOINT_DELAY_S)
+        for pair in pairs.values():
             pair.primary.wait_until_quiet()
             pair.replica.wait_until_quiet()
         for pipeline in OPERATIONS:
