@@ -286,6 +286,7 @@ impl LiveReader {
                 cursor = db.table().scan(cursor as u32, &self.hasher, |entry| {
                     if progress.saved.is_empty() || !progress.saved.contains(&(index, self.hasher.hash(entry.key()))) {
                         batch_bytes += ITEM_BYTES + entry.memory_bytes().min(STEP_BYTES);
+                        entry.prefetch_inline_bytes(0);
                         entries.push(entry);
                     }
                 });

@@ -332,8 +332,10 @@ impl Buckets {
         let last = self.home_bucket((to - 1) as u32);
         let mut at = self.home_bucket(from);
         let mut passed_last = false;
+        self.prefetch_bucket_entries(at as u32);
         for _ in 0..self.bucket_count() {
-            self.prefetch_bucket_entries(at as u32);
+            // This call or the next step of the scan reads the next bucket.
+            self.prefetch_bucket_entries(at as u32 + 1);
             let bucket = &self.slice()[at];
             for word in bucket.0.iter().filter(|word| is_live(**word)) {
                 let entry = entry_of_word(word);

@@ -215,8 +215,14 @@ impl<'a> EntryRef<'a> {
         if self.is_large() {
             return prefetch_two_lines(self.large_pointer().cast::<u8>().cast_const());
         }
+        self.prefetch_inline_bytes(2 * CACHE_LINE_BYTES);
+    }
+
+    /// Prefetches the bytes of the entry from the offset `from` on, but no byte after `PREFETCHED_BYTES_MAX`.
+    #[inline]
+    pub fn prefetch_inline_bytes(self, from: usize) {
         let bytes = self.inline_bytes().min(PREFETCHED_BYTES_MAX);
-        for at in (2 * CACHE_LINE_BYTES..bytes).step_by(CACHE_LINE_BYTES).chain([bytes - 1]) {
+        for at in (from..bytes).step_by(CACHE_LINE_BYTES).chain([bytes - 1]) {
             prefetch(self.address.as_ptr().wrapping_add(at));
         }
     }
