@@ -3,19 +3,22 @@
 Cairn behaves like Redis 7.2, so most of them get the expected result that they have in the suite of 7.2. If the suite
 does not have one of the texts to change, the run fails.
 """
+import re
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
 class Expectation:
-    """A difference between 7.0 and 7.2. In `file`, the first text of each edit is replaced with the second one."""
+    """A difference from Redis 7.0. In `file`, each occurrence of the first part of an edit, a text or a regular
+    expression, is replaced with the second part.
+    """
 
     file: str
     why: str
     # The unit and the tests that are affected. Empty if only the name of an encoding differs.
     unit: str
     tests: tuple[str, ...]
-    edits: tuple[tuple[str, str], ...]
+    edits: tuple[tuple[str | re.Pattern[str], str], ...]
 
 
 def _zset(command):
@@ -247,16 +250,19 @@ EXPECTATIONS = (
 )
 
 
-def apply(lane):
+def apply(lane, expectations):
     """Changes the tests in the copy of the suite in a lane. Returns the texts that the suite does not have."""
     missing = []
-    for expectation in EXPECTATIONS:
+    for expectation in expectations:
         path = lane / expectation.file
         text = path.read_text()
         for old, new in expectation.edits:
-            if old not in text:
-                missing.append(f"{expectation.file}: {old.strip()}")
-            text = text.replace(old, new)
+            if isinstance(old, str):
+                text, count = text.replace(old, new), text.count(old)
+            else:
+                text, count = old.subn(new, text)
+            if count == 0:
+                missing.append(f"{expectation.file}: {old!r}")
         path.write_text(text)
     return missing
 
