@@ -62,7 +62,7 @@ EXPECTATIONS = (
     ),
     _adapt(
         "replication",
-        "a replica has the state send_bulk during a slot copy, and a shutdown waits for it unless it has the option NOW",
+        "a replica has the state send_bulk during a slot copy, and a shutdown without NOW waits for it",
         ["/ before loading transferred RDB "],
         (r'wait_bgsave(?=\*" \[s -2 )', "send_bulk"),
         (r"(\$master2 shutdown nosave)", r"\1 now"),
