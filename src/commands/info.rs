@@ -457,6 +457,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("tracking_total_prefixes", engine.tracking.prefix_count());
     text.field("unexpected_error_replies", shared.unexpected_error_replies.get());
     text.field("total_error_replies", shared.total_error_replies.get());
+    text.field("repl_parallel_writes", shared.parallel_writes.get());
     text.field("dump_payload_sanitizations", 0);
     text.field("total_reads_processed", reads);
     text.field("total_writes_processed", engine.statistics.worker_total(|stats| stats.writes_processed.get()));

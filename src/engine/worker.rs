@@ -177,6 +177,16 @@ impl Worker {
         wakes.deliver(&self.stats);
     }
 
+    /// Like [`Worker::flush_notifications`], for writes whose thread holds locks. The clients send their messages
+    /// themselves.
+    pub fn wake_notified_clients(&mut self) {
+        let (wakes, changed) = (self.wakes.get_mut(), self.broadcast_keys.get_mut());
+        if !changed.is_empty() {
+            self.engine.tracking.broadcast(changed, wakes, &self.engine.clients);
+        }
+        wakes.wake_all();
+    }
+
     /// Returns true if [`Worker::effect_sink`] is the current log. The caller must hold the global lock, so that the
     /// log cannot change after this check.
     #[inline]
@@ -189,6 +199,11 @@ impl Worker {
     pub fn refresh_effect_sink(&mut self) {
         self.effect_sink_generation = self.engine.effect_sink_generation();
         self.effect_sink = self.engine.effect_sink();
+    }
+
+    /// Sends the effects of this worker to `sink` instead of the current log.
+    pub fn replace_effect_sink(&mut self, sink: Option<Arc<dyn EffectSink>>) {
+        self.effect_sink = sink;
     }
 
     /// Records that a change was propagated. The reply may have to wait until the change is on the disk.

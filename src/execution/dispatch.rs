@@ -99,6 +99,10 @@ impl Executor {
         &self.lookup
     }
 
+    pub(super) fn shared_lookup(&self) -> Arc<CommandLookup> {
+        self.lookup.clone()
+    }
+
     /// Runs the requests of a batch in order. Stops early if a request must wait, if the client must be closed, or if
     /// the output is large enough to be sent.
     pub fn run(&mut self, session: &mut Session, batch: &RequestBatch<'_>, out: &mut Vec<u8>) -> BatchProgress {

@@ -121,6 +121,6 @@ fn propagate_verbatim(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]]) -> Result<()
 
 /// Returns true if a call is equivalent to one call per key. This is the case if all arguments from the first key on
 /// belong to one key spec.
-fn applies_to_each_key(command: &Command) -> bool {
+pub(super) fn applies_to_each_key(command: &Command) -> bool {
     matches!(command.spec.keys, [only] if matches!(only.find, FindKeys::Range { last: -1, .. }))
 }

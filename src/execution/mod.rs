@@ -21,6 +21,7 @@ pub mod keys;
 pub mod lookup;
 mod name_index;
 pub mod panic_guard;
+pub mod parallel_apply;
 pub mod prefetch;
 pub mod reach;
 pub mod rebuild_commands;

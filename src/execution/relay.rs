@@ -11,7 +11,7 @@ use super::spec::RUNS_QUEUE;
 use crate::base::number::parse_i64;
 use crate::engine::clients::flag;
 use crate::engine::session::{CloseMode, QueuedCommand};
-use crate::engine::{Session, Worker};
+use crate::engine::{Engine, Session, Worker};
 use crate::store::DbIndex;
 
 /// Size to which the buffer for commands of the primary shrinks after use.
@@ -55,8 +55,32 @@ pub(super) fn after_request(worker: &Worker, session: &mut Session, bytes: &[u8]
     if session.transaction.is_some() || session.close_mode != CloseMode::KeepOpen || requests.is_empty() {
         return engine.feeds.replication_stream.unstage();
     }
-    engine.feeds.replication_stream.relay(requests, stream_db);
-    engine.replication.role.selected_db.store(stream_db, Ordering::Relaxed);
+    append(engine, requests, stream_db);
     requests.clear();
     requests.shrink_to(BUFFER_BYTES_MAX);
+}
+
+/// Stages a run that several threads apply. `database` is selected after it.
+pub(super) fn before_run(worker: &Worker, run: &[u8], database: DbIndex) {
+    let stream = &worker.engine.feeds.replication_stream;
+    if stream.is_stored() {
+        stream.stage(worker.index, run, database);
+    }
+}
+
+/// Like [`after_request`], for a run that is applied and logged.
+pub(super) fn after_run(worker: &Worker, session: &mut Session, run: &[u8]) {
+    if !session.failures.is_empty() {
+        copy_check::handle_failures_on_replica(worker, session);
+    }
+    match session.close_mode {
+        CloseMode::KeepOpen => append(&worker.engine, run, session.stream_db()),
+        CloseMode::CloseAfterReply => worker.engine.feeds.replication_stream.unstage(),
+    }
+}
+
+#[inline]
+fn append(engine: &Engine, requests: &[u8], database: DbIndex) {
+    engine.feeds.replication_stream.relay(requests, database);
+    engine.replication.role.selected_db.store(database, Ordering::Relaxed);
 }

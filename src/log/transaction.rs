@@ -49,6 +49,14 @@ impl TransactionBuffer {
         self.record_bytes += record::record_bytes(effect_bytes);
     }
 
+    /// Appends the changes of `other`.
+    pub fn extend(&mut self, other: &TransactionBuffer) {
+        let start = self.effects.len();
+        self.effects.extend_from_slice(&other.effects);
+        self.parts.extend(other.parts.iter().map(|(header, end)| (*header, start + end)));
+        self.record_bytes += other.record_bytes;
+    }
+
     pub fn len(&self) -> usize {
         self.parts.len()
     }

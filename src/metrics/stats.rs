@@ -110,6 +110,8 @@ pub struct SharedStats {
     pub output_buffer_limit_disconnections: SharedCounter,
     pub unexpected_error_replies: SharedCounter,
     pub total_error_replies: SharedCounter,
+    /// Writes of the primary that this replica has applied in parallel runs.
+    pub parallel_writes: SharedCounter,
     pub used_memory_peak_bytes: SharedCounter,
     pub evicted_keys: SharedCounter,
     pub evicted_clients: SharedCounter,
@@ -139,6 +141,7 @@ impl SharedStats {
             &self.output_buffer_limit_disconnections,
             &self.unexpected_error_replies,
             &self.total_error_replies,
+            &self.parallel_writes,
             &self.evicted_keys,
             &self.evicted_clients,
             &self.evicted_scripts,

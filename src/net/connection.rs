@@ -9,6 +9,7 @@
 
 mod blocked_client;
 mod busy_script;
+mod catch_up;
 mod delay;
 mod held_replies;
 mod output_buffer;
@@ -28,6 +29,7 @@ use std::task::{Context, Poll, ready};
 use tokio::time::Sleep;
 
 use self::blocked_client::wake_at;
+use self::catch_up::CatchUp;
 use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
@@ -80,6 +82,8 @@ pub struct Connection {
     is_waker_set: bool,
     /// If the client is a replica: sends the full sync and the replication stream.
     replica_sender: Option<ReplicaSender>,
+    /// If the client is the primary, and there are several workers: applies its stream in parallel.
+    catch_up: Option<Box<CatchUp>>,
     /// The other connections of the worker must run next.
     must_yield: bool,
     /// Other threads may write messages to the socket until the next poll.
@@ -116,7 +120,10 @@ impl Connection {
         let engine = shared.borrow().executor.worker.engine.clone();
         let selected_db = engine.replication.role.selected_db.load(Ordering::Relaxed);
         session.select_stream_db(selected_db, engine.keyspace.database_count());
-        Connection::with_session(socket, session, shared, first_bytes)
+        let mut connection = Connection::with_session(socket, session, shared, first_bytes);
+        let workers = engine.statistics.workers.len();
+        connection.catch_up = (workers > 1).then(|| Box::new(CatchUp::new(workers)));
+        connection
     }
 
     fn with_session(
@@ -142,6 +149,7 @@ impl Connection {
             wait_timer: None,
             is_waker_set: false,
             replica_sender: None,
+            catch_up: None,
             must_yield: false,
             is_socket_shared: false,
         }

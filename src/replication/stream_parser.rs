@@ -12,7 +12,7 @@ use crate::log::stream_file::StreamMark;
 use crate::resp::parser::{Parsed, PartialRequest, RequestLimits, resume_parse};
 
 /// Limits that accept all commands. The primary has checked its own limits when the commands first ran.
-const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 1 << 40, authenticated: true };
+pub const LIMITS: RequestLimits = RequestLimits { bulk_bytes_max: 1 << 40, authenticated: true };
 
 /// The data that a command of the stream uses.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,6 +7,7 @@ mod acks;
 mod copies;
 mod copy_failures;
 mod full_syncs;
+mod parallel_runs;
 mod restarts;
 mod rewinds;
 

@@ -23,7 +23,7 @@ impl Connection {
             self.run_buffered_input(cx, shared);
             return Poll::Ready(Ok(true));
         }
-        if self.input.is_empty() {
+        if !self.prepare_large_read() && self.input.is_empty() {
             let mut buffer = std::mem::take(&mut shared.read_buffer);
             if buffer.is_empty() {
                 // A task has panicked while it used the buffer.
@@ -36,6 +36,7 @@ impl Connection {
                 && count > 0
             {
                 self.count_input(shared, count);
+                self.note_read(count, buffer.len() - count);
                 self.run_new_input(cx, shared, &buffer[..count]);
             }
             shared.read_buffer = buffer;
@@ -54,6 +55,7 @@ impl Connection {
             && count > 0
         {
             self.count_input(shared, count);
+            self.note_read(count, self.input.capacity() - self.input.len());
             self.update_client_info(shared);
             if self.input.len() >= self.needed && !self.handle.has_flag(flag::CLOSE_ASAP) {
                 self.run_buffered_input(cx, shared);

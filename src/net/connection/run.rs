@@ -22,19 +22,24 @@ const KEPT_INPUT_BYTES_MAX: usize = 32 * 1024;
 const KEPT_ARGUMENTS_MAX: usize = 8 * 1024;
 
 /// Result of [`Connection::run_requests`].
-struct RunResult {
+pub(super) struct RunResult {
     /// Number of bytes of the requests that have run.
-    consumed: usize,
+    pub consumed: usize,
     /// Minimum number of bytes after `consumed` for the next attempt to parse a request.
-    needed: usize,
+    pub needed: usize,
     /// Start of the incomplete argument, counted from `consumed`, or 0 if it is not known.
     argument_at: usize,
-    delay_reason: Option<DelayReason>,
+    pub delay_reason: Option<DelayReason>,
 }
 
 impl RunResult {
     fn all_consumed(data: &[u8]) -> RunResult {
-        RunResult { consumed: data.len(), needed: 0, argument_at: 0, delay_reason: None }
+        RunResult::stopped(data.len(), None)
+    }
+
+    /// Returns a result after which more requests may be complete.
+    pub fn stopped(consumed: usize, delay_reason: Option<DelayReason>) -> RunResult {
+        RunResult { consumed, needed: 0, argument_at: 0, delay_reason }
     }
 }
 
@@ -51,7 +56,10 @@ impl Connection {
     /// Like [`Connection::run_new_input`], but runs the requests in `input`.
     pub(super) fn run_buffered_input(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) {
         let mut input = std::mem::take(&mut self.input);
-        let result = self.run_requests(cx, shared, &input, true);
+        let result = match self.run_lagging_input(cx, shared, &input) {
+            Some(result) => result,
+            None => self.run_requests(cx, shared, &input, true),
+        };
         if self.session.close_mode == CloseMode::KeepOpen && result.consumed < input.len() {
             input.drain(..result.consumed);
             self.input = input;
@@ -84,7 +92,7 @@ impl Connection {
 
     /// Runs the complete requests in `data` and sends the replies. If `is_buffered` is true, `data` comes from `input`,
     /// and `partial_request` belongs to its first request.
-    fn run_requests(
+    pub(super) fn run_requests(
         &mut self,
         cx: &mut Context<'_>,
         shared: &mut WorkerShared,
@@ -120,7 +128,7 @@ impl Connection {
                     break RunResult::all_consumed(data);
                 }
                 if progress.delay_reason.is_some() || self.pending_bytes() > 0 && stopped {
-                    break RunResult { consumed, needed: 0, argument_at: 0, delay_reason: progress.delay_reason };
+                    break RunResult::stopped(consumed, progress.delay_reason);
                 }
                 if stopped {
                     continue;
@@ -144,7 +152,7 @@ impl Connection {
                         break RunResult::all_consumed(data);
                     }
                     if progress.delay_reason.is_some() {
-                        break RunResult { consumed, needed: 0, argument_at: 0, delay_reason: progress.delay_reason };
+                        break RunResult::stopped(consumed, progress.delay_reason);
                     }
                     if self.session.close_mode != CloseMode::KeepOpen {
                         break RunResult::all_consumed(data);

@@ -1,0 +1,257 @@
+//! Runs the requests of one part of a run, and collects their records instead of logging them.
+//!
+//! Each thread has its own runner. The link's worker holds the global lock exclusively, and has checked that all requests
+//! are admitted. No other part uses the same slots, so only short reads of background threads can delay a command.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::task::Waker;
+
+use parking_lot::Mutex;
+
+use crate::base::clock::{self, RawTicks};
+use crate::engine::clients::ClientHandle;
+use crate::engine::copy_failure::{CommandFailure, FailureCause};
+use crate::engine::feeds::Propagator;
+use crate::engine::{CommandKeyspace, EffectSink, Session, Worker};
+use crate::execution::call::run_handler;
+use crate::execution::context::{BlockMode, Cx};
+use crate::execution::dispatch::BATCH_REQUESTS_MAX;
+use crate::execution::prefetch::Prefetcher;
+use crate::execution::request::{Request, RequestBatch};
+use crate::execution::required_slots::RequiredSlots;
+use crate::execution::{CommandLookup, blocking, key_events, statistics};
+use crate::log::journal_health::JournalError;
+use crate::log::transaction::{SlotChange, TransactionBuffer};
+use crate::replication::parallel_run::PlannedRequest;
+use crate::replication::stream_parser::LIMITS;
+use crate::resp::ReplyWriter;
+use crate::resp::parser::{self, Parsed};
+use crate::store::blocked_clients::ReadyKey;
+
+use super::threads::SharedRun;
+
+/// The work that remains for the link's worker after one or more parts.
+#[derive(Default)]
+pub struct PartResult {
+    pub failures: Vec<CommandFailure>,
+    /// Keys whose blocked clients also need other slots.
+    pub unserved_keys: Vec<ReadyKey>,
+}
+
+impl PartResult {
+    pub fn add(&mut self, other: PartResult) {
+        self.failures.extend(other.failures);
+        self.unserved_keys.extend(other.unserved_keys);
+    }
+}
+
+/// Returns the failure for a run that this server could not complete.
+pub fn failure_of_server(reason: &str) -> CommandFailure {
+    let text = format!("a sequence of its commands cannot be completed: {reason}");
+    CommandFailure { text, cause: FailureCause::ServerState, may_have_changed: true }
+}
+
+pub struct PartRunner {
+    worker: Worker,
+    lookup: Arc<CommandLookup>,
+    /// A copy of the link's handle. Sessions write to their handle, so the threads must not share one.
+    handle: Arc<ClientHandle>,
+    collector: Arc<RecordCollector>,
+    /// Buffer for a reply. Nobody reads it.
+    reply: Vec<u8>,
+}
+
+impl PartRunner {
+    /// `link` is the client that sends the stream.
+    pub fn new(mut worker: Worker, lookup: Arc<CommandLookup>, link: &ClientHandle) -> PartRunner {
+        // A runner that waits must not keep an old log open.
+        worker.replace_effect_sink(None);
+        let handle = Arc::new(ClientHandle::new(link.id, link.peer.clone(), -1, worker.index, link.connected_ms));
+        PartRunner { worker, lookup, handle, collector: Arc::default(), reply: Vec::new() }
+    }
+
+    /// Gives access to the records that were collected so far.
+    pub fn with_records<R>(&self, work: impl FnOnce(&mut TransactionBuffer) -> R) -> R {
+        work(&mut self.collector.0.lock())
+    }
+
+    /// Runs a part. A panic ends the part and becomes a failure.
+    pub fn run(&mut self, run: &SharedRun, part: &[PlannedRequest]) -> PartResult {
+        let mut result = PartResult::default();
+        if catch_unwind(AssertUnwindSafe(|| self.run_part(run, part, &mut result))).is_err() {
+            result.failures.push(failure_of_server("an internal error has occurred"));
+        }
+        result
+    }
+
+    fn run_part(&mut self, run: &SharedRun, part: &[PlannedRequest], result: &mut PartResult) {
+        self.worker.refresh();
+        self.worker.replace_effect_sink(run.is_logged.then(|| self.collector.clone() as Arc<dyn EffectSink>));
+        let mut session = Session::trusted(self.handle.clone());
+        session.relay_buffer = Some(Vec::new());
+        let (mut arguments, mut ends) = (Vec::new(), Vec::with_capacity(BATCH_REQUESTS_MAX));
+        for planned in part.chunks(BATCH_REQUESTS_MAX) {
+            arguments.clear();
+            ends.clear();
+            for request in planned {
+                let parsed = parser::parse(&run.bytes[request.bytes.start..], LIMITS, &mut arguments);
+                assert_eq!(parsed, Parsed::Complete { consumed: request.bytes.len() }, "the planner has parsed it");
+                ends.push(arguments.len());
+            }
+            let batch = RequestBatch { arguments: &arguments, request_ends: &ends, raw: None };
+            self.run_batch(&mut session, &batch, planned, &mut result.unserved_keys);
+        }
+        assert!(session.transaction.is_none(), "a part has whole transactions");
+        // Other parts have changed keys, whatever the failed command has done.
+        let failures = session.failures.into_iter();
+        result.failures.extend(failures.map(|failure| CommandFailure { may_have_changed: true, ..failure }));
+        self.worker.wake_notified_clients();
+    }
+
+    fn run_batch(
+        &mut self,
+        session: &mut Session,
+        batch: &RequestBatch<'_>,
+        planned: &[PlannedRequest],
+        unserved_keys: &mut Vec<ReadyKey>,
+    ) {
+        let mut prefetcher = Prefetcher::new(&self.worker.engine.keyspace);
+        let resolve = |index| {
+            let args = batch.args(index);
+            let Ok(command) = self.lookup.resolve(args) else { unreachable!("the planner has found the command") };
+            Request { command, args, key_location: prefetcher.add_call(command, args) }
+        };
+        let requests: Vec<Request<'_>> = (0..planned.len()).map(resolve).collect();
+        prefetcher.prefetch_entries();
+        drop(prefetcher);
+        let mut started = clock::raw_ticks();
+        for (request, planned) in requests.into_iter().zip(planned) {
+            self.reply.clear();
+            session.db = planned.database;
+            let ended = if request.is_for_queue(session) {
+                session.enqueue(request.command.id.0, request.args);
+                clock::raw_ticks()
+            } else {
+                self.execute(session, request, started, unserved_keys)
+            };
+            if self.worker.config().cluster_slot_stats_enabled {
+                let (Request { command, args, .. }, took_ns) = (request, ended.nanos_since(started));
+                statistics::record_slot_usage(
+                    &self.worker.engine,
+                    session,
+                    command,
+                    args,
+                    took_ns,
+                    planned.bytes.len(),
+                    0,
+                );
+            }
+            started = ended;
+        }
+    }
+
+    /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended.
+    #[inline]
+    fn execute(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+        started: RawTicks,
+        unserved_keys: &mut Vec<ReadyKey>,
+    ) -> RawTicks {
+        let (Request { command, args, .. }, worker) = (request, &self.worker);
+        let failed = {
+            let mut cx = Cx {
+                worker,
+                lookup: &self.lookup,
+                keyspace: CommandKeyspace::new(
+                    &worker.engine.keyspace,
+                    &worker.stats,
+                    session.db,
+                    worker.now_ms,
+                    worker.access_clock,
+                    true,
+                    Propagator::for_engine(&worker.engine, worker.effect_sink(), worker.index, true),
+                ),
+                reply: ReplyWriter::new(&mut self.reply, session.protocol),
+                session,
+                command,
+                in_exec: false,
+                script: None,
+                block_mode: BlockMode::Denied,
+            };
+            cx.keyspace.disable_expiry();
+            let is_locked = match request.slots(worker, cx.session, &mut None) {
+                RequiredSlots::None => true,
+                RequiredSlots::One(location) => {
+                    cx.keyspace.known_keys.set_only(request.single_key(), location);
+                    cx.keyspace.slots.lock_one(location.slot, || true)
+                }
+                RequiredSlots::Several(mut slots, keys) => {
+                    cx.keyspace.known_keys = keys;
+                    cx.keyspace.slots.lock_several(&mut slots, || true).is_ok()
+                }
+                RequiredSlots::Serial(_) | RequiredSlots::All => false,
+            };
+            assert!(is_locked, "a command of a run needs only the slots of its keys");
+            let failed = run_handler(&mut cx, args);
+            if cx.keyspace.notifications.has_ready_keys() {
+                unserved_keys.extend(blocking::serve_blocked_clients(&mut cx));
+                key_events::publish_events(&mut cx);
+            }
+            failed
+        };
+        let ended = clock::raw_ticks();
+        statistics::record_call(worker, session, command, args, ended.nanos_since(started), failed);
+        ended
+    }
+}
+
+/// Takes the place of the log while a part runs. It accepts everything, because the space for the run is reserved.
+#[derive(Default)]
+struct RecordCollector(Mutex<TransactionBuffer>);
+
+impl EffectSink for RecordCollector {
+    fn append(&self, _: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
+        self.0.lock().push(change);
+        Ok(())
+    }
+
+    fn append_transaction(&self, _: usize, parts: &TransactionBuffer) -> Result<(), JournalError> {
+        self.0.lock().extend(parts);
+        Ok(())
+    }
+
+    fn is_running(&self) -> bool {
+        true
+    }
+
+    fn stop_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    fn ticket(&self) -> u64 {
+        unreachable!("no command of a run waits for the disk")
+    }
+
+    fn is_durable(&self, _: u64) -> bool {
+        unreachable!("no command of a run waits for the disk")
+    }
+
+    fn wake_when_durable(&self, _: u64, _: &Waker) {
+        unreachable!("no command of a run waits for the disk")
+    }
+
+    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
+        Ok(())
+    }
+
+    fn reserve_for_rest(&self, _: usize, _: usize) -> Result<(), JournalError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Lets a replica that lags apply its stream on several threads. See `execution/parallel_apply.rs`.
+//!
+//! A read that fills its buffer shows that more bytes wait in the socket. Then the next read is larger. If it brings
+//! enough bytes, the connection looks for a run. A replica that is level never gets that far.
+
+use std::task::Context;
+
+use super::Connection;
+use super::run::RunResult;
+use crate::execution::delays::DelayReason;
+use crate::execution::parallel_apply::{ApplyProgress, ParallelApplier};
+use crate::net::worker::{READ_BUFFER_BYTES, WorkerShared};
+use crate::replication::parallel_run::RUN_BYTES_MAX;
+use crate::resp::parser::PartialRequest;
+
+/// Minimum length of the input from which a replica counts as lagging.
+const LAG_BYTES_MIN: usize = 3 * READ_BUFFER_BYTES;
+/// Size of the input buffer after a full read.
+const INPUT_BYTES: usize = 2 * RUN_BYTES_MAX;
+
+/// State of the link to a primary, on a server with several workers.
+pub(super) struct CatchUp {
+    applier: ParallelApplier,
+    /// True if the last read has probably left bytes in the socket.
+    expects_more: bool,
+    /// Number of bytes at the start of the input that must run one after another.
+    serial_bytes: usize,
+}
+
+impl CatchUp {
+    pub fn new(workers: usize) -> CatchUp {
+        CatchUp { applier: ParallelApplier::new(workers), expects_more: false, serial_bytes: 0 }
+    }
+}
+
+impl Connection {
+    /// Records that a read of `count` bytes has happened. `free_bytes` is the space that it has left unused.
+    #[inline]
+    pub(super) fn note_read(&mut self, count: usize, free_bytes: usize) {
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.expects_more = free_bytes == 0 || count >= READ_BUFFER_BYTES;
+        }
+    }
+
+    /// Makes space in `input` for a large read, if this replica probably lags.
+    #[inline]
+    pub(super) fn prepare_large_read(&mut self) -> bool {
+        let expects_more = self.catch_up.as_ref().is_some_and(|catch_up| catch_up.expects_more);
+        if expects_more {
+            self.input.reserve_exact(INPUT_BYTES.saturating_sub(self.input.len()));
+        }
+        expects_more
+    }
+
+    /// Applies one run at the start of `input`, or the requests before the next run. Returns `None` if this is not the
+    /// link of a replica that lags.
+    pub(super) fn run_lagging_input(
+        &mut self,
+        cx: &mut Context<'_>,
+        shared: &mut WorkerShared,
+        input: &[u8],
+    ) -> Option<RunResult> {
+        let catch_up = self.catch_up.as_mut()?;
+        if input.len() < LAG_BYTES_MIN || self.needed > RUN_BYTES_MAX {
+            return None;
+        }
+        if catch_up.serial_bytes == 0 {
+            match catch_up.applier.apply(&mut shared.executor, &mut self.session, input) {
+                ApplyProgress::Serial(bytes) => catch_up.serial_bytes = bytes,
+                ApplyProgress::Applied(consumed) => {
+                    self.partial_request = PartialRequest::default();
+                    return Some(RunResult::stopped(consumed, Some(DelayReason::Yield)));
+                }
+            }
+        }
+        let length = input.len().min(catch_up.serial_bytes);
+        if length < input.len() {
+            // The parser may have seen more of the first request than it gets now.
+            self.partial_request = PartialRequest::default();
+        }
+        let result = self.run_requests(cx, shared, &input[..length], true);
+        // If the last request is incomplete, all of the bytes count. Otherwise its start would be tried again and again.
+        let finished_bytes = if result.needed > 0 { length } else { result.consumed };
+        self.catch_up.as_mut()?.serial_bytes -= finished_bytes;
+        Some(if length < input.len() { RunResult::stopped(result.consumed, result.delay_reason) } else { result })
+    }
+}
