@@ -12,6 +12,8 @@ SIM_SEEDS ?= 20000
 SIM_SECONDS ?= 600
 CLUSTER_SEEDS ?= 5000
 CLUSTER_NODES ?= 100 500 1000
+# A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
+OLD_SERVER ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 
 STAGE = @printf '\n== %s\n'
@@ -19,10 +21,11 @@ STARTED := $(shell date +%s)
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients cluster-acks fuzz sim bench clean setup-build setup-test
+.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients cluster-acks \
+    replication-suite replication-peers fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-15s %s\n", $$1, $$2 }'
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
 
 build: setup-build ## Build the release binaries
 	$(STAGE) 'Release build'
@@ -77,9 +80,19 @@ cluster-clients: quick setup-test ## Break a cluster while real clients write to
 	$(STAGE) 'Real clients of a cluster with failures'
 	tests/clients/cluster $(QUICK_SERVER)
 
-cluster-acks: setup-build ## Kill nodes with replica-acks 50 times and pause them 10 times under load, which takes about 4 minutes
+cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks under load, which takes about 5 minutes
 	$(STAGE) 'Acknowledged writes in a cluster with failures'
 	cargo test --locked --test server cluster_acks -- --ignored --nocapture
+
+replication-suite: quick setup-test ## Run the long replication tests of Redis's suite
+	$(STAGE) "The replication tests of Redis's suite"
+	redis-tests/run --server $(QUICK_SERVER) --replication
+
+replication-peers: export CAIRN_OLD_SERVER := $(abspath $(OLD_SERVER))
+replication-peers: ## Replicate with Redis, Valkey, Sentinel and the release 3a857c1 (OLD_SERVER=...), which takes about 10 minutes
+	@tests/setup.sh peers
+	$(STAGE) 'Replication with other servers'
+	cargo test --locked --test server peers:: -- --ignored --test-threads 1
 
 fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
 	$(STAGE) 'Fuzzing'

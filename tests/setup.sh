@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Checks that the machine has all tools to build (`build`), test (`test`) or measure (`bench`). If packages are missing,
-# root installs them with apt-get. Other users get a message with the names of the packages, and the script fails.
+# Checks that the machine has all tools to build (`build`), test (`test`), replicate with other servers (`peers`) or
+# measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
+# the packages, and the script fails.
 # For tests and benchmarks, installs Valkey in a directory that git ignores: few distributions have version 9.
 # Without micromamba, mamba or conda, tests go on without Valkey, unless CI is true.
+# `bench` and `peers` also install Redis 8.8 there. `peers` builds the server of an old release from the git history, unless
+# CAIRN_OLD_SERVER names one.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|test|bench}
+purpose=${1:?usage: setup.sh build|test|peers|bench}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -20,6 +23,11 @@ if [[ $purpose == bench ]]; then
     # The benchmarks can use either of the two Pythons. One of them must have matplotlib.
     python3 -c 'import matplotlib' 2>/dev/null || /usr/bin/python3 -c 'import matplotlib' 2>/dev/null \
         || packages+=(python3-matplotlib)
+fi
+if [[ $purpose == peers ]]; then
+    need redis-server redis-server
+    need ps procps
+    need git git
 fi
 if [[ $purpose == test ]]; then
     need c++ build-essential      # libFuzzer
@@ -80,16 +88,44 @@ if [[ $purpose == test ]]; then
     done
 fi
 
-valkey=$PWD/tests/clients/.work/valkey
-if [[ $purpose != build && ! -x $valkey/bin/valkey-server ]]; then
-    conda=$(command -v micromamba || command -v mamba || command -v conda) || {
-        if [[ $purpose == test && ${CI:-} != true ]]; then
-            echo "micromamba is missing, so Valkey is not installed. The comparisons with Valkey are left out."
-            exit 0
-        fi
-        echo "Benchmarks, and tests with CI=true, need Valkey 9.1 from conda-forge. Install micromamba, then run make again." >&2
+work=$PWD/tests/clients/.work
+conda=$(command -v micromamba || command -v mamba || command -v conda || true)
+
+# install_server NAME DIRECTORY PROGRAM VERSION: installs a server from conda-forge, unless it is installed.
+install_server() {
+    if [[ -x $work/$2/bin/$3 ]]; then
+        return
+    elif [[ -n $conda ]]; then
+        echo "Installing $1 $4 in $work/$2"
+        "$conda" create --quiet --yes --prefix "$work/$2" --channel conda-forge "$3=$4"
+    elif [[ $purpose == test && ${CI:-} != true ]]; then
+        echo "micromamba is missing, so $1 is not installed. The comparisons with $1 are left out."
+    else
+        echo "This target needs $1 $4 from conda-forge. Install micromamba, then run make again." >&2
         exit 1
-    }
-    echo "Installing Valkey in $valkey"
-    "$conda" create --quiet --yes --prefix "$valkey" --channel conda-forge valkey-server=9.1
+    fi
+}
+
+if [[ $purpose != build ]]; then
+    install_server Valkey valkey valkey-server 9.1
+fi
+if [[ $purpose == bench || $purpose == peers ]]; then
+    install_server Redis redis8 redis-server 8.8
+fi
+
+release=3a857c1
+if [[ $purpose == peers && -z ${CAIRN_OLD_SERVER:-} && ! -x $work/cairn-server-$release ]]; then
+    if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
+        echo "The git history lacks the release $release. Run 'git fetch --unshallow', or name its server with OLD_SERVER=PATH." >&2
+        exit 1
+    fi
+    echo "Building the server of the release $release"
+    source=$work/source-$release
+    mkdir -p "$source"
+    git archive "$release" | tar -x -C "$source"
+    # Link-time optimization would only make the build slower.
+    CARGO_PROFILE_RELEASE_LTO=false CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+        cargo build --release --locked --bin cairn-server --manifest-path "$source/Cargo.toml" --target-dir "$source/target"
+    mv "$source/target/release/cairn-server" "$work/cairn-server-$release"
+    rm -r "$source"
 fi

@@ -1,19 +1,16 @@
 //! Tests of a cluster with `replica-acks 1`: no failover loses an acknowledged write, and no read shows an old value.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::support::{
-    Client, Node, Random, Reply, run_on_owner, seed_from_environment, start_cluster_with, wait_until,
+    Counters, Load, Network, Node, Random, Reply, run_on_owner, seed_from_environment, start_cluster_in,
+    start_cluster_with, wait_until,
 };
 
 /// With a short node timeout, a paused node is replaced sooner. Without the sync delay, new replicas sync at once.
 const ARGUMENTS: [&str; 6] =
     ["--replica-acks", "1", "--cluster-node-timeout", "2000", "--repl-diskless-sync-delay", "0"];
-/// With three shards, each shard has two of these keys. The first key is in the first shard.
-const KEYS: [&str; 6] = ["bar", "c", "foo", "b", "{c}2", "a"];
 
 fn has_in_sync_replicas(node: &Node, count: usize) -> bool {
     let reply = node.run("CLUSTER INFO");
@@ -85,83 +82,49 @@ fn a_successor_without_writes_returns_without_a_full_sync() {
     assert_eq!(nodes[0].run("DEBUG DIGEST"), nodes[3].run("DEBUG DIGEST"));
 }
 
-/// Clients that increment counters and read them.
-#[derive(Default)]
-struct Load {
-    ports: Mutex<Vec<u16>>,
-    /// The highest value of each key that a client has got.
-    seen: [AtomicI64; KEYS.len()],
-    is_over: AtomicBool,
+/// The nodes of one shard. Node N belongs to the shard N % 3. The first shard has two replicas, the others one.
+struct Shard {
+    primary: usize,
+    replicas: Vec<usize>,
 }
 
-impl Load {
-    /// Sends requests for one key until the load is over. Returns the number of replies with a value.
-    fn run(&self, key: usize, command: &str, mut random: Random) -> usize {
-        let mut count = 0;
-        while !self.is_over.load(Ordering::Relaxed) {
-            let port = random.pick(&self.ports.lock().unwrap());
-            let Ok(mut client) = Client::connect(("127.0.0.1", port)) else { continue };
-            while !self.is_over.load(Ordering::Relaxed) {
-                let seen = self.seen[key].load(Ordering::SeqCst);
-                let Some(reply) = client.try_command(&[command, KEYS[key]]).filter(|reply| !reply.is_error()) else {
-                    break;
-                };
-                let before = if command == "INCR" { reply.integer() - 1 } else { reply.text().parse().unwrap() };
-                assert!(before >= seen, "{command} {} on port {port} finds {before} after {seen}", KEYS[key]);
-                self.seen[key].fetch_max(before + i64::from(command == "INCR"), Ordering::SeqCst);
-                count += 1;
-                thread::sleep(Duration::from_millis(2));
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        count
+impl Shard {
+    /// Picks a shard, and waits until all its replicas are in sync.
+    fn pick(nodes: &[Node], random: &mut Random) -> Shard {
+        let members: Vec<usize> = (random.pick(&[0, 0, 1, 2])..nodes.len()).step_by(3).collect();
+        let is_whole = |at: &usize| has_in_sync_replicas(&nodes[*at], members.len() - 1);
+        let mut found = None;
+        wait_until("the shard is whole", || {
+            found = members.iter().copied().find(is_whole);
+            found.is_some()
+        });
+        let primary = found.expect("a primary");
+        Shard { primary, replicas: members.into_iter().filter(|at| *at != primary).collect() }
     }
 
-    /// Tells the clients the ports, and waits until each key has got more writes.
-    fn wait_for_writes(&self, nodes: &[Node]) {
-        *self.ports.lock().unwrap() = nodes.iter().map(|node| node.server.port()).collect();
-        for seen in &self.seen {
-            let before = seen.load(Ordering::SeqCst);
-            wait_until("each key gets writes", || seen.load(Ordering::SeqCst) > before + 10);
-        }
+    fn pick_victim(&self, random: &mut Random) -> usize {
+        if random.chance(75) { self.primary } else { random.pick(&self.replicas) }
     }
 }
 
-/// Ends the load, also after a panic.
-struct LoadGuard<'l>(&'l Load);
-
-impl Drop for LoadGuard<'_> {
-    fn drop(&mut self) {
-        self.0.is_over.store(true, Ordering::Relaxed);
-    }
+fn pause(nodes: &[Node], random: &mut Random) -> String {
+    let victim = Shard::pick(nodes, random).pick_victim(random);
+    nodes[victim].server.signal("STOP");
+    thread::sleep(Duration::from_millis(random.between(1000, 5000) as u64));
+    nodes[victim].server.signal("CONT");
+    format!("node {victim} was paused")
 }
 
-/// Breaks and repairs one shard. Node N belongs to the shard N % 3. The first shard has two replicas, the others one.
-fn cause_fault(nodes: &mut [Node], random: &mut Random, is_pause: bool) -> String {
-    let shard: Vec<usize> = (random.pick(&[0, 0, 1, 2])..nodes.len()).step_by(3).collect();
-    let is_whole = |at: &usize| has_in_sync_replicas(&nodes[*at], shard.len() - 1);
-    let mut found = None;
-    wait_until("the shard is whole", || {
-        found = shard.iter().copied().find(is_whole);
-        found.is_some()
-    });
-    let primary = found.expect("a primary");
-    let replica = random.pick(&shard.iter().copied().filter(|at| *at != primary).collect::<Vec<_>>());
-    let victim = if random.chance(75) { primary } else { replica };
-    if is_pause {
-        nodes[victim].server.signal("STOP");
-        thread::sleep(Duration::from_millis(random.between(1000, 5000) as u64));
-        nodes[victim].server.signal("CONT");
-        return format!("node {victim} was paused");
-    }
-    let kind = random.below(5);
-    if kind == 0 && victim == primary {
+fn kill(nodes: &mut [Node], random: &mut Random) -> String {
+    let shard = Shard::pick(nodes, random);
+    let (victim, replica, kind) = (shard.pick_victim(random), random.pick(&shard.replicas), random.below(5));
+    if kind == 0 && victim == shard.primary {
         // The replica misses the last writes. With two replicas, it leaves the set.
         nodes[replica].server.kill();
         thread::sleep(Duration::from_millis(random.between(0, 1000) as u64));
     }
     nodes[victim].server.kill();
-    if kind == 0 && victim == primary {
+    if kind == 0 && victim == shard.primary {
         nodes[replica].restart();
     }
     thread::sleep(Duration::from_millis(random.between(0, 1000) as u64));
@@ -173,31 +136,89 @@ fn cause_fault(nodes: &mut [Node], random: &mut Random, is_pause: bool) -> Strin
     format!("node {victim} was killed, in the way {kind}")
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Partition {
+    /// The primary is cut off from all other nodes.
+    Primary,
+    /// The primary and one of its replicas are cut off together. So the primary still gets confirmations.
+    PrimaryWithReplica,
+    /// The primary gets the packets of all nodes, but they get none of its packets.
+    MutePrimary,
+    /// Only the primary and its replicas cannot reach each other.
+    InsideShard,
+    /// One replica is cut off from all other nodes.
+    Replica,
+}
+
+/// Cuts the network until the nodes have noticed it, and for a random time after this. Clients reach both sides.
+fn partition(network: &Network, kind: Partition, nodes: &[Node], random: &mut Random, counters: &Counters) -> String {
+    let Shard { primary, replicas } = Shard::pick(nodes, random);
+    let side = match kind {
+        Partition::Primary | Partition::MutePrimary | Partition::InsideShard => vec![primary],
+        Partition::PrimaryWithReplica => vec![primary, random.pick(&replicas)],
+        Partition::Replica => vec![random.pick(&replicas)],
+    };
+    let others = match kind {
+        Partition::InsideShard => replicas.clone(),
+        _ => (0..nodes.len()).filter(|at| !side.contains(at)).collect(),
+    };
+    let mut cuts = vec![network.cut(&side, &others)];
+    if !matches!(kind, Partition::MutePrimary) {
+        cuts.push(network.cut(&others, &side));
+    }
+    // The other clients wait for the old primary. These requests also find a new primary.
+    let probe = || replicas.iter().chain([&primary]).for_each(|at| counters.probe(nodes[*at].server.port()));
+    let id = nodes[side[0]].id();
+    wait_until("the other side notices the partition", || {
+        probe();
+        let view = nodes[others[0]].run("CLUSTER NODES");
+        !view.is_error() && view.text().lines().any(|line| line.starts_with(&id) && line.contains("fail"))
+    });
+    let end = Instant::now() + Duration::from_millis(random.between(0, 5000) as u64);
+    while Instant::now() < end {
+        probe();
+        thread::sleep(Duration::from_millis(20));
+    }
+    format!("the nodes {side:?} were cut off from {others:?}, in the way {kind:?}")
+}
+
+/// Causes 10 faults with `fault`, which gets their number, and 50 kills between them. CAIRN_RESTART_ROUNDS sets another
+/// number of kills.
+fn cause_faults(mut nodes: Vec<Node>, fault: impl Fn(usize, &[Node], &mut Random, &Counters) -> String) {
+    const FAULTS: usize = 10;
+    let kills = std::env::var("CAIRN_RESTART_ROUNDS").map_or(50, |rounds| rounds.parse().unwrap());
+    let seed = seed_from_environment("CAIRN_TEST_SEED");
+    println!("CAIRN_TEST_SEED={seed}");
+    let mut random = Random::new(seed);
+    Counters::run(Load::WritesAndReads, |counters| {
+        counters.wait_for_cluster(&nodes);
+        for number in 0..FAULTS {
+            for _ in kills * number / FAULTS..kills * (number + 1) / FAULTS {
+                println!("{}", kill(&mut nodes, &mut random));
+                counters.wait_for_cluster(&nodes);
+            }
+            println!("{number}: {}", fault(number, &nodes, &mut random, counters));
+            counters.wait_for_cluster(&nodes);
+        }
+    });
+}
+
 #[test]
 #[ignore = "takes minutes; `make cluster-acks` runs it"]
 fn kills_and_pauses_under_load_lose_nothing() {
-    const KILLS: usize = 50;
-    const PAUSES: usize = 10;
-    let mut random = Random::new(seed_from_environment("CAIRN_TEST_SEED"));
-    let mut nodes = start_cluster_with("ccccccc", 3, &ARGUMENTS);
-    KEYS.iter().for_each(|key| wait_for_reply(&nodes, &format!("SET {key} 0"), &Reply::ok()));
-    let load = Load { ports: Mutex::new(vec![nodes[0].server.port()]), ..Load::default() };
-    let replies: usize = thread::scope(|scope| {
-        let (load, guard) = (&load, LoadGuard(&load));
-        let requests = (0..KEYS.len()).flat_map(|key| [(key, "INCR"), (key, "GET")]);
-        let spawn = |(key, command)| {
-            let random = Random::new(random.next());
-            scope.spawn(move || load.run(key, command, random))
-        };
-        let clients: Vec<_> = requests.map(spawn).collect();
-        load.wait_for_writes(&nodes);
-        for round in 0..KILLS + PAUSES {
-            println!("{round}: {}", cause_fault(&mut nodes, &mut random, round % (KILLS / PAUSES + 1) == 1));
-            load.wait_for_writes(&nodes);
-            assert!(!clients.iter().any(|client| client.is_finished()), "a client has found an old value");
-        }
-        drop(guard);
-        clients.into_iter().map(|client| client.join().expect("no old value")).sum()
+    cause_faults(start_cluster_with("ccccccc", 3, &ARGUMENTS), |_, nodes, random, _| pause(nodes, random));
+}
+
+#[test]
+#[ignore = "takes minutes; `make cluster-acks` runs it"]
+fn kills_and_partitions_under_load_lose_nothing() {
+    use Partition::{InsideShard, MutePrimary, Primary, PrimaryWithReplica, Replica};
+    const KINDS: [Partition; 5] = [Primary, PrimaryWithReplica, MutePrimary, InsideShard, Replica];
+    Network::run(|network| {
+        // `Shard` needs each node to stay in its shard.
+        let arguments = [&ARGUMENTS[..], &["--cluster-allow-replica-migration", "no"]].concat();
+        cause_faults(start_cluster_in(network, "ccccccc", 3, &arguments), |number, nodes, random, counters| {
+            partition(network, KINDS[number % KINDS.len()], nodes, random, counters)
+        });
     });
-    println!("{replies} replies had no old value.");
 }

@@ -31,6 +31,7 @@ mod memory_limit;
 mod migrate;
 mod model;
 mod open_files;
+mod peers;
 mod progress;
 mod protocol;
 mod pubsub;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, DataDirectory, Reply, Server, free_port, wait_until, wait_within};
+use super::{Client, DataDirectory, Network, Program, Reply, Server, free_port, wait_until, wait_within};
 
 /// Longer than the default node timeout.
 pub const SILENT_TIMEOUT: Duration = Duration::from_secs(40);
@@ -11,33 +11,36 @@ pub struct Node {
     pub server: Server,
     pub directory: DataDirectory,
     bus_port: String,
-    /// A letter as for [`start_cluster`].
-    kind: char,
+    /// The program of the next start.
+    pub program: Program,
     /// Further arguments of the server.
     arguments: Vec<String>,
 }
 
 impl Node {
     fn start(kind: char, arguments: &[&str]) -> Node {
+        let program = match kind {
+            'c' => Program::Cairn,
+            'o' => Program::OldCairn,
+            'r' => Program::Redis,
+            'v' => Program::Valkey,
+            _ => panic!("no program has the letter {kind}"),
+        };
         let (directory, bus_port) = (DataDirectory::new(), free_port().to_string());
-        let server = Node::start_server(&directory, &bus_port, kind, arguments);
+        let server = Node::start_server(&directory, &bus_port, program, arguments);
         let arguments = arguments.iter().map(|argument| argument.to_string()).collect();
-        Node { server, directory, bus_port, kind, arguments }
+        Node { server, directory, bus_port, program, arguments }
     }
 
-    fn start_server(directory: &DataDirectory, bus_port: &str, kind: char, arguments: &[&str]) -> Server {
+    fn start_server(directory: &DataDirectory, bus_port: &str, program: Program, arguments: &[&str]) -> Server {
         let arguments = [&["--cluster-enabled", "yes", "--cluster-port", bus_port], arguments].concat();
-        match kind {
-            'r' => Server::start_redis_on(directory, &arguments),
-            'v' => Server::start_valkey_on(directory, &arguments),
-            _ => Server::start_on(directory, &arguments),
-        }
+        Server::start_program_on(program, directory, &arguments)
     }
 
     /// Starts the node again after it has ended. It has another client port then.
     pub fn restart(&mut self) {
         let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).collect();
-        self.server = Node::start_server(&self.directory, &self.bus_port, self.kind, &arguments);
+        self.server = Node::start_server(&self.directory, &self.bus_port, self.program, &arguments);
     }
 
     pub fn run(&self, line: &str) -> Reply {
@@ -63,15 +66,29 @@ impl Node {
     }
 }
 
-/// Starts a cluster. `kinds` has a letter for each node: `c` for Cairn, `r` for Redis and `v` for Valkey. The first
-/// `primaries` nodes are primaries, and the others their replicas, in turn.
+/// Starts a cluster. `kinds` has a letter for each node: `c` for Cairn, `o` for its old release, `r` for Redis and `v`
+/// for Valkey. The first `primaries` nodes are primaries, and the others their replicas, in turn.
 pub fn start_cluster(kinds: &str, primaries: usize) -> Vec<Node> {
     start_cluster_with(kinds, primaries, &[])
 }
 
 /// Like [`start_cluster`], with further arguments for all servers.
 pub fn start_cluster_with(kinds: &str, primaries: usize, arguments: &[&str]) -> Vec<Node> {
-    let nodes: Vec<Node> = kinds.chars().map(|kind| Node::start(kind, arguments)).collect();
+    form_cluster(kinds.chars().map(|kind| Node::start(kind, arguments)).collect(), primaries, "127.0.0.1")
+}
+
+/// Like [`start_cluster_with`], but the nodes use this network between them. Node N is its host N.
+pub fn start_cluster_in(network: &Network, kinds: &str, primaries: usize, arguments: &[&str]) -> Vec<Node> {
+    let start = |(at, kind)| {
+        let host = network.address(at);
+        let own = ["--bind", &host, "127.0.0.1", "--bind-source-addr", &host, "--protected-mode", "no"];
+        Node::start(kind, &[&own, arguments].concat())
+    };
+    form_cluster(kinds.chars().enumerate().map(start).collect(), primaries, &network.address(0))
+}
+
+/// Makes a cluster of empty nodes. The first node has the IP address `first_host`.
+fn form_cluster(nodes: Vec<Node>, primaries: usize, first_host: &str) -> Vec<Node> {
     for (at, node) in nodes.iter().enumerate() {
         node.run(&format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1));
         if at < primaries {
@@ -79,7 +96,7 @@ pub fn start_cluster_with(kinds: &str, primaries: usize, arguments: &[&str]) -> 
             assert_eq!(node.run(&format!("CLUSTER ADDSLOTSRANGE {first} {}", end - 1)), Reply::ok());
         }
         let (port, bus_port) = (nodes[0].server.port(), &nodes[0].bus_port);
-        node.run(&format!("CLUSTER MEET 127.0.0.1 {port} {bus_port}"));
+        node.run(&format!("CLUSTER MEET {first_host} {port} {bus_port}"));
     }
     wait_until("all nodes know each other", || {
         nodes.iter().all(|node| {

@@ -2,6 +2,8 @@
 //! - [`Server`]: a server process that ends with its test.
 //! - [`Client`]: a client that decodes replies with an independent library.
 //! - [`start_cluster`]: starts several servers as one cluster.
+//! - [`Network`]: a network between servers that a test can cut.
+//! - [`Counters`]: clients that notice a lost write.
 //! - [`check`]: runs commands and compares their replies with expected ones.
 //! - [`wait_until`]: polls a condition, with a timeout.
 //! - [`Stopwatch`]: measures a duration without the delays of a busy machine.
@@ -10,10 +12,13 @@
 mod client;
 mod cluster;
 mod conversation;
+mod counters;
 mod dataset;
 mod deadline;
 mod memory;
+mod network;
 mod process;
+mod program;
 mod random;
 mod reply;
 mod stopwatch;
@@ -21,13 +26,14 @@ mod stopwatch;
 use std::time::Duration;
 
 pub use client::{Client, Protocol};
-pub use cluster::{Node, SILENT_TIMEOUT, run_on_owner, start_cluster, start_cluster_with};
+pub use cluster::{Node, SILENT_TIMEOUT, run_on_owner, start_cluster, start_cluster_in, start_cluster_with};
 pub use conversation::{check, encode_command, escape, split_line};
+pub use counters::{Counters, Load, SetOnDrop};
 pub use dataset::{Dataset, StoredString, assert_same, read_dataset};
 pub use deadline::{Deadline, wait_within};
-pub use process::{
-    DataDirectory, Server, free_port, raise_file_limit, run_to_exit, server_binary, temporary_directory,
-};
+pub use network::Network;
+pub use process::{DataDirectory, Server, free_port, raise_file_limit, run_to_exit, temporary_directory};
+pub use program::{Program, server_binary};
 pub use random::{Random, seed_from_environment};
 pub use reply::Reply;
 pub use stopwatch::{PROMPT, Stopwatch};

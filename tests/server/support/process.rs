@@ -22,6 +22,7 @@ use std::time::Duration;
 use tokio::net::TcpSocket;
 
 use super::client::Client;
+use super::program::{Program, server_binary};
 use super::reply::Reply;
 use super::{Deadline, TIMEOUT, memory, wait_until};
 
@@ -79,35 +80,6 @@ pub struct ProcessExit {
     pub output: String,
 }
 
-/// Returns the path of the tested binary.
-pub fn server_binary() -> PathBuf {
-    std::env::var_os("CAIRN_TEST_SERVER")
-        .map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_cairn-server")), PathBuf::from)
-}
-
-/// Returns the command that starts redis-server, for comparisons. CAIRN_DIFF_ORACLE can name another binary than that
-/// of Debian. Panics if the binary is missing.
-fn redis_command() -> Command {
-    let binary =
-        std::env::var_os("CAIRN_DIFF_ORACLE").map_or_else(|| PathBuf::from("/usr/bin/redis-server"), PathBuf::from);
-    assert!(binary.exists(), "{} is missing; install redis-server", binary.display());
-    let mut command = Command::new(binary);
-    // Redis 7.0.15 with the jemalloc of Debian sometimes damages its memory while it runs stream commands. With the
-    // allocator of the C library it does not.
-    command.env("LD_PRELOAD", "libc.so.6");
-    command
-}
-
-/// Returns the command that starts valkey-server. Panics if the binary is missing.
-fn valkey_command() -> Command {
-    let binary = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/.work/valkey/bin/valkey-server");
-    let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
-    assert!(test.is_none_or(|name| name.contains("valkey")), "tests/rust.sh needs \"valkey\" in the name of this test");
-    let advice = "`make rust-tests` installs it with micromamba, or leaves this test out";
-    assert!(binary.exists(), "{} is missing; {advice}", binary.display());
-    Command::new(binary)
-}
-
 impl Server {
     /// Starts a server with the default configuration.
     pub fn start() -> Server {
@@ -144,7 +116,7 @@ impl Server {
 
     /// Starts redis-server, for comparisons.
     pub fn start_redis(arguments: &[&str]) -> Server {
-        Server::start_command(redis_command(), None, arguments)
+        Server::start_command(Program::Redis.command(), None, arguments)
     }
 
     /// Starts a server with this command. `file` is the text of its configuration file.
@@ -194,27 +166,47 @@ impl Server {
         Server::spawn(Command::new(server_binary()), directory, None, &[&ADDRESS, arguments].concat())
     }
 
-    /// Starts redis-server on this directory and waits until its data is loaded.
-    pub fn start_redis_on(directory: &DataDirectory, arguments: &[&str]) -> Server {
-        let mut server = Server::spawn_redis_on(directory, arguments);
+    /// Starts a program on this directory and waits until its data is loaded.
+    pub fn start_program_on(program: Program, directory: &DataDirectory, arguments: &[&str]) -> Server {
+        let mut server = Server::spawn(program.command(), directory, None, &[&ADDRESS, arguments].concat());
         server.wait_loaded();
         server
+    }
+
+    /// Like [`Server::start_program_on`], with this port and this configuration file.
+    pub fn start_at(port: u16, program: Program, directory: &DataDirectory, file: &Path, arguments: &[&str]) -> Server {
+        let arguments = [&ADDRESS, arguments].concat();
+        let mut server = Server::spawn_at(port, program.command(), directory, Some(file), &arguments);
+        server.wait_loaded();
+        server
+    }
+
+    /// Starts redis-server on this directory and waits until its data is loaded.
+    pub fn start_redis_on(directory: &DataDirectory, arguments: &[&str]) -> Server {
+        Server::start_program_on(Program::Redis, directory, arguments)
     }
 
     /// Starts valkey-server on this directory and waits until its data is loaded.
     pub fn start_valkey_on(directory: &DataDirectory, arguments: &[&str]) -> Server {
-        let mut server = Server::spawn(valkey_command(), directory, None, &[&ADDRESS, arguments].concat());
-        server.wait_loaded();
-        server
+        Server::start_program_on(Program::Valkey, directory, arguments)
     }
 
     /// Like [`Server::start_redis_on`], but does not wait until the server is ready.
     pub fn spawn_redis_on(directory: &DataDirectory, arguments: &[&str]) -> Server {
-        Server::spawn(redis_command(), directory, None, &[&ADDRESS, arguments].concat())
+        Server::spawn(Program::Redis.command(), directory, None, &[&ADDRESS, arguments].concat())
     }
 
-    fn spawn(mut command: Command, directory: &DataDirectory, file: Option<&Path>, arguments: &[&str]) -> Server {
-        let port = free_port();
+    fn spawn(command: Command, directory: &DataDirectory, file: Option<&Path>, arguments: &[&str]) -> Server {
+        Server::spawn_at(free_port(), command, directory, file, arguments)
+    }
+
+    fn spawn_at(
+        port: u16,
+        mut command: Command,
+        directory: &DataDirectory,
+        file: Option<&Path>,
+        arguments: &[&str],
+    ) -> Server {
         let log = File::options().create(true).append(true).open(directory.path("log")).expect("open the log");
         let log_start = log.metadata().expect("the length of the log").len();
         let child = command
@@ -301,6 +293,12 @@ impl Server {
     pub fn kill(&mut self) {
         self.child.kill().expect("kill the server");
         self.child.wait().expect("wait for the server");
+    }
+
+    /// Stops the process with SIGTERM. Asserts that it ends without an error.
+    pub fn terminate(&mut self) {
+        self.signal("TERM");
+        assert_eq!(self.wait_exit(), Some(0));
     }
 
     /// Waits until the process ends by itself, and returns its exit code.

@@ -1,0 +1,120 @@
+//! Restarts, kills and upgrades the six nodes of a cluster with the default configuration, while clients write.
+
+use std::process::Command;
+
+use super::full_syncs;
+use crate::replication::wait_until_in_sync;
+use crate::support::{
+    Counters, Load, Node, Program, Reply, SILENT_TIMEOUT, check, start_cluster, wait_until, wait_within,
+};
+
+const SHARDS: usize = 3;
+/// Number of the keys that are written before the first restart.
+const OLD_KEYS: usize = 2000;
+
+/// Returns the other node of a shard.
+fn partner(at: usize) -> usize {
+    (at + SHARDS) % (2 * SHARDS)
+}
+
+/// Sends a command for each old key to each primary. Returns the replies of the owners, in the order of the keys.
+fn run_for_old_keys(nodes: &[Node], line: impl Fn(usize) -> String) -> Vec<Reply> {
+    let mut clients: Vec<_> = nodes.iter().filter(|node| node.is_primary()).map(|node| node.server.client()).collect();
+    let run = |number| clients.iter_mut().map(|client| client.run(&line(number))).find(|reply| !reply.is_error());
+    (0..OLD_KEYS).map(run).map(|reply| reply.expect("a node serves the key")).collect()
+}
+
+/// Waits until `cairn cluster check` finds no problem, as docs/cluster.md tells operators.
+fn wait_for_health(nodes: &[Node]) {
+    let is_healthy = |node: &Node| {
+        let output = Command::new(env!("CARGO_BIN_EXE_cairn")).args(["cluster", "check", &node.address()]).output();
+        output.expect("start the tool").status.success()
+    };
+    wait_within(SILENT_TIMEOUT, "the tool finds no problem", || nodes.iter().all(is_healthy));
+}
+
+/// Runs `test` on a cluster with load. Then asserts that the old keys exist, and that each replica equals its primary.
+fn with_cluster(kinds: &str, load: Load, test: impl FnOnce(&mut [Node], &Counters)) {
+    let mut nodes = start_cluster(kinds, SHARDS);
+    wait_for_health(&nodes);
+    run_for_old_keys(&nodes, |number| format!("SET old{number} {number} EX 86400"));
+    Counters::run(load, |counters| {
+        counters.wait_for_cluster(&nodes);
+        test(&mut nodes, counters);
+    });
+    for (number, reply) in run_for_old_keys(&nodes, |number| format!("GET old{number}")).iter().enumerate() {
+        assert_eq!(*reply, Reply::bulk(&number.to_string()));
+    }
+    for at in (0..nodes.len()).filter(|at| nodes[*at].is_primary()) {
+        let (primary, replica) = (&nodes[at], &nodes[partner(at)]);
+        wait_until_in_sync(&mut primary.server.client(), &mut replica.server.client());
+        assert_eq!(primary.run("DEBUG DIGEST"), replica.run("DEBUG DIGEST"));
+    }
+}
+
+/// Starts a node that has ended, after its shard has got writes without it.
+fn start_again(nodes: &mut [Node], at: usize, counters: &Counters) {
+    counters.wait_for_cluster(nodes);
+    nodes[at].restart();
+    wait_for_health(nodes);
+    counters.wait_for_cluster(nodes);
+}
+
+/// Like [`start_again`], and asserts that the node returns as a replica without a full sync.
+fn return_without_full_sync(nodes: &mut [Node], at: usize, counters: &Counters) {
+    let before = full_syncs(&nodes[partner(at)].server);
+    start_again(nodes, at, counters);
+    assert!(!nodes[at].is_primary());
+    assert_eq!([at, partner(at)].map(|at| full_syncs(&nodes[at].server)), [0, before], "node {at}");
+}
+
+/// Stops each node, replicas first.
+fn restart_all(nodes: &mut [Node], counters: &Counters) {
+    let mut order: Vec<usize> = (0..nodes.len()).collect();
+    order.sort_by_cached_key(|at| nodes[*at].is_primary());
+    for at in order {
+        nodes[at].server.terminate();
+        return_without_full_sync(nodes, at, counters);
+    }
+}
+
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn a_rolling_restart_needs_no_full_sync() {
+    with_cluster("cccccc", Load::Saturating, restart_all);
+}
+
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn a_killed_primary_loses_nothing_and_needs_no_full_sync() {
+    with_cluster("cccccc", Load::Saturating, |nodes, counters| {
+        // The nodes 3 to 5 are primaries when their turn comes.
+        for at in 0..nodes.len() {
+            wait_until("the replica is current", || {
+                nodes[at].run("CLUSTER INFO").text().contains("cluster_my_current_replicas:1")
+            });
+            nodes[at].server.kill();
+            wait_within(SILENT_TIMEOUT, "the replica takes over", || nodes[partner(at)].is_primary());
+            return_without_full_sync(nodes, at, counters);
+        }
+    });
+}
+
+/// Follows the steps in docs/cluster.md. The old release stores no position, so each node needs one last full sync.
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn a_cluster_of_the_old_release_is_upgraded_node_by_node() {
+    with_cluster("oooooo", Load::Writes, |nodes, counters| {
+        for at in (0..nodes.len()).rev() {
+            if nodes[at].is_primary() {
+                check(&mut nodes[partner(at)].server.client(), "CLUSTER FAILOVER");
+                wait_until("the upgraded replica takes over", || !nodes[at].is_primary());
+                wait_for_health(nodes);
+            }
+            nodes[at].server.terminate();
+            nodes[at].program = Program::Cairn;
+            start_again(nodes, at, counters);
+        }
+        restart_all(nodes, counters);
+    });
+}
