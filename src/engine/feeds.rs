@@ -44,8 +44,13 @@ pub struct FeedChanges<'e> {
 impl<'e> FeedChanges<'e> {
     /// Sets the log that receives effects from now on. `None` means that there is no log.
     pub fn set_log(&self, log: Option<Arc<dyn EffectSink>>) {
+        self.engine.feeds.replication_stream.stop_storing();
+        self.divert_log(log);
+    }
+
+    /// Like [`FeedChanges::set_log`], for another way into the same log. So the stream stays stored beside this log.
+    pub fn divert_log(&self, log: Option<Arc<dyn EffectSink>>) {
         let feeds = &self.engine.feeds;
-        feeds.replication_stream.stop_storing();
         self.engine.keyspace.set_logged(log.is_some());
         *feeds.log.lock() = log;
         feeds.log_generation.fetch_add(1, Ordering::Release);

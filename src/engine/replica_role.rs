@@ -302,13 +302,12 @@ impl Engine {
         let is_current = self.replication.role.is_current(generation);
         if is_current {
             self.persistence.begin_loading(bytes);
-            self.replication.role.with_link(Link::on_data_lost);
             self.disconnect_replicas();
         }
         is_current
     }
 
-    /// Gives up the stream and the position of this replica, because its keys are removed. The caller must not hold the
+    /// Gives up the stream and the position of this replica, because they do not fit its keys. The caller must not hold the
     /// global lock.
     pub fn forget_stream(&self) {
         let _exclusive_guard = self.global_lock.lock_exclusive();

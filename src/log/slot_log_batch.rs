@@ -22,7 +22,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-pub use self::growing_log::GrowingLog;
+pub use self::growing_log::{GrowingLog, PausedBatch};
 use super::extents::{self, Extent, UNIT_BYTES};
 use super::manifest::{self, JournalBounds, ReplaceError, SlotLog};
 use super::slot_log_reader::{LogChecksum, SlotFault, raw_records};

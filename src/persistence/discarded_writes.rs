@@ -15,6 +15,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
+use super::import;
 use super::log_store::LogStore;
 use super::slot_history::visit_slot_history;
 use crate::base::key_slot::SlotId;
@@ -229,14 +230,16 @@ impl DiscardedWrites<'_> {
 pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_offset: Option<u64>, primary_id: &str) {
     let (history, unshared) = (engine.stream_history(), &engine.replication.unshared_writes);
     let since_ms = unshared.since_ms();
-    let loss = history.loss(shared_offset, primary_id, since_ms.is_some());
+    // A server that has never had a stream or a key has nothing to lose.
+    let was_primary = since_ms.is_some() && (history.end.offset > 0 || import::key_count(engine) > 0);
+    let loss = history.loss(shared_offset, primary_id, was_primary);
     let warn_inexact = |reason: &dyn Display| {
         let details = save_from_log(log, directory, since_ms);
         tracing::warn!("The new primary may not have received the last writes of this server. {reason}. {details}.");
     };
     match loss {
         Loss::Nothing => {}
-        _ if !unshared.is_new_loss(loss, history.end.offset) => {}
+        _ if unshared.is_reported(loss, &history.end) => {}
         Loss::Unknown => warn_inexact(&"It is not known which, because both have no replication id in common"),
         Loss::From(offset) => {
             let mut found = DiscardedWrites::new(directory);
@@ -256,6 +259,9 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
                 }
             }
         }
+    }
+    if loss != Loss::Nothing {
+        engine.note_reported_loss(loss, &history.end);
     }
     engine.end_unshared_writes();
 }

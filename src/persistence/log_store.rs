@@ -79,7 +79,7 @@ impl Default for LogSizes {
 pub struct LogStore {
     pub journal: Arc<Journal>,
     pub tablespace: Arc<Tablespace>,
-    /// `None` after the log is closed.
+    /// `None` after the log is closed, and while checkpoints are paused.
     checkpointer: OrderedMutex<Option<Checkpointer>>,
     key_counter: Arc<dyn LiveKeyCounter>,
     engine: Arc<Engine>,
@@ -337,6 +337,15 @@ impl LogStore {
     /// Waits for the running checkpoint and prevents new ones.
     pub fn stop_checkpoints(&self) {
         *self.checkpointer.lock() = None;
+    }
+
+    /// Like [`LogStore::stop_checkpoints`], until [`LogStore::continue_checkpoints`] gets the result.
+    pub(super) fn pause_checkpoints(&self) -> Option<Checkpointer> {
+        self.checkpointer.lock().take()
+    }
+
+    pub(super) fn continue_checkpoints(&self, paused: Option<Checkpointer>) {
+        *self.checkpointer.lock() = paused;
     }
 
     /// Makes everything durable and stops the threads of the log. Writes to the manifest how far each segment is

@@ -8,6 +8,7 @@
 //! ```
 //! The server and the offline tool use the same parts.
 
+mod atomic_change;
 mod checkpoint_tuning;
 pub mod cluster_config;
 mod discarded_writes;
@@ -25,6 +26,7 @@ mod new_data_set;
 pub mod offline_log;
 pub mod pacer;
 pub mod restore;
+pub mod rewind;
 pub mod service;
 #[cfg(test)]
 mod simulation;

@@ -21,7 +21,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::load_full_sync::SyncOffer;
-pub use self::rewind::RewindFiles;
 use super::checkpoint_tuning::{CheckpointTuning, IDLE_BYTES};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
@@ -266,7 +265,7 @@ impl PersistenceService {
     pub fn shut_down(self: &Arc<PersistenceService>, kind: ShutdownKind) -> Result<(), String> {
         let save = kind != ShutdownKind::NoSave;
         self.is_shutting_down.store(true, Ordering::Relaxed);
-        // An interrupted rewind would cost the data set.
+        // A rewind needs the log until its end.
         drop(self.rewind_lock.lock());
         self.engine.pause.set_shutdown(true);
         self.engine.replication.replicas.full_syncs.cancel_all();
@@ -657,7 +656,7 @@ impl PersistenceService {
 
     /// Runs a checkpoint. Returns the slot logs, which then contain all changes from before this call.
     fn checkpointed_version(&self, log: &LogStore) -> Result<Arc<crate::log::tablespace::TablespaceVersion>, String> {
-        // During a rewind, the log has no whole data set.
+        // During a rewind, no checkpoint runs.
         let _data_set = self.data_set_lock.lock_shared();
         self.state.lock().is_save_waiting = true;
         let outcome = self.checkpoint(log, false);

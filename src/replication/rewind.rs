@@ -6,20 +6,18 @@
 //! this server:  ---+--discarded--|   :      the discarded commands name the diverged slots
 //! primary:      ---+--missed---------+--->  a copy of these slots has their content at C
 //! ```
-//! 1. The replica continues at the branch offset B, with a normal PSYNC.
-//! 2. On a second connection, it asks for a copy of the diverged slots. It stores the copy and the missed commands.
-//! 3. It runs the missed commands on the other slots, and then replaces the diverged slots.
-//! 4. It replaces the discarded commands in its own stream by the missed ones.
-//!
-//! Nothing changes before step 3. If no slot has diverged, C is B and no copy is needed. Only this case also works with
-//! a primary of Redis or Valkey.
+//! The replica continues at the branch offset B, with a normal PSYNC. [`Rewind`] then has the order of the steps, and
+//! [`RewindState`] decides what follows a failure. If no slot has diverged, C is B and no copy is needed. Only this case
+//! also works with a primary of Redis or Valkey.
 
 use std::{fmt, io};
 
 use super::history::{History, StreamPoint};
-use super::slot_copy::CopyError;
+use super::link_error::LinkError;
+use super::slot_copy::{CopyError, CopyStart};
 use super::stream_parser::{InvalidStream, Reach};
 use crate::base::slot_set::SlotSet;
+use crate::log::stream_file::StreamMark;
 
 /// Number of attempts before a full sync.
 const ATTEMPTS_MAX: u32 = 3;
@@ -38,11 +36,15 @@ pub enum RewindError {
     WrongCopy,
     Stream(InvalidStream),
     Copy(CopyError),
-    /// A connection has failed.
-    Link(String),
+    /// There was a newer REPLICAOF, or the server shuts down.
+    Cancelled,
+    /// A temporary file or the log has failed.
     Disk(io::Error),
-    /// This server cannot read its backlog, run a command or write its log.
-    Server(String),
+    /// The primary uses a database that this server does not have.
+    NoDatabase(u16),
+    /// A command of the primary has failed on this server.
+    CommandFailed,
+    Panicked,
 }
 
 impl From<InvalidStream> for RewindError {
@@ -63,6 +65,12 @@ impl From<io::Error> for RewindError {
     }
 }
 
+impl From<RewindError> for LinkError {
+    fn from(error: RewindError) -> LinkError {
+        LinkError::Rewind(Box::new(error))
+    }
+}
+
 impl fmt::Display for RewindError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -73,7 +81,10 @@ impl fmt::Display for RewindError {
             RewindError::Stream(error) => error.fmt(out),
             RewindError::Copy(error) => error.fmt(out),
             RewindError::Disk(error) => write!(out, "the data directory cannot be used: {error}"),
-            RewindError::Link(text) | RewindError::Server(text) => out.write_str(text),
+            RewindError::Cancelled => out.write_str("the server has another primary now, or shuts down"),
+            RewindError::NoDatabase(database) => write!(out, "this server has no database {database}"),
+            RewindError::CommandFailed => out.write_str("a command of the primary has failed"),
+            RewindError::Panicked => out.write_str("the thread panicked"),
         }
     }
 }
@@ -110,20 +121,41 @@ impl RewindState {
         }
     }
 
+    /// Called if an attempt to rewind ends with this error.
+    pub fn on_link_error(&mut self, error: &LinkError) {
+        if let LinkError::Rewind(error) = error { self.on_failure(error) } else { self.on_link_failure() }
+    }
+
     pub fn on_failure(&mut self, error: &RewindError) {
-        let Some(extra) = self.extra_slots() else { return };
-        let failures = if let RewindState::Retry { failures, .. } = self { *failures + 1 } else { 1 };
-        *self = match error {
-            _ if failures == ATTEMPTS_MAX => RewindState::GivenUp,
-            RewindError::MoreSlots(slots) => RewindState::Retry { failures, slots: Box::new(union(&extra, slots)) },
-            RewindError::Link(_) | RewindError::WrongCopy => RewindState::Retry { failures, slots: Box::new(extra) },
+        match error {
+            RewindError::MoreSlots(slots) => self.retry_with(slots),
+            RewindError::Cancelled | RewindError::WrongCopy => self.on_link_failure(),
             RewindError::UnknownSlots
             | RewindError::NoSlotCopies
             | RewindError::Stream(_)
             | RewindError::Copy(_)
             | RewindError::Disk(_)
-            | RewindError::Server(_) => RewindState::GivenUp,
+            | RewindError::NoDatabase(_)
+            | RewindError::CommandFailed
+            | RewindError::Panicked => {
+                if *self != RewindState::NoExactCopy {
+                    *self = RewindState::GivenUp;
+                }
+            }
         }
+    }
+
+    /// Called if one of the two connections fails during a rewind.
+    pub fn on_link_failure(&mut self) {
+        self.retry_with(&SlotSet::default());
+    }
+
+    fn retry_with(&mut self, more_slots: &SlotSet) {
+        let Some(extra) = self.extra_slots() else { return };
+        *self = match if let RewindState::Retry { failures, .. } = self { *failures + 1 } else { 1 } {
+            ATTEMPTS_MAX => RewindState::GivenUp,
+            failures => RewindState::Retry { failures, slots: Box::new(union(&extra, more_slots)) },
+        };
     }
 
     /// Called after a partial sync and after a rewind.
@@ -217,6 +249,117 @@ impl RewindPlan {
         }
         Ok(RewindPlan { branch, database, diverged, copied })
     }
+
+    /// Returns the place in the stream at which the discarded commands and the missed commands begin.
+    pub fn branch_mark(&self) -> StreamMark {
+        StreamMark { offset: self.branch.point.offset, database: self.database }
+    }
+}
+
+/// The work that a rewind needs next.
+///
+/// ```text
+/// no slot has diverged:  CutStream --------------------------------------------------------------+
+///                                                                                                v
+/// otherwise:  RequestCopy --> ReceiveMissed --> CheckMissed --> ReceiveCopy                   Complete
+///                                                                    |                           ^
+///                                                                    v                           |
+///                                                               CheckCopy --> SaveDiscarded --> ChangeSlots
+/// ```
+/// Only `CutStream` and `ChangeSlots` change the server. After an error, the caller drops the rewind, closes its
+/// connections, and tells the error to [`RewindState`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RewindStep {
+    /// Remove the discarded commands from the stream. They have changed no data.
+    CutStream,
+    /// Ask for a copy of the planned slots on a second connection. [`Rewind::on_copy_offer`] ends this step.
+    RequestCopy,
+    /// Store this many bytes of the first connection.
+    ReceiveMissed { bytes: u64 },
+    /// Read the stored commands. Check that they can run, and that the copy replaces all slots that diverge by them.
+    CheckMissed,
+    /// Store the copy. [`Rewind::check_copy_start`] must accept its first frame.
+    ReceiveCopy,
+    /// Read the stored copy, and check that all its records can run.
+    CheckCopy,
+    /// Save the commands after this offset for the operator. `None` means that the offset is unknown.
+    SaveDiscarded { shared_offset: Option<u64> },
+    /// Run the missed commands on the other slots, and replace the copied slots. In the stream, replace the discarded
+    /// commands by the missed ones.
+    ChangeSlots,
+    /// Continue with the stream of the first connection.
+    Complete,
+}
+
+/// One attempt to rewind. The caller does the work of [`Rewind::step`], and then calls [`Rewind::finish_step`].
+#[derive(Clone, Debug)]
+pub struct Rewind {
+    plan: RewindPlan,
+    step: RewindStep,
+    /// The history of this server after the rewind. Until the primary offers a copy, it ends at the branch.
+    history: History,
+    /// The offset up to which the primary has the stream of this server.
+    shared_offset: Option<u64>,
+}
+
+impl Rewind {
+    /// Starts a rewind, after the primary has agreed to continue at the branch. `primary_id` is its replication id.
+    pub fn start(plan: RewindPlan, primary_id: &str) -> Rewind {
+        let offset = plan.branch.point.offset;
+        let history = plan.branch.primary_history.up_to(StreamPoint { id: primary_id.to_owned(), offset });
+        let step = if plan.copied.is_empty() { RewindStep::CutStream } else { RewindStep::RequestCopy };
+        Rewind { plan, step, history, shared_offset: Some(offset) }
+    }
+
+    pub fn step(&self) -> RewindStep {
+        self.step
+    }
+
+    pub fn plan(&self) -> &RewindPlan {
+        &self.plan
+    }
+
+    /// Returns the history that this server has after the rewind. Its last id is that of the primary.
+    pub fn history(&self) -> &History {
+        assert_ne!(self.step, RewindStep::RequestCopy, "the offer of the copy sets the end");
+        &self.history
+    }
+
+    /// Ends the step `RequestCopy`. The primary offers its slots as they are at `position`. `primary` is its history
+    /// from the second handshake, because PSYNC FAILOVER promotes it after the first one. `own` is that of this server.
+    pub fn on_copy_offer(
+        &mut self,
+        position: StreamPoint,
+        primary: &History,
+        own: &History,
+    ) -> Result<(), RewindError> {
+        assert_eq!(self.step, RewindStep::RequestCopy);
+        let branch = &self.history.end;
+        let bytes = position.offset.checked_sub(branch.offset).filter(|_| position.id == branch.id);
+        self.step = RewindStep::ReceiveMissed { bytes: bytes.ok_or(RewindError::WrongCopy)? };
+        self.shared_offset = own.branch_point(primary).map(|point| point.offset);
+        self.history = primary.up_to(position);
+        Ok(())
+    }
+
+    /// Checks that a copy has the planned slots, at the offered offset.
+    pub fn check_copy_start(&self, start: &CopyStart) -> Result<(), RewindError> {
+        let has_slots = self.plan.copied.iter().eq(start.slots.iter().copied());
+        if has_slots && start.offset == self.history().end.offset { Ok(()) } else { Err(RewindError::WrongCopy) }
+    }
+
+    /// Goes to the next step, after the work of the current one has succeeded.
+    pub fn finish_step(&mut self) {
+        self.step = match self.step {
+            RewindStep::ReceiveMissed { .. } => RewindStep::CheckMissed,
+            RewindStep::CheckMissed => RewindStep::ReceiveCopy,
+            RewindStep::ReceiveCopy => RewindStep::CheckCopy,
+            RewindStep::CheckCopy => RewindStep::SaveDiscarded { shared_offset: self.shared_offset },
+            RewindStep::SaveDiscarded { .. } => RewindStep::ChangeSlots,
+            RewindStep::CutStream | RewindStep::ChangeSlots => RewindStep::Complete,
+            RewindStep::RequestCopy | RewindStep::Complete => panic!("{:?} does not end in this way", self.step),
+        };
+    }
 }
 
 #[cfg(test)]
@@ -289,12 +432,58 @@ mod tests {
         }
     }
 
+    fn point(id: &str, offset: u64) -> StreamPoint {
+        StreamPoint { id: id.into(), offset }
+    }
+
+    /// Starts a rewind to the offset 100 of the stream `old`, after which the primary has the stream `new`.
+    fn start_rewind(slots: &[SlotId]) -> (Rewind, History) {
+        let primary = History { earlier: vec![point("old", 100)], end: point("new", 120) };
+        let branch = Branch { point: point("old", 100), primary_history: primary.clone(), has_slot_copies: true };
+        let diverged = DivergedSlots(slots.iter().copied().collect());
+        (Rewind::start(RewindPlan::new(branch, 0, diverged, &SlotSet::default()).unwrap(), "new"), primary)
+    }
+
+    #[test]
+    fn a_rewind_checks_and_saves_before_it_changes_the_slots() {
+        let (slots, own) = (vec![SlotId::of_key(b"a")], History { earlier: Vec::new(), end: point("old", 110) });
+        let (mut rewind, primary) = start_rewind(&slots);
+        for wrong in [point("new", 99), point("other", 130)] {
+            assert!(matches!(rewind.on_copy_offer(wrong, &primary, &own), Err(RewindError::WrongCopy)));
+        }
+        rewind.on_copy_offer(point("new", 130), &primary, &own).unwrap();
+        assert_eq!(*rewind.history(), History { end: point("new", 130), ..primary });
+        for (offset, slots, is_right) in [(130, slots.clone(), true), (129, slots, false), (130, Vec::new(), false)] {
+            assert_eq!(rewind.check_copy_start(&CopyStart { offset, selected_db: 0, slots }).is_ok(), is_right);
+        }
+        for step in [
+            RewindStep::ReceiveMissed { bytes: 30 },
+            RewindStep::CheckMissed,
+            RewindStep::ReceiveCopy,
+            RewindStep::CheckCopy,
+            RewindStep::SaveDiscarded { shared_offset: Some(100) },
+            RewindStep::ChangeSlots,
+        ] {
+            assert_eq!(rewind.step(), step);
+            rewind.finish_step();
+        }
+        assert_eq!(rewind.step(), RewindStep::Complete);
+    }
+
+    #[test]
+    fn without_diverged_slots_only_the_stream_is_cut() {
+        let (mut rewind, _) = start_rewind(&[]);
+        assert_eq!((rewind.step(), &rewind.history().end), (RewindStep::CutStream, &point("new", 100)));
+        rewind.finish_step();
+        assert_eq!(rewind.step(), RewindStep::Complete);
+    }
+
     #[test]
     fn failures_lead_to_a_full_sync() {
         let mut state = RewindState::Ready;
         for _ in 0..ATTEMPTS_MAX {
             assert!(state.extra_slots().is_some());
-            state.on_failure(&RewindError::Link(String::new()));
+            state.on_link_failure();
         }
         assert_eq!(state, RewindState::GivenUp);
         state.on_partial_sync();

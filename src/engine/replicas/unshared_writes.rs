@@ -2,18 +2,20 @@
 //!
 //! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
 //! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
-//! file `replicated-at` beside the log stores this time as 14 digits. One mutex guards the state.
+//! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded writes
+//! that are saved already. One mutex guards the state.
 
 use parking_lot::Mutex;
 
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::log::storage::Storage;
-use crate::replication::history::Loss;
+use crate::replication::history::{Loss, StreamPoint};
 
 const FILE_NAME: &str = "replicated-at";
 /// The file of earlier versions. Each line at its end has a time, a space and an offset.
 const OLD_FILE_NAME: &str = "stream-positions";
+const LOSS_FILE_NAME: &str = "reported-loss";
 const FILE_BYTES_MAX: u64 = 8 << 10;
 /// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
 const ACK_AGE_MAX_S: u64 = 2;
@@ -34,19 +36,29 @@ struct UnsharedState {
     saved: (Option<u64>, u64),
     /// The time from which [`KEEP_CHANGES_MS`] counts.
     keep_since_ms: u64,
-    /// The last loss that was reported, with the end of the stream at that time.
-    reported: Option<(Loss, u64)>,
+    /// The result of [`loss_line`] for the last loss that was reported.
+    reported: Option<String>,
 }
 
 #[derive(Default)]
 pub struct UnsharedWrites(Mutex<UnsharedState>);
 
-fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
+fn read_text(storage: &dyn Storage, name: &str) -> Option<String> {
     let file = storage.open(name).ok()?;
     let mut bytes = vec![0; file.len().ok()?.min(FILE_BYTES_MAX) as usize];
     file.read_at(&mut bytes, 0).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Returns the line that names a loss of the stream that ends at `end`. All lines have the same length.
+fn loss_line(loss: Loss, end: &StreamPoint) -> String {
+    let start = if let Loss::From(offset) = loss { offset } else { end.offset };
+    format!("{:40} {start:020} {:020}\n", end.id, end.offset)
+}
+
+fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
     let time = |line: &str| line.split(' ').next().filter(|digits| digits.len() == 14)?.parse().ok();
-    String::from_utf8_lossy(&bytes).lines().rev().find_map(time).filter(|time_ms| *time_ms > 0)
+    read_text(storage, name)?.lines().rev().find_map(time).filter(|time_ms| *time_ms > 0)
 }
 
 impl UnsharedWrites {
@@ -62,10 +74,9 @@ impl UnsharedWrites {
         self.since_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms)).unwrap_or(u64::MAX)
     }
 
-    /// Remembers a loss. Returns false if the last call had the same arguments. So a repeated sync writes no second
-    /// file.
-    pub fn is_new_loss(&self, loss: Loss, end: u64) -> bool {
-        self.0.lock().reported.replace((loss, end)) != Some((loss, end))
+    /// Returns true if [`Engine::note_reported_loss`] had these arguments. So a repeated sync writes no second file.
+    pub fn is_reported(&self, loss: Loss, end: &StreamPoint) -> bool {
+        self.0.lock().reported == Some(loss_line(loss, end))
     }
 }
 
@@ -74,6 +85,7 @@ impl Engine {
     pub fn load_replicated_time(&self, storage: &dyn Storage) {
         let mut state = self.replication.unshared_writes.0.lock();
         state.replicated_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
+        state.reported = read_text(storage, LOSS_FILE_NAME).filter(|line| !line.starts_with(' '));
         state.keep_since_ms = clock::unix_ms().saturating_sub(LOSS_DELAY_MS);
         self.save_replicated_time(&mut state);
         // Usually the file does not exist.
@@ -97,7 +109,7 @@ impl Engine {
     /// Notes that other servers have all writes up to now, and may lack later ones.
     pub fn begin_unshared_writes(&self) {
         let (mut state, now_ms) = (self.replication.unshared_writes.0.lock(), clock::unix_ms());
-        (state.replicated_ms, state.keep_since_ms, state.reported) = (Some(now_ms), now_ms, None);
+        (state.replicated_ms, state.keep_since_ms) = (Some(now_ms), now_ms);
         self.save_replicated_time(&mut state);
     }
 
@@ -109,10 +121,20 @@ impl Engine {
         }
     }
 
+    /// Remembers that the operator knows of a loss. `end` is the end of the stream of this server.
+    pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
+        let line = loss_line(loss, end);
+        self.effect_sink().inspect(|log| log.write_file(LOSS_FILE_NAME, line.as_bytes()));
+        self.replication.unshared_writes.0.lock().reported = Some(line);
+    }
+
     /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
     /// reported.
     pub fn forget_reported_loss(&self) {
-        self.replication.unshared_writes.0.lock().reported = None;
+        let reported = self.replication.unshared_writes.0.lock().reported.take();
+        if let Some(log) = self.effect_sink().filter(|_| reported.is_some()) {
+            log.write_file(LOSS_FILE_NAME, loss_line(Loss::Nothing, &StreamPoint::default()).as_bytes());
+        }
     }
 
     /// Writes the time to a new log, which must be attached.

@@ -2,7 +2,10 @@
 //!
 //! The bytes go to new extents, or behind the end of the current log. So nothing changes until the batch is published.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::mem::take;
+use std::ops::Range;
 
 use super::{SlotLogBatch, SlotLogError, WRITE_BYTES};
 use crate::base::key_slot::SlotId;
@@ -11,7 +14,7 @@ use crate::log::extents::{self, Extent, UNIT_BYTES};
 use crate::log::manifest::SlotLog;
 use crate::log::record::{self, RECORD_HEADER_BYTES};
 use crate::log::slot_log_reader::{LogChecksum, raw_records};
-use crate::log::tablespace::TablespaceFileState;
+use crate::log::tablespace::{Tablespace, TablespaceFileState};
 
 /// A slot log that is being written. It must end with [`SlotLogBatch::commit`] or [`SlotLogBatch::abandon`].
 pub struct GrowingLog {
@@ -49,7 +52,30 @@ impl GrowingLog {
     }
 }
 
+/// The space that the growing logs of a paused batch use. It stays reserved until the batch continues.
+#[derive(Default)]
+#[must_use]
+pub struct PausedBatch {
+    allocated: Vec<Extent>,
+    unsynced: BTreeMap<u32, Range<u64>>,
+}
+
+impl Tablespace {
+    /// Continues a batch after [`SlotLogBatch::pause`]. Dropping the result frees the space of its growing logs.
+    pub fn continue_batch(&self, paused: PausedBatch) -> SlotLogBatch<'_> {
+        let mut batch = self.start_batch();
+        (batch.allocated, batch.unsynced) = (paused.allocated, paused.unsynced);
+        batch
+    }
+}
+
 impl SlotLogBatch<'_> {
+    /// Unlocks the tablespace, and keeps the growing logs. No other batch may change their slots meanwhile.
+    pub fn pause(mut self) -> PausedBatch {
+        assert!(self.changes.is_empty() && self.buffer.is_empty(), "the batch has only growing logs");
+        PausedBatch { allocated: take(&mut self.allocated), unsynced: take(&mut self.unsynced) }
+    }
+
     /// Returns a log that continues the current log of `slot`.
     pub fn continue_log(&self, slot: SlotId) -> Result<GrowingLog, SlotLogError> {
         let log = self.base_version.slot_log(slot).clone();

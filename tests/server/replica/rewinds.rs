@@ -20,6 +20,10 @@ fn full_syncs(primary: &Server) -> u64 {
     sync_counts(&mut primary.client()).0
 }
 
+fn is_loading(server: &Server) -> bool {
+    server.client().info("persistence", "loading") == "1"
+}
+
 fn start_replica(directory: &DataDirectory, primary: &Server, arguments: &[&str]) -> Server {
     let port = primary.port().to_string();
     Server::spawn_on(directory, &[&["--replicaof", "127.0.0.1", &port], OPTIONS, arguments].concat())
@@ -150,9 +154,7 @@ fn a_stop_waits_for_a_rewind() {
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
     check(&mut old.client(), "INCR {a}1\nCONFIG SET key-load-delay 300000 save \"\"");
     check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", new.port()));
-    wait_until("the rewind has begun", || {
-        directory.path("cairn-log/rewinding").exists() || old.log().contains("The rewind is complete")
-    });
+    wait_until("the rewind has begun", || is_loading(&old) || old.log().contains("The rewind is complete"));
     old.signal("TERM");
     assert_eq!(old.wait_exit(), Some(0));
     let old = Server::start_on(&directory, OPTIONS);
@@ -177,24 +179,39 @@ fn a_promoted_replica_that_differs_from_its_stream_gives_a_full_sync() {
 }
 
 #[test]
-fn a_kill_during_a_rewind_leads_to_a_full_sync() {
+fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
     check(&mut old.client(), "INCR {a}1\nCONFIG SET key-load-delay 60000000");
     check(&mut new.client(), "INCR b");
+    let old_digest = old.client().run("DEBUG DIGEST");
     check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", new.port()));
-    wait_until("the rewind has begun", || directory.path("cairn-log/rewinding").exists());
+    wait_until("the rewind has run a command", || {
+        is_loading(&old) && old.client().info("persistence", "loading_loaded_bytes") != "0"
+    });
     check(&mut old.client(), "GET b => contains \"LOADING\"\nREPLICAOF NO ONE => contains \"LOADING\"");
     assert_discarded(&old, "SELECT 0\nINCR {a}1");
-    old.kill();
 
+    old.kill();
+    old = Server::start_on(&directory, OPTIONS);
+    assert_eq!(old.client().run("DEBUG DIGEST"), old_digest);
+    follow(&old, &new);
+    assert_equal(&new, &old);
+    assert_eq!((discarded_files(&old).len(), full_syncs(&new)), (1, 0));
+}
+
+#[test]
+fn a_log_with_the_marker_of_an_earlier_version_gets_a_full_sync() {
+    let directory = DataDirectory::new();
+    let (mut old, new) = start_branches(&directory, "MSET a 1 b 1");
+    old.kill();
+    std::fs::write(directory.path("cairn-log/rewinding"), "").unwrap();
     let mut as_primary = Server::spawn_on(&directory, OPTIONS);
     assert!(!as_primary.wait_ready_or_exit() && as_primary.log().contains("its data set is incomplete"));
     old = start_replica(&directory, &new, &["--masterauth", "wrong"]);
     assert!(old.wait_ready_or_exit());
     check(&mut old.client(), "DBSIZE => :0\nCONFIG SET masterauth \"\"");
     assert_equal(&new, &old);
-    assert_eq!(discarded_files(&old).len(), 1);
     assert_eq!(full_syncs(&new), 1);
 }
 

@@ -1,30 +1,31 @@
-//! Receives the data for a rewind: the missed commands, and on a second connection a copy of the diverged slots. Both
-//! go to temporary files, so a failed connection changes nothing. `replication::rewind` describes the steps.
+//! Does the I/O of a rewind: receives the missed commands, and on a second connection a copy of the diverged slots. Both
+//! go to temporary files. `replication::rewind` decides the order of the steps, and what follows a failure.
 
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 
-use tokio::io::AsyncBufReadExt;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::{ConnectAttempt, PrimarySocket};
 use crate::engine::replicas::full_sync::unlinked_file;
-use crate::log::stream_file::StreamMark;
-use crate::persistence::service::RewindFiles;
+use crate::persistence::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;
 use crate::replication::psync::Exactness;
 use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
-use crate::replication::rewind::{RewindError, RewindPlan};
+use crate::replication::rewind::{Rewind, RewindError, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame};
+
+/// The second connection of a rewind, and the temporary files.
+struct Transfer {
+    copy_socket: PrimarySocket,
+    files: RewindFiles<File>,
+}
 
 fn temporary_file() -> Result<File, RewindError> {
     Ok(unlinked_file(&PathBuf::from(format!("temp-rewind-{}", std::process::id())))?)
-}
-
-fn link_failed(error: LinkError) -> RewindError {
-    RewindError::Link(error.to_string())
 }
 
 impl ConnectAttempt<'_> {
@@ -37,43 +38,45 @@ impl ConnectAttempt<'_> {
     ) -> Result<(), LinkError> {
         let (engine, offset, slots) = (&self.link.engine, plan.branch.point.offset, plan.copied.len());
         tracing::info!("Rewinding to the offset {offset}. Slots to copy: {slots}");
-        let outcome = if slots == 0 { self.rewind_stream(plan, id) } else { self.rewind_slots(socket, plan, id).await };
-        if let Err(error) = outcome {
-            engine.replication.rewind.lock().on_failure(&error);
-            return Err(LinkError::Rewind(Box::new(error)));
-        }
+        let outcome = self.run_rewind(socket, Rewind::start(plan.clone(), id)).await;
+        outcome.inspect_err(|error| engine.replication.rewind.lock().on_link_error(error))?;
         tracing::info!("The rewind is complete at the offset {}.", engine.feeds.replication_stream.end());
         engine.forget_reported_loss();
         if engine.continue_relay(self.generation, None) { Ok(()) } else { Err(LinkError::Outdated) }
     }
 
-    /// Removes the discarded commands from the stream. They have changed no data.
-    fn rewind_stream(&self, plan: &RewindPlan, id: &str) -> Result<(), RewindError> {
-        let (engine, offset) = (&self.link.engine, plan.branch.point.offset);
-        let history = plan.branch.primary_history.up_to(StreamPoint { id: id.to_owned(), offset });
-        let _exclusive_guard = engine.global_lock.lock_exclusive();
-        if !self.is_current() {
-            return Err(link_failed(LinkError::Outdated));
+    async fn run_rewind(&self, socket: &mut PrimarySocket, mut rewind: Rewind) -> Result<(), LinkError> {
+        let (engine, service, mut transfer) = (&self.link.engine, &self.link.service, None);
+        loop {
+            match (rewind.step(), &mut transfer) {
+                (RewindStep::Complete, _) => return Ok(()),
+                (RewindStep::CutStream, _) => cut_stream(engine, self.generation, &rewind)?,
+                (RewindStep::RequestCopy, _) => {
+                    transfer = Some(self.begin_transfer(&mut rewind).await?);
+                    continue;
+                }
+                (step, None) => unreachable!("{step:?} comes after the request for the copy"),
+                (RewindStep::ReceiveMissed { bytes }, Some(to)) => {
+                    self.receive(socket, bytes, &mut to.files.missed).await?
+                }
+                (RewindStep::CheckMissed, Some(to)) => check_missed(engine, rewind.plan(), &mut to.files.missed)?,
+                (RewindStep::ReceiveCopy, Some(to)) => self.receive_copy(&rewind, to).await?,
+                (RewindStep::CheckCopy, Some(to)) => check_copy(engine, rewind.plan(), &mut to.files.copy)?,
+                (RewindStep::SaveDiscarded { shared_offset }, _) => {
+                    service.save_discarded_writes(shared_offset, &rewind.history().end.id);
+                }
+                (RewindStep::ChangeSlots, Some(to)) => service.rewind(self.generation, &rewind, &mut to.files)?,
+            }
+            rewind.finish_step();
         }
-        engine.truncate_stream(StreamMark { offset, database: plan.database }, &history);
-        Ok(())
     }
 
-    async fn rewind_slots(&self, socket: &mut PrimarySocket, plan: &RewindPlan, id: &str) -> Result<(), RewindError> {
-        let (engine, service) = (&self.link.engine, &self.link.service);
+    async fn begin_transfer(&self, rewind: &mut Rewind) -> Result<Transfer, LinkError> {
         self.begin_sync();
-        let mut files = RewindFiles { missed: temporary_file()?, copy: temporary_file()? };
-        let (mut copy_socket, history, end) = self.request_copy(plan).await.map_err(link_failed)?;
-        let missed_bytes = end.offset.checked_sub(plan.branch.point.offset).filter(|_| end.id == id);
-        self.receive(socket, missed_bytes.ok_or(RewindError::WrongCopy)?, &mut files.missed).await?;
-        service.check_missed(plan, &files.missed)?;
-        self.receive_copy(&mut copy_socket, plan, end.offset, &mut files.copy).await?;
-        drop(copy_socket);
-        // PSYNC FAILOVER promotes the primary after the first handshake has read its history. So use the history of the
-        // second handshake.
-        let shared_offset = engine.stream_history().branch_point(&history).map(|point| point.offset);
-        let save = || service.save_discarded_writes(shared_offset, id);
-        service.rewind(self.generation, plan, &files, &history.up_to(end), save)
+        let files = RewindFiles { missed: temporary_file()?, copy: temporary_file()? };
+        let (copy_socket, history, position) = self.request_copy(rewind.plan()).await?;
+        rewind.on_copy_offer(position, &history, &self.link.engine.stream_history())?;
+        Ok(Transfer { copy_socket, files })
     }
 
     /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
@@ -100,45 +103,35 @@ impl ConnectAttempt<'_> {
         }
     }
 
-    async fn receive_copy(
-        &self,
-        socket: &mut PrimarySocket,
-        plan: &RewindPlan,
-        offset: u64,
-        file: &mut File,
-    ) -> Result<(), RewindError> {
+    /// Stores the copy, and closes its connection.
+    async fn receive_copy(&self, rewind: &Rewind, transfer: &mut Transfer) -> Result<(), LinkError> {
+        let socket = &mut transfer.copy_socket;
         // Skip the line with the length or the end mark. The last frame shows where the copy ends.
-        while self.read_line(socket).await.map_err(link_failed)?.is_empty() {}
+        while self.read_line(socket).await?.is_empty() {}
         let mut decoder = CopyDecoder::default();
         while let Some(bytes) = decoder.needed_bytes() {
             let mut piece = Vec::new();
             self.receive(socket, bytes, &mut piece).await?;
-            file.write_all(&piece)?;
-            if let Some(Frame::Start(start)) = decoder.decode(piece)?
-                && (start.offset != offset || !plan.copied.iter().eq(start.slots))
-            {
-                return Err(RewindError::WrongCopy);
+            transfer.files.copy.write_all(&piece).map_err(RewindError::Disk)?;
+            if let Some(Frame::Start(start)) = decoder.decode(piece).map_err(RewindError::Copy)? {
+                rewind.check_copy_start(&start)?;
             }
         }
+        // An error means that the connection is closed already.
+        let _ = socket.shutdown().await;
         Ok(())
     }
 
     /// Copies exactly `bytes` from the socket to `to`.
-    async fn receive(
-        &self,
-        socket: &mut PrimarySocket,
-        mut bytes: u64,
-        to: &mut impl Write,
-    ) -> Result<(), RewindError> {
+    async fn receive(&self, socket: &mut PrimarySocket, mut bytes: u64, to: &mut impl Write) -> Result<(), LinkError> {
         while bytes > 0 {
             let received = match timeout(self.timeout(), socket.fill_buf()).await {
                 Err(_) => Err(LinkError::Silent),
                 Ok(Ok([])) => Err(LinkError::Closed),
                 Ok(filled) => filled.map_err(LinkError::Socket),
-            };
-            let received = received.map_err(link_failed)?;
+            }?;
             let count = bytes.min(received.len() as u64) as usize;
-            to.write_all(&received[..count])?;
+            to.write_all(&received[..count]).map_err(RewindError::Disk)?;
             socket.consume(count);
             bytes -= count as u64;
         }
