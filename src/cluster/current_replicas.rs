@@ -159,7 +159,7 @@ impl ClusterState {
 
     /// Forgets what was true only for the old role of this node.
     pub(super) fn reset_announcement(&mut self) {
-        (self.replica_progress, self.term) = (ReplicaProgress::default(), None);
+        (self.replica_progress, self.acks_period) = (ReplicaProgress::default(), None);
         self.node_mut(self.myself).announcement = Announcement::default();
     }
 

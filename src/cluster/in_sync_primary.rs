@@ -22,22 +22,22 @@ use super::node::Node;
 use super::node_id::NodeId;
 use super::state::ClusterState;
 
-/// Time for which requests wait after a term begins, or after this node votes for its successor. Later requests get an
-/// error.
+/// Time for which requests wait after an [`AcksPeriod`] begins, or after this node votes for its successor. Later
+/// requests get an error.
 const WAIT_MS: u64 = 2000;
 
 /// One uninterrupted period in which this process is a primary with `replica-acks`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Term {
+pub(super) struct AcksPeriod {
     started_ms: u64,
-    /// End of the replication stream when the term began. `None` until the server reports this offset.
+    /// End of the replication stream when the period began. `None` until the server reports this offset.
     first_offset: Option<u64>,
     /// Offset up to which replies may be sent. It is never below `first_offset`. `None` while a needed replica has no
     /// link.
     acknowledged_offset: Option<u64>,
-    /// The highest value that `acknowledged_offset` has had in this term.
+    /// The highest value that `acknowledged_offset` has had in this period.
     promised_offset: Option<u64>,
-    /// The last set of this term that a majority has confirmed, with the number of its replicas.
+    /// The last set of this period that a majority has confirmed, with the number of its replicas.
     confirmed: Option<(SetVersion, usize)>,
     /// The replicas of the confirmed set and of all later sets.
     electable: Vec<NodeId>,
@@ -46,7 +46,7 @@ pub(super) struct Term {
     recent_offsets: VecDeque<u64>,
 }
 
-impl Term {
+impl AcksPeriod {
     pub fn confirmed_count(&self) -> usize {
         self.confirmed.map_or(0, |(_, count)| count)
     }
@@ -66,8 +66,8 @@ impl ClusterState {
     /// Returns the offset of the replication stream up to which this primary may send replies. Returns `None` on a
     /// replica, without `replica-acks`, and while a needed replica has no link.
     pub fn acknowledged_offset(&self) -> Option<u64> {
-        match &self.term {
-            Some(term) => term.acknowledged_offset,
+        match &self.acks_period {
+            Some(period) => period.acknowledged_offset,
             None if self.settings.replica_acks == 0 || self.needs_acks() => None,
             // No replica can replace a primary without slots. So any N replicas are enough.
             None => self.offset_of_enough_replicas(),
@@ -85,26 +85,26 @@ impl ClusterState {
         self.needs_acks() && (!self.has_acknowledged() || self.has_open_vote(self.myself()))
     }
 
-    /// Returns true if the in-sync replicas have all data that this primary had when the term began.
+    /// Returns true if the in-sync replicas have all data that this primary had when the period began.
     pub fn has_acknowledged(&self) -> bool {
-        self.term.as_ref().is_some_and(|term| term.promised_offset.is_some())
+        self.acks_period.as_ref().is_some_and(|period| period.promised_offset.is_some())
     }
 
     /// Returns true if [`ClusterState::is_withholding_slots`] will probably end soon.
     pub(super) fn expects_slots(&self, now_ms: u64) -> bool {
-        self.term.as_ref().is_some_and(|term| now_ms < term.started_ms.max(self.myself().voted_ms) + WAIT_MS)
+        self.acks_period.as_ref().is_some_and(|period| now_ms < period.started_ms.max(self.myself().voted_ms) + WAIT_MS)
     }
 
-    // ---- the term -----------------------------------------------------------------------------------------------
+    // ---- the period -----------------------------------------------------------------------------------------------
 
-    /// Begins or ends the term, if the role, the slots or the directive have changed.
-    pub(super) fn update_term(&mut self) {
+    /// Begins or ends the period, if the role, the slots or the directive have changed.
+    pub(super) fn update_acks_period(&mut self) {
         if !self.needs_acks() {
-            self.term = None;
+            self.acks_period = None;
         }
         let is_turned_off =
             self.settings.replica_acks == 0 && self.has_slots_or_imports() && self.in_sync_set(self.myself()).is_some();
-        if is_turned_off || self.term.is_none() && self.needs_acks() {
+        if is_turned_off || self.acks_period.is_none() && self.needs_acks() {
             let (myself, newest) = (self.myself(), self.newest_set(self.myself()));
             let epoch = match newest {
                 Some(set) if set.primary == myself.id => set.version.epoch,
@@ -112,7 +112,7 @@ impl ClusterState {
                 Some(set) if set.version.epoch >= myself.config_epoch => return,
                 _ => myself.config_epoch,
             };
-            self.begin_term(epoch);
+            self.begin_acks_period(epoch);
             self.confirm_ownership();
         }
     }
@@ -122,17 +122,17 @@ impl ClusterState {
         self.complete_own_data();
         let newest = self.newest_set(self.myself());
         if self.needs_acks() || newest.is_some_and(|set| !set.members.is_empty()) {
-            self.begin_term(newest.map_or(0, |set| set.version.epoch).max(self.myself().config_epoch));
+            self.begin_acks_period(newest.map_or(0, |set| set.version.epoch).max(self.myself().config_epoch));
         }
     }
 
     /// Announces the newest known set with this node as its primary. Without `replica-acks`, announces an empty set.
-    fn begin_term(&mut self, epoch: u64) {
+    fn begin_acks_period(&mut self, epoch: u64) {
         let id = self.myself().id;
         let known = self.newest_set(self.myself()).into_iter().flat_map(|set| &set.members);
         let replicas: Vec<NodeId> = known.copied().filter(|member| *member != id).collect();
         if self.needs_acks() {
-            self.term = Some(Term { started_ms: self.environment.now_ms, ..Term::default() });
+            self.acks_period = Some(AcksPeriod { started_ms: self.environment.now_ms, ..AcksPeriod::default() });
             self.announce_set(epoch, [vec![id], replicas].concat());
         } else {
             self.announce_set(epoch, Vec::new());
@@ -146,16 +146,16 @@ impl ClusterState {
         let version = SetVersion { epoch, number };
         let set = InSyncSet { primary: myself.id, shard_id: myself.shard_id, version, members };
         tracing::info!("The in-sync replicas are now {:?}.", set.replicas().collect::<Vec<_>>());
-        if let Some(term) = &mut self.term {
-            term.electable.retain(|id| !set.members.contains(id));
-            term.electable.extend(set.replicas());
+        if let Some(period) = &mut self.acks_period {
+            period.electable.retain(|id| !set.members.contains(id));
+            period.electable.extend(set.replicas());
         }
         self.store_set(set);
     }
 
-    /// Returns the set of the running term.
+    /// Returns the set of the running period.
     pub(super) fn own_set(&self) -> Option<&InSyncSet> {
-        self.in_sync_sets.get(&self.myself().id).filter(|_| self.term.is_some())
+        self.in_sync_sets.get(&self.myself().id).filter(|_| self.acks_period.is_some())
     }
 
     // ---- acknowledgements ---------------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ impl ClusterState {
     /// Handles an acknowledgement between two ticks. This is cheaper than a step. Returns the new value of
     /// [`ClusterState::acknowledged_offset`]. [`ClusterState::has_acknowledged`] must be true.
     pub fn on_frequent_acknowledgement(&mut self, links: impl Iterator<Item = AckedLink>) -> Option<u64> {
-        debug_assert!(self.has_acknowledged(), "the first acknowledgement of a term needs a step");
+        debug_assert!(self.has_acknowledged(), "the first acknowledgement of a period needs a step");
         self.replica_progress.set_links(links);
         self.advance_acknowledged_offset();
         self.acknowledged_offset()
@@ -172,19 +172,19 @@ impl ClusterState {
     /// Handles the server's report of the end of its stream. The server sends the first report after it has stopped
     /// following its old primary.
     pub(super) fn read_written_offset(&mut self, written_offset: u64) {
-        if let Some(term) = &mut self.term {
-            term.first_offset.get_or_insert(written_offset);
+        if let Some(period) = &mut self.acks_period {
+            period.first_offset.get_or_insert(written_offset);
             self.advance_acknowledged_offset();
         }
     }
 
     fn advance_acknowledged_offset(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.own_data.is_complete()) else { return };
-        let lowest = term.electable.iter().chain(&term.joining).map(|id| self.offset_of(id)).min().flatten();
-        let is_enough = term.confirmed_count() >= self.settings.replica_acks;
-        let offset = lowest.filter(|lowest| is_enough && term.first_offset.is_some_and(|first| *lowest >= first));
-        if let Some(term) = &mut self.term {
-            (term.acknowledged_offset, term.promised_offset) = (offset, term.promised_offset.max(offset));
+        let Some(period) = self.acks_period.as_ref().filter(|_| self.own_data.is_complete()) else { return };
+        let lowest = period.electable.iter().chain(&period.joining).map(|id| self.offset_of(id)).min().flatten();
+        let is_enough = period.confirmed_count() >= self.settings.replica_acks;
+        let offset = lowest.filter(|lowest| is_enough && period.first_offset.is_some_and(|first| *lowest >= first));
+        if let Some(period) = &mut self.acks_period {
+            (period.acknowledged_offset, period.promised_offset) = (offset, period.promised_offset.max(offset));
         }
     }
 
@@ -210,7 +210,7 @@ impl ClusterState {
             self.connected_links(|_, _| true)
                 .into_iter()
                 .for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
-        } else if self.term.is_some() && !self.is_set_confirmed() {
+        } else if self.acks_period.is_some() && !self.is_set_confirmed() {
             let links = self.connected_links(|_, node| node.is_voter() && node.ping_sent_ms == 0);
             links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         }
@@ -218,15 +218,15 @@ impl ClusterState {
 
     /// Updates the joining replicas. Returns the members of the next set, or `None` if they stay the same.
     fn next_members(&mut self) -> Option<Vec<NodeId>> {
-        self.term.as_mut()?.joining.clear();
+        self.acks_period.as_mut()?.joining.clear();
         // A replica lags only if it is behind N other replicas. So if all links are slow, the set stays the same.
         let offset = self.offset_of_enough_replicas()?.min(self.replica_progress.written_offset());
-        let term = self.term.as_mut().filter(|_| self.own_data.is_complete())?;
-        term.recent_offsets.truncate((LAG_MS_MAX / TICK_MS) as usize);
-        term.recent_offsets.push_front(offset);
-        let (term, set) = (self.term.as_ref()?, self.own_set()?);
-        let promised = Some(term.promised_offset.unwrap_or(term.first_offset?));
-        let keeps_up = |id: &NodeId, lag_ms| self.offset_of(id) >= Some(term.offset_before(lag_ms));
+        let period = self.acks_period.as_mut().filter(|_| self.own_data.is_complete())?;
+        period.recent_offsets.truncate((LAG_MS_MAX / TICK_MS) as usize);
+        period.recent_offsets.push_front(offset);
+        let (period, set) = (self.acks_period.as_ref()?, self.own_set()?);
+        let promised = Some(period.promised_offset.unwrap_or(period.first_offset?));
+        let keeps_up = |id: &NodeId, lag_ms| self.offset_of(id) >= Some(period.offset_before(lag_ms));
         let outside = self.replicas_of(self.myself).map(|(_, node)| node.id).filter(|id| !set.members.contains(id));
         let (entering, joining): (Vec<NodeId>, _) =
             outside.filter(|id| keeps_up(id, RETURN_LAG_MS_MAX)).partition(|id| self.offset_of(id) >= promised);
@@ -236,12 +236,12 @@ impl ClusterState {
         }
         let members = [vec![set.primary], replicas, entering].concat();
         let is_changed = members != set.members;
-        self.term.as_mut()?.joining = joining;
+        self.acks_period.as_mut()?.joining = joining;
         is_changed.then_some(members)
     }
 
     pub(super) fn is_set_confirmed(&self) -> bool {
-        let confirmed = self.term.as_ref().and_then(|term| term.confirmed);
+        let confirmed = self.acks_period.as_ref().and_then(|period| period.confirmed);
         confirmed.zip(self.own_set()).is_some_and(|((version, _), set)| version == set.version)
     }
 
@@ -264,8 +264,8 @@ impl ClusterState {
             tracing::warn!("Most primaries do not know replica-acks. They may elect a replica that lacks writes.");
         }
         let (version, replicas) = (set.version, set.replicas().collect::<Vec<_>>());
-        if let Some(term) = &mut self.term {
-            (term.confirmed, term.electable) = (Some((version, replicas.len())), replicas);
+        if let Some(period) = &mut self.acks_period {
+            (period.confirmed, period.electable) = (Some((version, replicas.len())), replicas);
         }
         self.advance_acknowledged_offset();
     }

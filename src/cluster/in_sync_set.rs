@@ -101,7 +101,7 @@ impl ClusterState {
     /// Returns the number of replicas in the confirmed set. Returns `None` unless this node is a primary with
     /// `replica-acks`.
     pub fn in_sync_replica_count(&self) -> Option<usize> {
-        self.needs_acks().then(|| self.term.as_ref().map_or(0, |term| term.confirmed_count()))
+        self.needs_acks().then(|| self.acks_period.as_ref().map_or(0, |period| period.confirmed_count()))
     }
 
     /// Adds the set of this node's shard, the set of the receiver's shard and the confirmation to a heartbeat.
@@ -123,7 +123,7 @@ impl ClusterState {
                 self.store_set(set.clone());
                 if self.newest_set(self.myself()) == Some(set) {
                     // Another node has replaced this primary, or this primary has an old nodes.conf.
-                    self.term = None;
+                    self.acks_period = None;
                 }
             }
         }

@@ -116,7 +116,8 @@ impl ClusterState {
     }
 
     fn may_continue_as_primary(&self) -> bool {
-        let is_needed = self.settings.replica_acks == 0 || self.term.is_some() && self.data_holders().next().is_none();
+        let is_needed =
+            self.settings.replica_acks == 0 || self.acks_period.is_some() && self.data_holders().next().is_none();
         // Without the permission to write, this node may have been replaced. Then it needs the data of its successor.
         is_needed && self.environment.now_ms < self.write_permission_until_ms()
     }

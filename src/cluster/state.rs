@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::current_replicas::ReplicaProgress;
 use super::election::Election;
-use super::in_sync_primary::Term;
+use super::in_sync_primary::AcksPeriod;
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
 use super::manual_failover::ManualFailover;
@@ -130,7 +130,7 @@ pub struct ClusterState {
     pub(super) in_sync_sets: BTreeMap<NodeId, InSyncSet>,
     /// At most one vote for each candidate.
     pub(super) open_votes: Vec<OpenVote>,
-    pub(super) term: Option<Term>,
+    pub(super) acks_period: Option<AcksPeriod>,
     pub(super) own_data: OwnData,
     /// Time when this node last replaced its primary, or 0.
     pub(super) promoted_ms: u64,
@@ -195,7 +195,7 @@ impl ClusterState {
             replica_progress: ReplicaProgress::default(),
             in_sync_sets: BTreeMap::new(),
             open_votes: Vec::new(),
-            term: None,
+            acks_period: None,
             own_data: OwnData::Complete,
             promoted_ms: 0,
             forgotten: BTreeMap::new(),

@@ -161,7 +161,7 @@ impl ClusterState {
         self.promoted_sibling = None;
         self.advance_manual_failover();
         self.advance_election();
-        self.update_term();
+        self.update_acks_period();
         if self.changes.health {
             self.update_health();
         }
