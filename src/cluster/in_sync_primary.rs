@@ -95,7 +95,7 @@ impl ClusterState {
         self.acks_period.as_ref().is_some_and(|period| now_ms < period.started_ms.max(self.myself().voted_ms) + WAIT_MS)
     }
 
-    // ---- the period -----------------------------------------------------------------------------------------------
+    // ---- the period ---------------------------------------------------------------------------------------------
 
     /// Begins or ends the period, if the role, the slots or the directive have changed.
     pub(super) fn update_acks_period(&mut self) {

@@ -61,6 +61,15 @@ impl SyncMethod {
         matches!(self, SyncMethod::RdbFileWithDelimiter | SyncMethod::RdbFileWithLength)
     }
 
+    pub fn has_delimiter(self) -> bool {
+        self != SyncMethod::RdbFileWithLength
+    }
+
+    /// Returns true if a replica, for which this method was selected, can join a full sync with the method `running`.
+    pub fn can_join(self, running: SyncMethod, supports_eof: bool) -> bool {
+        self.has_file() && running.has_file() && (supports_eof || !running.has_delimiter())
+    }
+
     /// Returns how long the full sync waits for more replicas.
     pub fn delay_ms(self, config: &Config) -> u64 {
         if self == SyncMethod::RdbFileWithDelimiter { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 }

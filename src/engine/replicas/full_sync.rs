@@ -100,7 +100,7 @@ impl FullSync {
             slots: SlotId::all().collect(),
             pipe: SyncPipe::default(),
             timeout_ms: u64::from(config.repl_timeout) * 1000,
-            delimiter: (method != SyncMethod::RdbFileWithLength).then(|| random::hex_id(20)),
+            delimiter: method.has_delimiter().then(|| random::hex_id(20)),
             start_ms: AtomicU64::new(now_ms + method.delay_ms(config)),
             start_at_clients: config.repl_diskless_sync_max_replicas as usize,
             sync_start: OnceLock::new(),
@@ -226,10 +226,7 @@ impl FullSyncs {
     fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> (Arc<FullSync>, bool) {
         let mut open = self.0.lock();
         let fits = |copy: &FullSync| {
-            wanted.method.has_file()
-                && copy.method.has_file()
-                && copy.content == options.rdb_content
-                && (copy.delimiter.is_none() || options.supports_eof)
+            copy.content == options.rdb_content && wanted.method.can_join(copy.method, options.supports_eof)
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
         let is_new = fitting.is_none();
