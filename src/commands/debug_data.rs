@@ -120,7 +120,7 @@ pub fn populate(cx: &mut Cx<'_>, count: &[u8], rest: &[&[u8]]) -> CommandResult 
     let prefix = rest.first().copied().unwrap_or(b"key");
     let size = rest.get(1).map_or(Ok(0), |size| parse_count(size))?;
     let index = cx.keyspace.db;
-    copy_check::note_local_write(cx);
+    copy_check::begin_local_write(cx);
     for number in 0..count {
         let key = [prefix, b":", number.to_string().as_bytes()].concat();
         let mut value = format!("value:{number}").into_bytes();

@@ -108,7 +108,7 @@ pub fn sunsubscribe(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn propagate_message(cx: &mut Cx<'_>, args: &[&[u8]], is_sharded: bool) {
     if cx.engine().cluster.is_enabled() {
         cx.session.has_published = true;
-        if !cx.denies_blocking() || cx.engine().wait_for_bus(cx.config()) {
+        if !cx.denies_blocking() || cx.engine().wait_for_bus(cx.config(), &mut cx.bus_delay) {
             cx.engine().publish_to_cluster(cx.config(), &Published { channel: args[1], message: args[2], is_sharded });
         }
     } else {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::cluster::BusDelay;
 use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::memory::Gauge;
@@ -135,13 +136,15 @@ impl Engine {
     }
 
     /// Blocks the thread while the backlog is far above its limit. Only for scripts and transactions, whose commands
-    /// cannot be delayed. Returns false and counts the message as dropped if the bus does not run.
-    pub fn wait_for_bus(&self, config: &Config) -> bool {
+    /// cannot be delayed. Returns false and counts the message as dropped if the bus does not run. Ends the caller's
+    /// `delay` before it waits.
+    pub fn wait_for_bus(&self, config: &Config, delay: &mut Option<BusDelay<'_>>) -> bool {
         while self.is_bus_full() && self.cluster.outbox.state.lock().backlog_bytes() > 2 * backlog_limit(config) {
             if self.must_silence_bus() {
                 self.cluster.outbox.dropped.add(1);
                 return false;
             }
+            *delay = None;
             self.cluster.wake_bus(Wake::Now);
             std::thread::sleep(ROOM_POLL);
         }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
 use super::background_events::BackgroundEvents;
 use super::bus_outbox::{BusOutbox, Wake};
@@ -84,6 +84,9 @@ pub struct Cluster {
     pub outbox: BusOutbox,
 }
 
+/// Delays the inputs of the bus while it exists. Its owner must drop it before it waits for the bus or for a slot.
+pub type BusDelay<'a> = RwLockWriteGuard<'a, ()>;
+
 impl Cluster {
     /// Turns cluster mode on. Called once, before the server accepts clients.
     pub fn start(&self, state: ClusterState, driver: Box<dyn ClusterDriver>) {
@@ -130,8 +133,7 @@ impl Cluster {
         }
     }
 
-    /// Delays the inputs of the bus until the result is dropped. Meanwhile, the caller must not wait for the bus.
-    pub fn delay_bus(&self) -> impl Sized {
+    pub fn delay_bus(&self) -> BusDelay<'_> {
         self.transaction_lock.write()
     }
 

@@ -19,12 +19,14 @@ use smallvec::SmallVec;
 use super::admission::{Admission, Caller};
 use super::call::run_handler;
 use super::context::{BlockMode, CommandResult, Cx};
+use super::copy_check;
 use super::effects;
 use super::key_events;
 use super::keys::add_slots;
 use super::lookup::CommandLookup;
 use super::redirect;
 use super::registry::{self, CommandId};
+use super::spec::WRITE;
 use super::statistics;
 use crate::base::key_slot::SlotId;
 use crate::base::long_double::LongDouble;
@@ -274,6 +276,7 @@ pub fn with_locked_slots<R>(
         in_exec: false,
         script: None,
         block_mode: BlockMode::Denied,
+        bus_delay: None,
     };
     let result = work(&mut cx);
     key_events::publish_events(&mut cx);
@@ -338,7 +341,12 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
             false
         }
         Ok(()) => match reserve_log_space(cx, &args) {
-            Ok(()) => run_handler(cx, &args),
+            Ok(()) => {
+                if cx.command.has(WRITE) {
+                    copy_check::begin_local_write(cx);
+                }
+                run_handler(cx, &args)
+            }
             Err(error) => {
                 cx.reply.error(&error);
                 true

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::lookup::CommandLookup;
 use super::registry::Command;
 use crate::config::Config;
+use crate::engine::cluster::BusDelay;
 use crate::engine::script::Runnable;
 use crate::engine::{CommandKeyspace, Engine, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
@@ -36,6 +37,8 @@ pub struct Cx<'a> {
     /// The script that the command runs, if it was already looked up.
     pub script: Option<Runnable>,
     pub block_mode: BlockMode,
+    /// Set while a transaction that changes the cluster delays the bus.
+    pub bus_delay: Option<BusDelay<'a>>,
 }
 
 /// Result of a handler. `Ok` means that the reply is complete. An error replaces everything that the handler has

@@ -168,10 +168,17 @@ fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
     role.link().filter(|link| link.id == session.handle.id).map(|_| generation)
 }
 
-/// Records that a client has changed the data of this replica. Does nothing on a primary, or for the primary's commands.
-/// Every way to change data must call this: plain commands, scripts, blocked clients and DEBUG.
-pub fn note_local_write(cx: &Cx<'_>) {
-    if !cx.session.must_obey() && cx.engine().is_replica() {
-        cx.engine().note_inexact_copy("a client writes to this replica");
+/// Prepares a write of a client to this replica. From now on, the replica differs from its primary. The write removes the
+/// expired keys that it uses, and this replica expires the keys that get an expiry time from it.
+///
+/// Does nothing on a primary, or for the primary's commands. Every way to change data must call this first: requests,
+/// scripts, blocked clients and DEBUG.
+#[inline]
+pub fn begin_local_write(cx: &mut Cx<'_>) {
+    let engine = cx.engine();
+    if engine.is_replica() && !cx.session.must_obey() && cx.keyspace.local_expiries.is_none() {
+        engine.note_inexact_copy("a client writes to this replica");
+        cx.keyspace.keeps_expired = engine.pause.current().is_some();
+        cx.keyspace.local_expiries = Some(&engine.replication.role.local_expiries);
     }
 }

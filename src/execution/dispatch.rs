@@ -467,6 +467,7 @@ impl<'e> BatchRunner<'e> {
                 in_exec: false,
                 script: None,
                 block_mode: BlockMode::Allowed,
+                bus_delay: None,
             };
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
@@ -556,8 +557,7 @@ fn set_replica_expiry(cx: &mut Cx<'_>) {
     } else if cx.config().replica_read_only || !is_write(cx.session, cx.command) {
         cx.keyspace.keeps_expired = true;
     } else {
-        copy_check::note_local_write(cx);
-        cx.keyspace.local_expiries = Some(&cx.worker.engine.replication.role.local_expiries);
+        copy_check::begin_local_write(cx);
     }
 }
 

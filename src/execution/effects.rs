@@ -3,10 +3,8 @@
 use smallvec::SmallVec;
 
 use super::context::Cx;
-use super::copy_check;
 use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
-use super::spec::WRITE;
 use crate::base::key_slot::SlotId;
 use crate::engine::effect::{Effect, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
@@ -18,9 +16,6 @@ use crate::store::DbIndex;
 #[inline(never)]
 pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     cx.worker.stats.dirty.add(changes);
-    if cx.engine().is_replica() && cx.command.has(WRITE) {
-        copy_check::note_local_write(cx);
-    }
     let effect = std::mem::take(&mut cx.keyspace.effect);
     if !cx.keyspace.pending_effects.are_needed() {
         return Ok(());

@@ -168,6 +168,7 @@ impl Replayer {
             in_exec: false,
             script: None,
             block_mode: BlockMode::Denied,
+            bus_delay: None,
         };
         (command.spec.handler)(&mut cx, args).map_err(|error| invalid_effect(&error.text()))
     }

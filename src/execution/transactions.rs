@@ -5,7 +5,7 @@ use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::registry::{self, CommandId};
-use super::spec::{ADMIN, PUBSUB, RUNS_SCRIPT};
+use super::spec::ADMIN;
 use super::{copy_check, effects, statistics};
 use crate::base::clock;
 use crate::engine::effect::Effect;
@@ -28,10 +28,7 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
         cx.reply.null_array();
         return Ok(());
     }
-    let cluster = &cx.worker.engine.cluster;
-    let delayed_bus = (cluster.is_enabled() && delays_bus(transaction)).then(|| cluster.delay_bus());
     run_queue(cx, transaction);
-    drop(delayed_bus);
     if !cx.keyspace.pending_effects.is_empty() {
         cx.worker.mark_propagated();
     }
@@ -39,12 +36,13 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
     cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
 }
 
-/// Returns true for a transaction such as DELSLOTS, ADDSLOTS and BUMPEPOCH, which `redis-cli --cluster fix` sends. Returns
-/// false if it can also publish messages: a publisher waits for the bus when the queues are full.
-fn delays_bus(transaction: &Transaction) -> bool {
-    let mut commands = transaction.queue.iter().map(|queued| registry::by_id(CommandId(queued.command)));
-    !commands.clone().any(|command| command.has(PUBSUB | RUNS_SCRIPT))
-        && commands.any(|command| command.has(ADMIN) && command.full_name.starts_with("cluster|"))
+/// Delays the bus from the first command that changes the cluster. So no heartbeat comes between DELSLOTS, ADDSLOTS and
+/// BUMPEPOCH, which `redis-cli --cluster fix` sends. The delay ends early if the transaction has to wait.
+fn delay_bus_if_needed(cx: &mut Cx<'_>) {
+    let cluster = &cx.engine().cluster;
+    if cx.command.has(ADMIN) && cx.command.full_name.starts_with("cluster|") && cluster.is_enabled() {
+        cx.bus_delay.get_or_insert_with(|| cluster.delay_bus());
+    }
 }
 
 /// Returns true if a watched key was changed or has expired.
@@ -74,12 +72,14 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
             copy_check::note_failure(cx.session, Some(cx.command), &args, &error, true);
             continue;
         }
+        delay_bus_if_needed(cx);
         let started = clock::raw_ticks();
         let failed = run_handler(cx, &args);
         let took_ns = clock::raw_ticks().nanos_since(started);
         statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
     }
     cx.in_exec = false;
+    cx.bus_delay = None;
     cx.command = exec;
     // The changes and effects of the queued commands are already recorded. EXEC has none of its own.
     cx.keyspace.effect = Effect::default();

@@ -197,7 +197,16 @@ fn no_heartbeat_comes_between_the_commands_of_a_transaction() {
     // With this timeout, the owner of slot 1 sends a heartbeat during the pause.
     let nodes = start_cluster_with("cc", 2, &["--cluster-node-timeout", "1000"]);
     let mut client = nodes[1].server.client();
-    check(&mut client, "MULTI\nCLUSTER DELSLOTS 1\nDEBUG SLEEP 0.8\nCLUSTER ADDSLOTS 1\nEXEC => [+OK +OK +OK]");
+    check(
+        &mut client,
+        r#"MULTI
+        CLUSTER DELSLOTS 1
+        PUBLISH channel message
+        EVAL "return redis.call('PUBLISH', 'channel', 'message')" 0
+        DEBUG SLEEP 0.8
+        CLUSTER ADDSLOTS 1
+        EXEC => [+OK :0 :0 +OK +OK]"#,
+    );
 }
 
 #[test]

@@ -180,6 +180,7 @@ impl PartRunner {
                 in_exec: false,
                 script: None,
                 block_mode: BlockMode::Denied,
+                bus_delay: None,
             };
             cx.keyspace.disable_expiry();
             let is_locked = match request.slots(worker, cx.session, &mut None) {

@@ -170,6 +170,8 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             if self.cx.keyspace.slots.lock_extra_slot(slot, || lock_timeout.keep_waiting()) {
                 return Ok(());
             }
+            // The client that has the slot may wait for the bus.
+            self.cx.bus_delay = None;
             // While this reservation exists, no other client can start to use the slot.
             reservation.get_or_insert_with(|| {
                 let mut reservation = SlotReservation::new(&self.cx.worker.engine, &self.cx.session.handle);
@@ -265,6 +267,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             return Err(self.refuse_command(Some(command), error.text().into_owned()));
         }
         self.limits.has_written = true;
+        copy_check::begin_local_write(self.cx);
         Ok(())
     }
 }
@@ -367,6 +370,8 @@ impl ScriptHost for ScriptContext<'_, '_> {
 impl ScriptContext<'_, '_> {
     #[cold]
     fn register_busy_script(&mut self, took_ms: u64) {
+        // The script may never end, and the other nodes need answers meanwhile.
+        self.cx.bus_delay = None;
         let (name, is_function) = match self.runnable {
             Runnable::Script(script) => (script.sha.clone(), false),
             Runnable::Function(function) => (function.name.clone(), true),

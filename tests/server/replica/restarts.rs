@@ -308,6 +308,24 @@ fn each_way_to_write_to_a_replica_costs_its_position() {
 }
 
 #[test]
+fn a_script_on_a_writable_replica_treats_expiries_like_other_writes() {
+    let (primary, replica) = start_pair();
+    let (mut at_primary, mut client) = (primary.server.client(), replica.server.client());
+    check(&mut at_primary, "DEBUG SET-ACTIVE-EXPIRE 0\nSET expired 10 PX 1");
+    wait_until_level(&primary.server, &replica.server);
+    wait_until("the key has expired", || client.run("GET expired") == Reply::Null);
+    let key_count = client.run("DBSIZE");
+    check(
+        &mut client,
+        r#"CONFIG SET replica-read-only no
+        EVAL "return redis.call('INCR', KEYS[1])" 1 expired => :1
+        TTL expired => :-1
+        EVAL "return redis.call('SET', KEYS[1], 1, 'PX', 1)" 1 local => +OK"#,
+    );
+    wait_until("the replica has deleted the key of the script", || client.run("DBSIZE") == key_count);
+}
+
+#[test]
 fn a_copy_of_a_changed_replica_is_no_copy_of_the_primary() {
     let (primary, middle) = start_pair();
     check(&mut middle.server.client(), "CONFIG SET replica-read-only no\nSET local value");
