@@ -69,10 +69,27 @@ impl SyncMethod {
     pub fn can_join(self, running: SyncMethod, supports_eof: bool) -> bool {
         self.has_file() && running.has_file() && (supports_eof || !running.has_delimiter())
     }
+}
 
-    /// Returns how long the full sync waits for more replicas.
-    pub fn delay_ms(self, config: &Config) -> u64 {
-        if self == SyncMethod::RdbFileWithDelimiter { u64::from(config.repl_diskless_sync_delay) * 1000 } else { 0 }
+/// The directives that decide how long a full sync waits for more replicas.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SyncSchedule {
+    delay_ms: u64,
+    /// The full sync begins earlier if this many replicas have joined. 0 turns this off.
+    enough_replicas: usize,
+}
+
+impl SyncSchedule {
+    pub fn of(config: &Config) -> SyncSchedule {
+        let delay_ms = u64::from(config.repl_diskless_sync_delay) * 1000;
+        SyncSchedule { delay_ms, enough_replicas: config.repl_diskless_sync_max_replicas as usize }
+    }
+
+    /// Returns true if a full sync must begin. `waited_ms` is the time since its first replica has asked for it.
+    pub fn is_due(self, method: SyncMethod, waited_ms: u64, replica_count: usize) -> bool {
+        method != SyncMethod::RdbFileWithDelimiter
+            || waited_ms >= self.delay_ms
+            || (1..=replica_count).contains(&self.enough_replicas)
     }
 }
 
@@ -345,7 +362,8 @@ mod tests {
         ] {
             let config = Config { repl_diskless_sync, ..Config::default() };
             let method = SyncMethod::select(request, &config, || can_write_file);
-            assert_eq!((method, method.delay_ms(&config)), (expected, delay_ms), "{request:?}");
+            let first_due_ms = [0, 4999, 5000].into_iter().find(|ms| SyncSchedule::of(&config).is_due(method, *ms, 1));
+            assert_eq!((method, first_due_ms), (expected, Some(delay_ms)), "{request:?}");
         }
     }
 

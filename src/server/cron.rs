@@ -100,6 +100,7 @@ fn replication_cron(engine: &Engine, config: &Config) {
         );
     }
     engine.check_replicated_time();
+    replicas.full_syncs.apply_config(config);
     for replica in replicas.all() {
         if replica.progress().has_timed_out(now_ms, config) {
             tracing::warn!("Disconnecting timedout replica {}", replica.client.peer.address());

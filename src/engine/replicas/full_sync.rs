@@ -27,7 +27,7 @@ use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
 use crate::rdb::RdbDialect;
-use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncRequest};
+use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncRequest, SyncSchedule};
 
 /// Time between two checks if a writer that waits must stop.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
@@ -63,13 +63,13 @@ pub struct FullSync {
     pub slots: Vec<SlotId>,
     pub pipe: SyncPipe,
     /// Longest time for which the pipe may stay full.
-    timeout_ms: u64,
+    timeout_ms: AtomicU64,
     /// The delimiter that ends the RDB file. If `None`, the length is sent first.
     pub delimiter: Option<String>,
-    /// Value of `clock::steady_ms` at which the full sync begins.
-    start_ms: AtomicU64,
-    /// The full sync begins earlier if this many replicas have joined. 0 turns this off.
-    pub start_at_clients: usize,
+    /// Value of `clock::steady_ms` at which the first replica has asked for the full sync.
+    requested_ms: u64,
+    /// True if the full sync must not wait for more replicas.
+    is_urgent: AtomicBool,
     sync_start: OnceLock<SyncStart>,
     written_bytes: AtomicU64,
     /// [`RUNNING`], [`COMPLETE`] or [`FAILED`].
@@ -88,6 +88,10 @@ pub fn unlinked_file(path: &Path) -> std::io::Result<File> {
     Ok(file)
 }
 
+fn timeout_ms(config: &Config) -> u64 {
+    u64::from(config.repl_timeout) * 1000
+}
+
 const RUNNING: usize = 0;
 const COMPLETE: usize = 1;
 const FAILED: usize = 2;
@@ -99,10 +103,10 @@ impl FullSync {
             method,
             slots: SlotId::all().collect(),
             pipe: SyncPipe::default(),
-            timeout_ms: u64::from(config.repl_timeout) * 1000,
+            timeout_ms: AtomicU64::new(timeout_ms(config)),
             delimiter: method.has_delimiter().then(|| random::hex_id(20)),
-            start_ms: AtomicU64::new(now_ms + method.delay_ms(config)),
-            start_at_clients: config.repl_diskless_sync_max_replicas as usize,
+            requested_ms: now_ms,
+            is_urgent: AtomicBool::new(false),
             sync_start: OnceLock::new(),
             written_bytes: AtomicU64::new(0),
             state: AtomicUsize::new(RUNNING),
@@ -113,9 +117,9 @@ impl FullSync {
     }
 
     /// Returns true if the full sync must begin now.
-    fn is_due(&self, now_ms: u64) -> bool {
-        now_ms >= self.start_ms.load(Ordering::Relaxed)
-            || self.start_at_clients > 0 && self.clients.lock().len() >= self.start_at_clients
+    fn is_due(&self, schedule: SyncSchedule, now_ms: u64) -> bool {
+        self.is_urgent.load(Ordering::Relaxed)
+            || schedule.is_due(self.method, now_ms.saturating_sub(self.requested_ms), self.clients.lock().len())
     }
 
     // ---- the writer's side --------------------------------------------------------------------------------------
@@ -154,7 +158,7 @@ impl FullSync {
             self.check_needed()?;
             if self.pipe.read_bytes() > read_bytes {
                 (read_bytes, read_ms) = (self.pipe.read_bytes(), clock::steady_ms());
-            } else if clock::steady_ms() > read_ms + self.timeout_ms {
+            } else if clock::steady_ms() > read_ms + self.timeout_ms.load(Ordering::Relaxed) {
                 return Err(io::Error::other("the replica has read nothing for repl-timeout seconds"));
             }
         }
@@ -218,13 +222,22 @@ impl FullSync {
 
 /// The full syncs that are not finished. Replicas can join them.
 #[derive(Default)]
-pub struct FullSyncs(Mutex<Vec<Arc<FullSync>>>);
+pub struct FullSyncs {
+    open: Mutex<Vec<Arc<FullSync>>>,
+    schedule: Mutex<SyncSchedule>,
+}
 
 impl FullSyncs {
+    /// Applies `repl-timeout` and the directives for the delay, also to the full syncs that already wait or run.
+    pub fn apply_config(&self, config: &Config) {
+        *self.schedule.lock() = SyncSchedule::of(config);
+        self.open.lock().iter().for_each(|copy| copy.timeout_ms.store(timeout_ms(config), Ordering::Relaxed));
+    }
+
     /// Adds the client to a full sync with the right content and format. If there is none, adds it to `wanted`. Also
     /// returns true if the full sync is new.
     fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> (Arc<FullSync>, bool) {
-        let mut open = self.0.lock();
+        let mut open = self.open.lock();
         let fits = |copy: &FullSync| {
             copy.content == options.rdb_content && wanted.method.can_join(copy.method, options.supports_eof)
         };
@@ -240,28 +253,31 @@ impl FullSyncs {
 
     /// Returns a full sync that must begin now. Returns each full sync only once.
     pub fn take_due(&self, now_ms: u64) -> Option<Arc<FullSync>> {
-        let open = self.0.lock();
-        open.iter().find(|copy| copy.is_due(now_ms) && !copy.is_started.swap(true, Ordering::Relaxed)).cloned()
+        let schedule = *self.schedule.lock();
+        let open = self.open.lock();
+        open.iter()
+            .find(|copy| copy.is_due(schedule, now_ms) && !copy.is_started.swap(true, Ordering::Relaxed))
+            .cloned()
     }
 
     /// Returns true if a full sync is being written.
     pub fn is_running(&self) -> bool {
-        self.0.lock().iter().any(|copy| copy.is_started.load(Ordering::Relaxed))
+        self.open.lock().iter().any(|copy| copy.is_started.load(Ordering::Relaxed))
     }
 
     /// Asks the writers of all full syncs to stop.
     pub fn cancel_all(&self) {
-        self.0.lock().iter().for_each(|copy| copy.cancel());
+        self.open.lock().iter().for_each(|copy| copy.cancel());
     }
 
     /// Asks the writers of the full syncs without a file to stop. They end only as fast as their replicas read.
     pub fn cancel_piped(&self) {
-        self.0.lock().iter().filter(|copy| !copy.method.has_file()).for_each(|copy| copy.cancel());
+        self.open.lock().iter().filter(|copy| !copy.method.has_file()).for_each(|copy| copy.cancel());
     }
 
     /// Finishes a full sync. Replicas can no longer join it.
     pub fn finish(&self, copy: &Arc<FullSync>, is_complete: bool) {
-        self.0.lock().retain(|open| !Arc::ptr_eq(open, copy));
+        self.open.lock().retain(|open| !Arc::ptr_eq(open, copy));
         copy.finish(is_complete);
     }
 }
@@ -269,8 +285,8 @@ impl FullSyncs {
 impl Engine {
     /// Ends the delay of the full syncs that have not begun, because a handover waits for them.
     pub fn start_full_syncs_now(&self) {
-        let open = self.replication.replicas.full_syncs.0.lock();
-        let delayed_count = open.iter().filter(|copy| copy.start_ms.swap(0, Ordering::Relaxed) > 0).count();
+        let open = self.replication.replicas.full_syncs.open.lock();
+        let delayed_count = open.iter().filter(|copy| !copy.is_urgent.swap(true, Ordering::Relaxed)).count();
         drop(open);
         if delayed_count > 0 {
             self.persistence.request_full_sync();
@@ -290,8 +306,10 @@ impl Engine {
             Some(slots) => FullSync { slots: slots.iter().collect(), ..new(SyncMethod::SlotCopy) },
             None => new(SyncMethod::select(request, &config, || directory::is_writable(Path::new(".")))),
         };
-        let (copy, is_new) = self.replication.replicas.full_syncs.join(client, options, wanted);
-        if is_new || copy.is_due(now_ms) {
+        let full_syncs = &self.replication.replicas.full_syncs;
+        full_syncs.apply_config(&config);
+        let (copy, is_new) = full_syncs.join(client, options, wanted);
+        if is_new || copy.is_due(SyncSchedule::of(&config), now_ms) {
             self.persistence.request_full_sync();
         }
         copy
@@ -310,6 +328,7 @@ mod tests {
         let [with_eof, plain_only] =
             [true, false].map(|supports_eof| ReplicaOptions { supports_eof, ..ReplicaOptions::default() });
         let config = Config { repl_diskless_sync_max_replicas: 2, ..Config::default() };
+        copies.apply_config(&config);
         let new = |content, method| FullSync::new(content, method, &config, 0);
         let clients: Vec<_> = (0..4).map(|_| Arc::new(ClientHandle::placeholder())).collect();
         let (delimited, is_new) = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
@@ -342,6 +361,17 @@ mod tests {
         assert!(is_new && other.content == functions, "it has something else");
         for client in &clients[..2] {
             assert!(copies.join(client, &with_eof, new(whole, SyncMethod::SlotCopy)).1, "a pipe is not shared");
+        }
+    }
+
+    #[test]
+    fn a_new_delay_applies_to_a_full_sync_that_waits() {
+        let (copies, client) = (FullSyncs::default(), Arc::new(ClientHandle::placeholder()));
+        let wanted = FullSync::new(SyncContent::default(), SyncMethod::RdbFileWithDelimiter, &Config::default(), 1000);
+        copies.join(&client, &ReplicaOptions::default(), wanted);
+        for (repl_diskless_sync_delay, is_due) in [(3600, false), (10, false), (9, true)] {
+            copies.apply_config(&Config { repl_diskless_sync_delay, ..Config::default() });
+            assert_eq!(copies.take_due(10_000).is_some(), is_due);
         }
     }
 

@@ -25,7 +25,6 @@ use tokio::time::timeout;
 
 use crate::base::{clock, process, supervisor};
 use crate::cluster::ClusterState;
-use crate::config::Config;
 use crate::config::choices::AppendFsync;
 use crate::engine::Engine;
 use crate::engine::mailbox::Message;
@@ -78,7 +77,6 @@ struct ConnectAttempt<'l> {
     primary: PrimaryAddress,
     /// Role generation at the start of this attempt. A newer one cancels the attempt.
     generation: u64,
-    config: Arc<Config>,
 }
 
 /// Returns the free space in the data directory, in bytes. Returns 0 if it is unknown.
@@ -101,8 +99,7 @@ impl PrimaryLink {
                 }
                 continue;
             };
-            let config = self.engine.config.load();
-            let attempt = ConnectAttempt { link: self, primary, generation: target.generation, config };
+            let attempt = ConnectAttempt { link: self, primary, generation: target.generation };
             let next_attempt = tokio::time::sleep(PERIOD);
             let linked = tokio::select! {
                 linked = attempt.run() => linked,
@@ -220,7 +217,7 @@ impl ConnectAttempt<'_> {
     }
 
     fn timeout(&self) -> Duration {
-        Duration::from_secs(u64::from(self.config.repl_timeout))
+        Duration::from_secs(u64::from(self.link.engine.config.load().repl_timeout))
     }
 
     /// Connects, synchronizes and gives the connection to a worker.
@@ -252,10 +249,11 @@ impl ConnectAttempt<'_> {
 
     async fn connect(&self) -> Result<PrimarySocket, LinkError> {
         let PrimaryAddress { host, port } = &self.primary;
+        let config = self.link.engine.config.load();
         let connecting = async {
             let mut last = io::Error::from(io::ErrorKind::NotFound);
             for address in lookup_host((host.as_str(), *port)).await? {
-                match connect_from(&self.config.bind_source_addr, address).await {
+                match connect_from(&config.bind_source_addr, address).await {
                     Ok(stream) => return Ok(stream),
                     Err(error) => last = error,
                 }

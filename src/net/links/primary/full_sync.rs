@@ -85,8 +85,8 @@ struct SyncSource<'a> {
 
 impl SyncSource<'_> {
     fn read_socket(&mut self, into: &mut [u8]) -> Result<usize, LinkError> {
-        let deadline_ms = clock::steady_ms() + self.attempt.timeout().as_millis() as u64;
-        while clock::steady_ms() < deadline_ms {
+        let started_ms = clock::steady_ms();
+        while Duration::from_millis(clock::steady_ms() - started_ms) < self.attempt.timeout() {
             if !self.attempt.is_current() {
                 return Err(LinkError::Outdated);
             }
