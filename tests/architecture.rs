@@ -54,6 +54,7 @@ const UNSAFE_FILES: &[&str] = &[
     "log/storage.rs",
     "log/store_faults.rs",
     "log/stream_file.rs",
+    "log/stream_file/queue.rs",
     "log/stream_file/writer.rs",
     "engine/global_lock.rs",
     "scripting/c_interface.rs",

@@ -25,7 +25,8 @@ use cairn::log::segment::{self, SegmentHeader};
 use cairn::log::slot_tailer::SlotTailer;
 use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
 use cairn::log::stream_file::{
-    self, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, WriteOrigin,
+    self, Databases, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWrite, StreamWriter,
+    WriteOrigin,
 };
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
 use cairn::replication::ids::ReplicationIds;
@@ -406,22 +407,43 @@ fn resume_stream(input: &mut Input<'_>) {
     let mut writer = StreamWriter::start(file.clone(), header, 0, &[], 0).unwrap();
     for _ in 0..input.byte() % 32 {
         let (lane, slot) = (usize::from(input.byte()) % LANES, input.slot());
-        match input.byte() % 8 {
+        match input.byte() % 11 {
             0 => writer.write(&vec![1; usize::from(input.byte()).pow(2)]).unwrap(),
             1 => {
                 file.lane(lane).close();
-                writer.open(lane, 0, if input.byte() < 128 { WriteOrigin::Own } else { WriteOrigin::Primary });
+                writer.open(lane, 0, if input.byte() < 128 { WriteOrigin::Direct } else { WriteOrigin::Primary });
             }
             2 => writer.commit(u16::from(input.byte())),
             3 => file.lane(lane).begin_log_write(LogWrite { slot, sequence: input.number(), records: 1 }),
             4 => sequences[slot.index()] += 1,
             5 => file.lane(lane).end_log_write(),
             6 => file.lane(lane).close(),
-            _ => drop(writer.roll_back()),
+            7 => drop(writer.roll_back()),
+            8 => {
+                for mut reader in file.queues().readers() {
+                    reader.next_at(input.number());
+                    reader.release();
+                }
+            }
+            step => {
+                let (queue, start) = (file.queues().lane(lane), input.number());
+                let (length, databases) = (1 + usize::from(input.byte()).pow(2), Databases { first: 1, last: 2 });
+                if !queue.has_room(length) {
+                    continue;
+                }
+                let end = queue.fill(start, length, databases, |bytes| bytes.fill(2));
+                let offsets = start..start.wrapping_add(length as u64);
+                file.lane(lane).close();
+                file.lane(lane).open(&StreamWrite { offsets, database: 2, origin: WriteOrigin::Queued });
+                if step == 9 {
+                    queue.publish(end);
+                }
+            }
         }
     }
     for _ in 0..input.byte() % 3 {
-        let at = u64::from(input.byte()) * 8;
+        // The second part is the first queue.
+        let at = [0, 1152 + LANES as u64 * 128 + 65_536][usize::from(input.byte() % 2)] + u64::from(input.byte()) * 8;
         storage.open(stream_file::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
     }
     writer.add_mark(StreamMark { offset: input.number(), database: 0 }).unwrap();

@@ -6,61 +6,55 @@
 use super::command_keyspace::LockedSlots;
 use super::effect::EffectSink;
 use super::feeds::Propagator;
-use super::replicas::replication_stream::{ReplicationCommands, ReplicationStream};
+use super::replicas::replication_stream::{
+    OpenWrite, ReplicationCommands, ReplicationStream, SeparateCommands, StreamLane,
+};
 use crate::base::key_slot::SlotId;
 use crate::log::journal_health::JournalError;
-use crate::log::stream_file::{LaneEntry, LogWrite};
+use crate::log::stream_file::LogWrite;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;
 
 /// A running write. Call at most one `replicate` method, and then at most one `log` method. Dropping ends the write.
 pub struct FeedWrite<'a> {
     stream: &'a ReplicationStream,
-    lane: usize,
-    /// `None` if the stream is not stored.
-    entry: Option<LaneEntry<'a>>,
-    is_replicated: bool,
+    lane: StreamLane<'a>,
+    /// The part of the write that is in the stream.
+    replicated: Option<OpenWrite<'a>>,
 }
 
 impl<'a> Propagator<'a> {
     #[inline(always)]
-    fn lane_entry(&self) -> Option<LaneEntry<'a>> {
-        let sink = self.sink.filter(|_| self.replication_stream.is_stored())?;
-        Some(sink.stream_file()?.lane(self.lane))
+    fn stream_lane(&self) -> StreamLane<'a> {
+        let sink = self.sink.filter(|_| self.replication_stream.is_stored());
+        StreamLane { index: self.lane, file: sink.and_then(|sink| sink.stream_file()) }
     }
 
     /// Begins a write. The caller holds the locks of its slots until the write ends.
     #[inline(always)]
     pub fn begin_write(&self) -> FeedWrite<'a> {
-        FeedWrite { stream: self.replication_stream, lane: self.lane, entry: self.lane_entry(), is_replicated: false }
+        FeedWrite { stream: self.replication_stream, lane: self.stream_lane(), replicated: None }
     }
 
     /// Sets whether the data set may have a change that the stream and the records of the log do not show. Returns the
     /// old value. The doubt ends with the next write to the stream. A kill before that costs a full sync.
     pub fn set_position_in_doubt(&self, is_in_doubt: bool) -> bool {
-        self.lane_entry().is_some_and(|entry| entry.set_in_doubt(is_in_doubt))
+        self.stream_lane().entry().is_some_and(|entry| entry.set_in_doubt(is_in_doubt))
     }
 }
 
 impl FeedWrite<'_> {
-    /// Returns the lane whose entry the stream must open.
-    #[inline(always)]
-    fn lane_to_open(&mut self) -> Option<usize> {
-        self.is_replicated = true;
-        self.entry.map(|_| self.lane)
-    }
-
     /// Appends commands of one slot that do not form a transaction. The stream must accept effects.
     #[inline(always)]
     pub fn replicate<'c, C: AsRef<[&'c [u8]]>>(
         &mut self,
         slot: SlotId,
         db: DbIndex,
-        commands: impl IntoIterator<Item = C>,
+        commands: impl IntoIterator<Item = C> + Clone,
     ) {
-        self.stream.append_commands(self.lane_to_open(), db, commands);
+        let end = self.replicated.insert(self.stream.append(self.lane, &SeparateCommands { db, commands })).end;
         if self.stream.acks.tracks_changes() {
-            self.stream.acks.record_change(&[slot], self.stream.end());
+            self.stream.acks.record_change(&[slot], end);
         }
     }
 
@@ -71,23 +65,23 @@ impl FeedWrite<'_> {
         if commands.is_empty() || !stream.accepts_effects() {
             return;
         }
-        stream.append(self.lane_to_open(), commands);
+        let end = self.replicated.insert(stream.append(self.lane, commands)).end;
         if slots.has_all_locked() {
-            stream.acks.record_change_of_all(stream.end());
+            stream.acks.record_change_of_all(end);
         } else if stream.acks.tracks_changes() {
-            stream.acks.record_change(&slots.touched_slots(), stream.end());
+            stream.acks.record_change(&slots.touched_slots(), end);
         }
     }
 
     #[inline(always)]
     pub fn log(&self, sink: &dyn EffectSink, change: &SlotChange<'_>) -> Result<(), JournalError> {
         let write = || LogWrite { slot: change.slot, sequence: change.sequence, records: 1 };
-        self.count_records(write, || sink.append(self.lane, change))
+        self.count_records(write, || sink.append(self.lane.index, change))
     }
 
     /// Appends a transaction that has at least one change.
     pub fn log_transaction(&self, sink: &dyn EffectSink, changes: &TransactionBuffer) -> Result<(), JournalError> {
-        self.count_records(|| changes.log_write(), || sink.append_transaction(self.lane, changes))
+        self.count_records(|| changes.log_write(), || sink.append_transaction(self.lane.index, changes))
     }
 
     #[inline(always)]
@@ -96,17 +90,8 @@ impl FeedWrite<'_> {
         write: impl FnOnce() -> LogWrite,
         append: impl FnOnce() -> Result<(), JournalError>,
     ) -> Result<(), JournalError> {
-        let Some(entry) = self.entry else { return append() };
+        let Some(entry) = self.lane.entry() else { return append() };
         entry.begin_log_write(write());
         append().inspect(|()| entry.end_log_write()).inspect_err(|_| self.stream.forget_position("the log has failed"))
-    }
-}
-
-impl Drop for FeedWrite<'_> {
-    #[inline(always)]
-    fn drop(&mut self) {
-        if let Some(entry) = self.entry.filter(|_| self.is_replicated) {
-            self.stream.close_write(entry);
-        }
     }
 }

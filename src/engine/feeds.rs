@@ -27,13 +27,20 @@ use crate::store::keyspace::{ObserverRegistration, SlotObserver};
 use crate::store::{DbIndex, SlotGuard};
 
 /// The receivers of effects.
-#[derive(Default)]
 pub struct Feeds {
     /// The log, if there is one. Each worker keeps a copy, and replaces it if `log_generation` has changed.
     log: Mutex<Option<Arc<dyn EffectSink>>>,
     log_generation: AtomicU64,
     /// The commands that replicas receive. Off until the first replica connects.
     pub replication_stream: Arc<ReplicationStream>,
+}
+
+impl Feeds {
+    /// `lanes` is the number of threads that can propagate effects at the same time.
+    pub fn new(lanes: usize) -> Feeds {
+        let replication_stream = Arc::new(ReplicationStream::new(lanes));
+        Feeds { log: Mutex::default(), log_generation: AtomicU64::new(0), replication_stream }
+    }
 }
 
 /// Access to the receivers while the global lock is held exclusively.

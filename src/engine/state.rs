@@ -139,7 +139,8 @@ impl Engine {
         let statistics = Statistics::new(workers, command_count);
         let persistence = PersistenceState::default();
         persistence.last_save_seconds.store((statistics.started_ms / 1000) as i64, Ordering::Relaxed);
-        let feeds = Feeds::default();
+        // The last lane is the background lane.
+        let feeds = Feeds::new(workers + 1);
         feeds.replication_stream.acks.set_required_count(config.load().replica_acks as usize, || 0);
         Engine {
             keyspace,

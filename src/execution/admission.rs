@@ -375,7 +375,7 @@ pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
     let (replicas_min, lag_max_s) = (config.min_replicas_to_write as usize, u64::from(config.min_replicas_max_lag));
     if replicas_min > 0
         && lag_max_s > 0
-        && worker.engine.replication.replicas.count_good(clock::steady_ms(), lag_max_s) < replicas_min
+        && !worker.engine.replication.replicas.has_good(replicas_min, clock::steady_ms(), lag_max_s)
     {
         return Err(ReplyError::new("NOREPLICAS Not enough good replicas to write."));
     }

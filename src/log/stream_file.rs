@@ -1,7 +1,7 @@
 //! The files that store the replication stream beside the log: `replication`, `backlog` and `backlog-marks`.
 //!
-//! `replication` is mapped. It has the end of the stream, the last block of the stream, and one entry for each lane of
-//! the journal. `backlog` is a ring of the complete blocks. `docs/disk-format.md` describes every byte.
+//! `replication` is mapped. It has the end of the stream, the last block of the stream, and an entry and a queue for each
+//! lane of the journal. `backlog` is a ring of the complete blocks. `docs/disk-format.md` describes every byte.
 //!
 //! A write goes first to the stream and then to the log. The entry of its lane records both steps. So after a kill,
 //! `replication::resume` can tell which bytes of the stream belong to the data set in the log.
@@ -12,6 +12,7 @@
 mod header;
 mod lane_entry;
 mod marks;
+mod queue;
 mod reader;
 mod writer;
 
@@ -24,11 +25,14 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use self::header::StreamHeader;
 pub use self::lane_entry::{LaneEntry, LaneState, LogWrite, StreamWrite, WriteOrigin};
 pub use self::marks::StreamMark;
+pub use self::queue::{Databases, QUEUED_BYTES_MAX, QueuePosition, QueuedWrite, StoredQueue, WriteQueue, WriteQueues};
 pub use self::reader::{StoredStream, StreamFileError};
 pub use self::writer::StreamWriter;
 use super::storage::{Mapping, Storage, StorageFile};
 
 pub const POSITION_FILE_NAME: &str = "replication";
+/// The file `replication` of the earlier process, while a start replaces it.
+pub const OLD_POSITION_FILE_NAME: &str = "replication.old";
 pub const BACKLOG_FILE_NAME: &str = "backlog";
 pub const MARKS_FILE_NAME: &str = "backlog-marks";
 
@@ -36,6 +40,9 @@ pub const MARKS_FILE_NAME: &str = "backlog-marks";
 const BLOCK_FILE_BYTES: usize = 64 << 10;
 /// Bytes of the stream in a block. Block *n* begins at the offset *n* times this number.
 pub const BLOCK_BYTES: u64 = BLOCK_FILE_BYTES as u64 - 4;
+
+/// Offsets are signed numbers in the protocol.
+const OFFSET_MAX: u64 = i64::MAX as u64;
 
 // The parts of the file `replication`.
 const HEADER_BYTES: usize = 1024;
@@ -53,9 +60,18 @@ fn tail_at(lanes: usize) -> usize {
     LANES_AT + lanes * LANE_BYTES
 }
 
+/// Returns the position of the first queue in the file `replication`.
+fn queues_at(lanes: usize) -> usize {
+    tail_at(lanes) + BLOCK_FILE_BYTES
+}
+
 /// Returns the offset at which the block with `offset` begins.
 pub fn block_start(offset: u64) -> u64 {
     offset - offset % BLOCK_BYTES
+}
+
+fn has_file(storage: &dyn Storage, name: &str) -> io::Result<bool> {
+    Ok(storage.file_names()?.iter().any(|other| other == name))
 }
 
 fn extend_checksum(checksum: u32, bytes: &[u8]) -> u32 {
@@ -131,7 +147,8 @@ impl BlockRing {
 /// The open files.
 pub struct StreamFile {
     file: Arc<dyn StorageFile>,
-    mapping: Mapping,
+    mapping: Arc<Mapping>,
+    queues: WriteQueues,
     backlog: Arc<dyn StorageFile>,
     marks: Arc<dyn StorageFile>,
     lanes: usize,
@@ -140,19 +157,39 @@ pub struct StreamFile {
 impl StreamFile {
     /// Creates the file `replication` without a position, and removes the marks. Keeps the blocks in `backlog`.
     pub fn create(storage: &dyn Storage, lanes: usize) -> io::Result<StreamFile> {
-        let bytes = tail_at(lanes) + BLOCK_FILE_BYTES;
+        let bytes = queues_at(lanes) + lanes * queue::QUEUE_BYTES;
         let file = storage.create(POSITION_FILE_NAME)?;
         file.write_at(&vec![0; bytes], 0)?;
         let backlog = storage.open(BACKLOG_FILE_NAME).or_else(|_| storage.create(BACKLOG_FILE_NAME))?;
         let marks = storage.create(MARKS_FILE_NAME)?;
-        Ok(StreamFile { mapping: file.map(bytes)?, file, backlog, marks, lanes })
+        let mapping = Arc::new(file.map(bytes)?);
+        let queues = WriteQueues::in_file(mapping.clone(), queues_at(lanes), lanes);
+        Ok(StreamFile { mapping, queues, file, backlog, marks, lanes })
     }
 
     /// Removes the files, if they exist.
     pub fn remove(storage: &dyn Storage) -> io::Result<()> {
-        let is_ours =
-            |name: &&String| [POSITION_FILE_NAME, BACKLOG_FILE_NAME, MARKS_FILE_NAME].contains(&name.as_str());
+        let names = [OLD_POSITION_FILE_NAME, POSITION_FILE_NAME, BACKLOG_FILE_NAME, MARKS_FILE_NAME];
+        let is_ours = |name: &&String| names.contains(&name.as_str());
         storage.file_names()?.iter().filter(is_ours).try_for_each(|name| storage.remove(name))
+    }
+
+    /// Keeps the position of the earlier process under another name. It counts instead of a new file `replication`
+    /// until [`StreamFile::remove_old_position`]. So a kill during the start loses no position.
+    pub fn keep_old_position(storage: &dyn Storage) -> io::Result<()> {
+        if has_file(storage, OLD_POSITION_FILE_NAME)? {
+            return Ok(());
+        }
+        storage.rename(POSITION_FILE_NAME, OLD_POSITION_FILE_NAME)
+    }
+
+    /// Removes the position of the earlier process durably. A power failure must not bring back its mark of a clean stop.
+    pub fn remove_old_position(storage: &dyn Storage) -> io::Result<()> {
+        if !has_file(storage, OLD_POSITION_FILE_NAME)? {
+            return Ok(());
+        }
+        storage.remove(OLD_POSITION_FILE_NAME)?;
+        storage.sync_directory()
     }
 
     /// Makes the position invalid, and frees the space of the blocks.
@@ -164,7 +201,7 @@ impl StreamFile {
     }
 
     /// Makes the file `replication` durable.
-    pub fn sync_header(&self) -> io::Result<()> {
+    fn sync_header(&self) -> io::Result<()> {
         self.file.sync()
     }
 
@@ -186,9 +223,9 @@ impl StreamFile {
         (0..self.lanes).map(|lane| self.lane(lane))
     }
 
-    /// Returns the offset of the first write that may not be in the log yet. No write may begin during the call.
-    pub fn first_open_offset(&self) -> Option<u64> {
-        self.lanes().filter_map(LaneEntry::open_offset).min()
+    #[inline]
+    pub fn queues(&self) -> &WriteQueues {
+        &self.queues
     }
 
     #[inline]

@@ -6,15 +6,18 @@
 //! | origin of the write | the log has it | result |
 //! |---|---|---|
 //! | this server | yes | it stays in the stream |
-//! | this server | no | it is removed from the stream. No replica has got it, or anything after it |
+//! | this server | no | it leaves a gap. No replica has got it, or anything after it |
 //! | the primary | yes | the stream ends after it |
 //! | the primary | no | the stream ends before it, and the primary sends it again |
+//!
+//! The stream continues with the writes in the queues of the lanes, in the order of their offsets. After a gap, the
+//! writes get lower offsets and a new replication id. A SELECT fills each gap, because the missing write may have had one.
 
 use std::fmt;
 
 use super::ids::ReplicationIds;
 use crate::log::stream_file::{
-    LaneState, StoredStream, StreamFileError, StreamMark, StreamWrite, WriteOrigin, block_start,
+    LaneState, QueuedWrite, StoredStream, StreamFileError, StreamMark, StreamWrite, WriteOrigin, block_start,
 };
 use crate::resp::write_command;
 
@@ -77,6 +80,8 @@ pub struct ResumedStream {
     /// The database that the stream has selected at its end.
     pub database: u16,
     pub marks: Vec<StreamMark>,
+    /// True if the ring gets other bytes for offsets that the stored position includes.
+    pub changes_ring: bool,
 }
 
 impl ResumedStream {
@@ -87,8 +92,11 @@ impl ResumedStream {
 
 pub fn resume(stored: &StoredStream, log: LoadedLog<'_>) -> Result<ResumedStream, Doubt> {
     check_records(stored, log)?;
-    let (mut end, mut unlogged) = (stored.end, Vec::new());
-    for lane in &stored.lanes {
+    let (mut end, mut unlogged, mut queued) = (stored.end, Vec::new(), Vec::new());
+    for (index, lane) in stored.lanes.iter().enumerate() {
+        let queue = stored.queue(index)?;
+        // A kill can come between the commit of a write and its removal from the queue.
+        queued.extend(queue.published.iter().filter(|write| write.offsets().end > stored.end.offset));
         let Some((write, records_before)) = &lane.stream_write else { continue };
         let is_logged = records_in_log(lane, log) > *records_before;
         if is_logged && lane.log_write.is_some() && lane.records > *records_before {
@@ -96,12 +104,23 @@ pub fn resume(stored: &StoredStream, log: LoadedLog<'_>) -> Result<ResumedStream
             return Err(Doubt::InterruptedChange);
         }
         let is_committed = write.offsets.end <= stored.end.offset;
-        if is_logged && !is_committed {
-            let after = stored.unused_end.filter(|after| after.offset == write.offsets.end);
-            end = after.ok_or(StreamFileError::Damaged("the end"))?;
-        } else if is_committed && !is_logged && write.origin == WriteOrigin::Own {
-            unlogged.push(write);
+        let is_open_write = |other: &QueuedWrite<'_>| other.offsets() == write.offsets;
+        match write.origin {
+            WriteOrigin::Queued if is_logged && !is_committed && !queue.published.iter().any(is_open_write) => {
+                queued.push(queue.filled.filter(is_open_write).ok_or(StreamFileError::Damaged("a queue"))?);
+            }
+            WriteOrigin::Direct | WriteOrigin::Primary if is_logged && !is_committed => {
+                let after = stored.unused_end.filter(|after| after.offset == write.offsets.end);
+                end = after.ok_or(StreamFileError::Damaged("the end"))?;
+            }
+            WriteOrigin::Direct if is_committed && !is_logged => unlogged.push(write),
+            WriteOrigin::Queued | WriteOrigin::Direct | WriteOrigin::Primary => {}
         }
+    }
+    queued.sort_by_key(|write| write.start);
+    let bounds = queued.iter().flat_map(|write| [write.start, write.offsets().end]);
+    if ![end.offset].into_iter().chain(bounds).is_sorted() {
+        return Err(StreamFileError::Damaged("a queue").into());
     }
     unlogged.sort_by_key(|write| write.offsets.start);
     let first_offset = stored.header.first_offset;
@@ -114,8 +133,18 @@ pub fn resume(stored: &StoredStream, log: LoadedLog<'_>) -> Result<ResumedStream
     let marks = stored.marks.iter().copied().filter(|mark| unchanged.contains(&mark.offset)).collect();
     let start = block_start(*unchanged.end());
     let last_bytes = stored.bytes(start, end)?;
-    let mut stream = ResumedStream { ids, first_offset, start, last_bytes, database: end.database, marks };
-    remove_writes(&mut stream, unlogged);
+    let (database, has_unlogged) = (end.database, !unlogged.is_empty());
+    let mut stream = ResumedStream { ids, first_offset, start, last_bytes, database, marks, changes_ring: false };
+    while let Some(last) = unlogged.pop_if(|write| write.offsets.end == stream.end()) {
+        stream.last_bytes.truncate((last.offsets.start - stream.start) as usize);
+    }
+    let first_gap = append_queued(&mut stream, &queued);
+    remove_writes(&mut stream, &unlogged);
+    stream.changes_ring = has_unlogged && block_start(stream.end()) > start;
+    if let Some(offset) = unlogged.first().map(|write| write.offsets.start).or(first_gap) {
+        // Later bytes have new offsets.
+        stream.ids.branch(offset);
+    }
     Ok(stream)
 }
 
@@ -147,21 +176,31 @@ fn check_records(stored: &StoredStream, log: LoadedLog<'_>) -> Result<(), Doubt>
     }
 }
 
-/// Removes writes from the stream. They are sorted by their offsets.
-fn remove_writes(stream: &mut ResumedStream, mut writes: Vec<&StreamWrite>) {
-    while let Some(last) = writes.pop_if(|write| write.offsets.end == stream.end()) {
-        stream.last_bytes.truncate((last.offsets.start - stream.start) as usize);
+fn select_command(database: u16) -> Vec<u8> {
+    let mut select = Vec::new();
+    write_command(&mut select, &["SELECT", &database.to_string()]);
+    select
+}
+
+/// Appends writes that are sorted by their offsets. Returns the offset of the first gap between them.
+fn append_queued(stream: &mut ResumedStream, writes: &[QueuedWrite<'_>]) -> Option<u64> {
+    let (mut previous_end, mut first_gap) = (stream.end(), None);
+    for write in writes {
+        if write.start != previous_end {
+            first_gap = first_gap.or(Some(previous_end));
+            stream.last_bytes.extend(select_command(write.databases.first));
+        }
+        stream.last_bytes.extend(write.bytes);
+        (previous_end, stream.database) = (write.offsets().end, write.databases.last);
     }
+    first_gap
+}
+
+/// Replaces each of the writes by a SELECT. They are sorted by their offsets.
+fn remove_writes(stream: &mut ResumedStream, writes: &[&StreamWrite]) {
     for write in writes.iter().rev() {
-        // Later writes may depend on a SELECT in the removed write. So a SELECT takes its place.
-        let mut select = Vec::new();
-        write_command(&mut select, &["SELECT", &write.database.to_string()]);
         let [from, to] = [write.offsets.start, write.offsets.end].map(|offset| (offset - stream.start) as usize);
-        stream.last_bytes.splice(from..to, select);
-    }
-    if let Some(first) = writes.first() {
-        // Later bytes have new offsets.
-        stream.ids.branch(first.offsets.start);
+        stream.last_bytes.splice(from..to, select_command(write.database));
     }
 }
 

@@ -4,6 +4,10 @@
 use std::fs;
 use std::path::Path;
 
+use cairn::base::key_slot::SLOT_COUNT;
+use cairn::log::disk::Disk;
+use cairn::log::stream_file::{StoredStream, StreamMark};
+use cairn::replication::resume::{LoadedLog, resume};
 use cairn::tool::ToolStatus;
 use cairn::tool::check::{CheckMode, check};
 use cairn::tool::progress::ProgressBar;
@@ -69,8 +73,31 @@ fn version_1_of_the_stored_stream_is_read() {
     assert_eq!(client.info("replication", "master_repl_offset"), "70063");
     client.send_line("PSYNC 0f296db7221b011050c4769c0383c8272257b784 1");
     assert_eq!(client.read_raw(11), b"+CONTINUE\r\n");
-    let message = encode_command(&["PUBLISH", "channel", &"x".repeat(70_000)]);
-    assert!(client.read_raw(70_063) == [encode_command(&["SELECT", "0"]), message].concat());
+    assert!(client.read_raw(70_063) == first_commands());
+}
+
+/// The server was killed, so its last write is only in a queue. The position counts only in the same run of the
+/// operating system, so the test reads the files without a server.
+#[test]
+fn version_2_of_the_stored_stream_is_read() {
+    let directory = Directory::new();
+    copy("stream-v2", &directory);
+    let disk = Disk::open(&directory.path("data/cairn-log")).unwrap();
+    let stored = StoredStream::read(&disk).unwrap().unwrap();
+    let mut sequences = vec![0; SLOT_COUNT];
+    sequences[0] = stored.header.base_records + 1;
+    let (libraries, boot_id) = (stored.header.libraries, &stored.header.boot_id);
+    let stream =
+        resume(&stored, LoadedLog { sequences: &sequences, has_refused_slots: false, libraries, boot_id }).unwrap();
+    let queued = [encode_command(&["SELECT", "3"]), encode_command(&["SET", "queued", "1"])].concat();
+    assert_eq!((stored.end.offset, stream.end(), stream.database), (70_063, 70_063 + queued.len() as u64, 3));
+    assert!(stream.last_bytes.ends_with(&queued));
+    assert!(stored.bytes(0, stored.end).unwrap() == first_commands());
+    assert_eq!(stream.marks, [0, 70_063].map(|offset| StreamMark { offset, database: 0 }));
+}
+
+fn first_commands() -> Vec<u8> {
+    [encode_command(&["SELECT", "0"]), encode_command(&["PUBLISH", "channel", &"x".repeat(70_000)])].concat()
 }
 
 fn assert_read(version: &str, conversation: &str) {

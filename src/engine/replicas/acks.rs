@@ -2,16 +2,18 @@
 //!
 //! Each slot has the offset after its last change. So a command waits only for the changes of the slots that it has
 //! used. The offset of a slot changes under the lock of this slot. The term changes only while the global lock is held
-//! exclusively. One mutex guards the watermark and the clients. A thread that holds this mutex takes no other lock.
+//! exclusively. One mutex guards the watermark. A thread that holds this mutex takes no other lock.
+//!
+//! A reply needs this mutex only after the end of its term. Each worker has its own list of waiting clients. A thread
+//! changes the status first, and then locks each list to wake the clients.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
-use super::ReplicaState;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
@@ -30,41 +32,41 @@ pub struct Acks {
     unacknowledged: AtomicU64,
     /// The lowest offset for which the stream has no `REPLCONF GETACK` yet.
     unrequested: AtomicU64,
-    state: Mutex<AckState>,
+    /// True if `replica-acks` is not 0.
+    are_required: AtomicBool,
+    watermark: Mutex<Watermark>,
+    waiting: Box<[WaitingClients]>,
 }
 
+/// The waiting clients of one worker by their ids, each with the offset that it needs.
 #[derive(Default)]
-struct AckState {
-    watermark: Watermark,
-    /// Value of `replica-acks`.
-    required_count: usize,
-    /// The waiting clients by their ids, each with the offset that it needs.
-    clients: HashMap<u64, (u64, Arc<ClientHandle>)>,
-}
+#[repr(align(128))]
+struct WaitingClients(Mutex<HashMap<u64, (u64, Arc<ClientHandle>)>>);
 
-impl AckState {
-    fn status(&self, dependency: Dependency) -> AckStatus {
-        match self.watermark.status(dependency) {
-            AckStatus::Pending if self.required_count == 0 => AckStatus::Acknowledged,
-            status => status,
+impl Acks {
+    pub(super) fn new(lanes: usize) -> Acks {
+        Acks { waiting: (0..lanes).map(|_| WaitingClients::default()).collect(), ..Acks::default() }
+    }
+
+    fn list_of(&self, client: &ClientHandle) -> &WaitingClients {
+        &self.waiting[client.worker % self.waiting.len()]
+    }
+
+    /// Wakes the clients that need no more than this offset.
+    fn wake_up_to(&self, offset: u64) {
+        for list in &self.waiting {
+            list.0.lock().extract_if(|_, (needed, _)| *needed <= offset).for_each(|(_, (_, client))| client.wake());
         }
     }
 
-    fn wake_all(&mut self) {
-        self.clients.drain().for_each(|(_, (_, client))| client.wake());
-    }
-}
-
-impl Acks {
     /// Applies `replica-acks`. `end` returns the end of the stream.
     pub fn set_required_count(&self, count: usize, end: impl FnOnce() -> u64) {
         if count > 0 && self.slot_offsets.get().is_none() {
             self.slot_offsets.get_or_init(|| (0..SLOT_COUNT).map(|_| AtomicU64::new(0)).collect());
             self.floor.fetch_max(end(), Ordering::Relaxed);
         }
-        let mut state = self.state.lock();
-        state.required_count = count;
-        state.wake_all();
+        self.are_required.store(count > 0, Ordering::Relaxed);
+        self.wake_up_to(u64::MAX);
     }
 
     /// Begins a term when this server starts to write its own stream. `end` is the current end of this stream.
@@ -72,15 +74,16 @@ impl Acks {
         self.slot_offsets.get().into_iter().flatten().for_each(|offset| offset.store(0, Ordering::Relaxed));
         self.floor.store(end, Ordering::Relaxed);
         self.unrequested.store(0, Ordering::Relaxed);
-        self.state.lock().watermark.begin_term();
+        self.watermark.lock().begin_term();
     }
 
     pub(super) fn end_term(&self) {
-        let mut state = self.state.lock();
-        state.watermark.end_term();
-        self.term.store(state.watermark.term(), Ordering::Relaxed);
+        let mut watermark = self.watermark.lock();
+        watermark.end_term();
         self.unacknowledged.store(0, Ordering::Relaxed);
-        state.wake_all();
+        self.term.store(watermark.term(), Ordering::Release);
+        drop(watermark);
+        self.wake_up_to(u64::MAX);
     }
 
     // ---- commands, which hold the global lock and their slots -------------------------------------------------------
@@ -120,26 +123,37 @@ impl Acks {
     // ---- connections ------------------------------------------------------------------------------------------------
 
     pub fn status(&self, dependency: Dependency) -> AckStatus {
-        self.state.lock().status(dependency)
+        let is_current = || self.term.load(Ordering::Acquire) == dependency.term;
+        // The copy of the watermark counts only if the term is the same before and after the read.
+        let copied = is_current().then(|| self.is_acknowledged(dependency.offset)).filter(|_| is_current());
+        let status = match copied {
+            Some(true) => AckStatus::Acknowledged,
+            Some(false) if self.are_required.load(Ordering::Relaxed) => AckStatus::Pending,
+            Some(false) | None => self.watermark.lock().status(dependency),
+        };
+        match status {
+            AckStatus::Pending if !self.are_required.load(Ordering::Relaxed) => AckStatus::Acknowledged,
+            status => status,
+        }
     }
 
     /// Like [`Acks::status`]. If the result is `Pending`, wakes the client later, when the status changes.
     pub fn poll(&self, dependency: Dependency, client: &Arc<ClientHandle>) -> AckStatus {
-        let mut state = self.state.lock();
-        let status = state.status(dependency);
+        let mut clients = self.list_of(client).0.lock();
+        let status = self.status(dependency);
         if status == AckStatus::Pending {
-            state.clients.insert(client.id, (dependency.offset, client.clone()));
+            clients.insert(client.id, (dependency.offset, client.clone()));
         }
         status
     }
 
     /// Ends the wait of a client before its status has changed.
     pub fn remove_client(&self, client: &ClientHandle) {
-        self.state.lock().clients.remove(&client.id);
+        self.list_of(client).0.lock().remove(&client.id);
     }
 
     pub fn waiting_count(&self) -> usize {
-        self.state.lock().clients.len()
+        self.waiting.iter().map(|list| list.0.lock().len()).sum()
     }
 }
 
@@ -147,11 +161,12 @@ impl Engine {
     /// Advances the watermark to `offset`, and wakes the clients whose replies may now be sent.
     pub fn acknowledge(&self, offset: u64) {
         let stream = &self.feeds.replication_stream;
-        let AckState { watermark, clients, .. } = &mut *stream.acks.state.lock();
+        let mut watermark = stream.acks.watermark.lock();
         watermark.advance(offset.min(stream.end()));
         let Some(acknowledged) = watermark.offset() else { return };
         stream.acks.unacknowledged.store(acknowledged + 1, Ordering::Release);
-        clients.extract_if(|_, (needed, _)| *needed <= acknowledged).for_each(|(_, (_, client))| client.wake());
+        drop(watermark);
+        stream.acks.wake_up_to(acknowledged);
     }
 
     /// Advances the watermark after an acknowledgement. `required_count` is the value of `replica-acks`.
@@ -160,8 +175,8 @@ impl Engine {
             return self.count_cluster_acknowledgements();
         }
         let replicas = self.replication.replicas.connected();
-        let online = replicas.iter().filter(|replica| replica.state() == ReplicaState::Online && replica.has_acked());
-        let mut offsets: SmallVec<[u64; 4]> = online.map(|replica| replica.acked_offset()).collect();
+        let mut offsets: SmallVec<[u64; 4]> =
+            replicas.iter().filter_map(|replica| replica.progress().online_offset()).collect();
         if let Some(offset) = offset_of_enough(&mut offsets, required_count) {
             self.acknowledge(offset);
         }

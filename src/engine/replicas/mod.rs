@@ -13,5 +13,3 @@ mod sync_pipe;
 pub mod unshared_writes;
 
 pub use replica_list::{Replica, ReplicaOptions, Replicas};
-
-use crate::replication::replica_progress::ReplicaState;

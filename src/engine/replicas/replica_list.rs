@@ -13,7 +13,7 @@ use super::live_links::LiveLinks;
 use crate::cluster::{NodeId, SlotSet};
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
-use crate::replication::replica_progress::{ReplicaProgress, ReplicaState};
+use crate::replication::replica_progress::ReplicaProgress;
 
 /// Options that a replica has sent with REPLCONF.
 #[derive(Clone, Debug, Default)]
@@ -52,18 +52,6 @@ impl Replica {
         *self.progress.lock()
     }
 
-    pub(super) fn state(&self) -> ReplicaState {
-        self.progress().state()
-    }
-
-    pub(super) fn has_acked(&self) -> bool {
-        self.progress().acked_offset().is_some()
-    }
-
-    pub(super) fn acked_offset(&self) -> u64 {
-        self.progress().acked_offset().unwrap_or(0)
-    }
-
     pub fn update_progress(&self, update: impl FnOnce(&mut ReplicaProgress)) {
         update(&mut self.progress.lock());
     }
@@ -88,6 +76,10 @@ impl Replica {
 pub struct Replicas {
     all: Mutex<Vec<Arc<Replica>>>,
     count: AtomicUsize,
+    /// Size of the output buffers of all replicas. With `maxmemory`, each write reads it.
+    buffered_bytes: AtomicUsize,
+    /// The last count of [`Replicas::has_good`]: 44 bits of its time, 12 bits of its maximum lag, and 8 bits of the count.
+    good_count: AtomicU64,
     /// Clients to wake at the next acknowledgement.
     waiting_clients: Mutex<Vec<Arc<ClientHandle>>>,
     pub full_syncs: FullSyncs,
@@ -115,6 +107,9 @@ impl Replicas {
         all.retain(|replica| replica.client.id != client.id);
         self.count.store(all.len(), Ordering::Relaxed);
         self.no_replicas_since_ms.store(now_ms, Ordering::Relaxed);
+        self.good_count.store(0, Ordering::Relaxed);
+        drop(all);
+        self.update_buffered_bytes();
     }
 
     pub fn count(&self) -> usize {
@@ -161,15 +156,31 @@ impl Replicas {
         self.count_if(|progress| progress.is_good(now_ms, lag_max_s))
     }
 
-    /// Returns the size of the output buffers of all replicas.
-    fn buffered_bytes(&self) -> usize {
-        if self.count() == 0 {
-            return 0;
+    /// Returns true if [`Replicas::count_good`] is at least `count`. Each write can call this. While the result is true,
+    /// the list is locked only once in each millisecond.
+    pub fn has_good(&self, count: usize, now_ms: u64, lag_max_s: u64) -> bool {
+        // A shorter lag and a lower count can only turn the stored result into false.
+        let stored_lag_s = lag_max_s.min(0xfff);
+        let (key, mut stored) = (now_ms << 20 | stored_lag_s << 8, self.good_count.load(Ordering::Relaxed));
+        if stored & !0xff != key {
+            let all = self.all.lock();
+            let good = all.iter().filter(|replica| replica.progress().is_good(now_ms, stored_lag_s));
+            stored = key | good.count().min(0xff) as u64;
+            self.good_count.store(stored, Ordering::Relaxed);
         }
+        usize::from(stored as u8) >= count || self.count_good(now_ms, lag_max_s) >= count
+    }
+
+    /// Adds up the output buffers of the replicas again. The connection of a replica calls this after it has sent data.
+    pub fn update_buffered_bytes(&self) {
         let of = |client: &ClientHandle| {
             client.output_bytes.load(Ordering::Relaxed) + client.output_free_bytes.load(Ordering::Relaxed)
         };
-        self.all.lock().iter().map(|replica| of(&replica.client)).sum()
+        let all = self.all.lock();
+        let bytes = all.iter().map(|replica| of(&replica.client)).sum();
+        if self.buffered_bytes.load(Ordering::Relaxed) != bytes {
+            self.buffered_bytes.store(bytes, Ordering::Relaxed);
+        }
     }
 
     // ---- clients that wait ----------------------------------------------------------------------------------------
@@ -194,7 +205,8 @@ impl Engine {
     /// Returns the memory that is only needed for slow replicas: their output buffers, and the part of the stream that
     /// exceeds the backlog.
     pub fn replica_buffer_bytes(&self) -> u64 {
-        self.feeds.replication_stream.bytes_over_backlog() + self.replication.replicas.buffered_bytes() as u64
+        let buffered_bytes = self.replication.replicas.buffered_bytes.load(Ordering::Relaxed);
+        self.feeds.replication_stream.bytes_over_backlog() + buffered_bytes as u64
     }
 }
 
@@ -223,6 +235,12 @@ mod tests {
         );
         assert_eq!((replicas.count_with_durable_offset(20), replicas.count_with_durable_offset(21)), (1, 0));
         assert_eq!((replicas.count_good(12_000, 10), replicas.count_good(12_000, 11)), (1, 2));
+        assert!(!replicas.has_good(2, 12_000, 10) && replicas.has_good(2, 12_000, 11));
+        assert!(!replicas.has_good(2, 13_000, 11) && replicas.has_good(2, 9_000_000, 9000));
+        assert!(replicas.has_good(2, 12_000, 11));
+        one.client.output_bytes.store(100, Ordering::Relaxed);
+        replicas.update_buffered_bytes();
+        assert_eq!(replicas.buffered_bytes.load(Ordering::Relaxed), 100);
         assert_eq!(one.address(), ("::1".to_owned(), 0));
         other.options.lock().address = Some("host".into());
         assert_eq!(other.address().0, "host");
@@ -230,5 +248,6 @@ mod tests {
         assert_eq!(replicas.connected().iter().map(|replica| replica.client.id).collect::<Vec<_>>(), [2]);
         replicas.remove(&one.client, 7);
         assert_eq!((replicas.count(), replicas.no_replicas_since_ms()), (1, 7));
+        assert!(!replicas.has_good(2, 12_000, 11) && replicas.buffered_bytes.load(Ordering::Relaxed) == 0);
     }
 }

@@ -14,57 +14,37 @@
 //! ```
 //!
 //! The bytes are in blocks, which all readers share. A block is freed when it is before the backlog and before all
-//! cursors. One mutex guards the stream. A reader holds it only to copy a limited number of bytes.
+//! cursors. One mutex guards the blocks. A reader holds it only to copy a limited number of bytes. The writes of this
+//! server do not take it: they wait in the queues of their lanes until a reader merges them (`own_writes.rs`).
 //!
-//! With a log, the stream is also stored on the disk (`stored.rs`). An append writes each complete block to the file
+//! With a log, the stream is also stored on the disk (`stored.rs`). A merge writes each complete block to the file
 //! while it holds the mutex. A cursor before `start` reads from this file.
 
+mod encode;
 mod marks;
+mod own_writes;
+mod reservations;
 mod stored;
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
+pub use self::encode::{ReplicationCommands, SeparateCommands};
+pub use self::own_writes::{OpenWrite, StreamLane};
+use self::reservations::Reservations;
 use super::acks::Acks;
-use crate::base::number::DecimalText;
 use crate::engine::clients::ClientHandle;
-use crate::log::stream_file::{BlockRing, StreamMark, StreamWriter};
-use crate::resp::write_command;
+use crate::log::stream_file::{BlockRing, StreamFile, StreamMark, StreamWriter, WriteQueues};
 use crate::store::DbIndex;
 
 /// Maximum number of bytes that a cursor reads at once. It is small, because no memory limit includes the copied bytes.
 const READ_BYTES_MAX: usize = 16 << 10;
 /// Length of each block except the last.
 const BLOCK_BYTES: usize = 64 << 10;
-
-/// Commands for the replication stream that are not yet appended. They come from one transaction, one script or one
-/// command of a client.
-#[derive(Debug, Default)]
-pub struct ReplicationCommands {
-    encoded: Vec<u8>,
-    /// Database and end of each command.
-    command_ends: Vec<(DbIndex, usize)>,
-}
-
-impl ReplicationCommands {
-    pub fn push(&mut self, db: DbIndex, arguments: &[&[u8]]) {
-        write_command(&mut self.encoded, arguments);
-        self.command_ends.push((db, self.encoded.len()));
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.command_ends.is_empty()
-    }
-
-    pub fn clear(&mut self) {
-        self.encoded.clear();
-        self.command_ends.clear();
-    }
-}
 
 /// The source of the bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,21 +58,24 @@ enum ReplicationSource {
     Primary,
 }
 
-#[derive(Default)]
 pub struct ReplicationStream {
     /// True if the source is [`ReplicationSource::Effects`].
     accepts_effects: AtomicBool,
-    /// True if the stream is on.
-    is_enabled: AtomicBool,
-    /// Copy of `BacklogState::end`. Can be read without the mutex.
-    end: AtomicU64,
+    reservations: Reservations,
+    lanes: usize,
+    /// The queues for a stream that is not stored.
+    memory_queues: OnceLock<WriteQueues>,
+    /// Copy of the result of `BacklogState::bytes_over_backlog`.
+    bytes_over_backlog: AtomicU64,
     /// True if `BacklogState::writer` is set.
     is_stored: AtomicBool,
     /// True if `BacklogState::staged_lane` is set.
     has_staged: AtomicBool,
-    /// True if a cursor waits until a write is in the log.
-    is_cursor_held_back: AtomicBool,
+    /// True if a cursor or a thread may wait for the next published write.
+    has_waiter: AtomicBool,
     state: Mutex<BacklogState>,
+    /// Wakes the threads that wait at a gap.
+    progress: Condvar,
     pub acks: Acks,
 }
 
@@ -102,13 +85,18 @@ struct BacklogState {
     blocks: VecDeque<Vec<u8>>,
     /// Offset of the first byte that is kept.
     start: u64,
+    /// Offset after the last byte in the blocks. Later writes are in the queues.
     end: u64,
+    /// An empty block, kept to reuse its memory.
+    spare_block: Option<Vec<u8>>,
     backlog_bytes: u64,
     /// Offsets of the last commands in a row that change no data.
     controls: Range<u64>,
-    /// The database that the stream has selected. If `None`, the next command starts with SELECT.
-    selected_db: Option<DbIndex>,
-    /// The database of the last SELECT in the stream.
+    /// The commands that change no data and wait behind a gap, each with its offset.
+    queued_controls: VecDeque<(u64, Vec<u8>)>,
+    /// Offsets of the large writes that are in the blocks, but not yet in the log. They are sorted.
+    unlogged_starts: Vec<u64>,
+    /// The database of the last SELECT in the blocks.
     database: DbIndex,
     /// Sorted by their offsets.
     marks: VecDeque<StreamMark>,
@@ -116,10 +104,10 @@ struct BacklogState {
     ignores_ring: bool,
     cursors: Vec<CursorState>,
     last_cursor_id: u64,
-    /// An empty buffer, kept to reuse its memory.
-    scratch: Vec<u8>,
     /// Stores the stream. Its commits end at `end` whenever the mutex is free.
     writer: Option<StreamWriter>,
+    /// The file of the last writer. After an error, running writes still use its queues.
+    queue_file: Option<Arc<StreamFile>>,
     /// The lane that runs a request of the primary, if the writer has this request already.
     staged_lane: Option<usize>,
 }
@@ -134,16 +122,12 @@ struct CursorState {
 }
 
 impl BacklogState {
-    fn write(&mut self, bytes: &[u8]) {
-        self.write_to_memory(bytes);
-        self.with_writer(|writer| writer.write(bytes));
-    }
-
+    #[inline]
     fn write_to_memory(&mut self, mut bytes: &[u8]) {
         self.end += bytes.len() as u64;
         while !bytes.is_empty() {
             match self.blocks.back_mut().filter(|block| block.len() < BLOCK_BYTES) {
-                None => self.blocks.push_back(Vec::with_capacity(BLOCK_BYTES)),
+                None => self.add_block(),
                 Some(block) => {
                     let (fitting, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES - block.len()));
                     block.extend_from_slice(fitting);
@@ -153,13 +137,9 @@ impl BacklogState {
         }
     }
 
-    fn select(&mut self, db: DbIndex) {
-        if self.selected_db != Some(db) {
-            (self.selected_db, self.database) = (Some(db), db);
-            let mut command = Vec::with_capacity(32);
-            write_command(&mut command, &[b"SELECT", DecimalText::new(i64::from(db)).as_bytes()]);
-            self.write(&command);
-        }
+    #[cold]
+    fn add_block(&mut self) {
+        self.blocks.push_back(self.spare_block.take().unwrap_or_else(|| Vec::with_capacity(BLOCK_BYTES)));
     }
 
     /// Drops all bytes and continues at an offset. Cursors with another offset become invalid.
@@ -169,13 +149,24 @@ impl BacklogState {
             let _ = writer.file().clear();
         }
         self.blocks.clear();
+        (self.spare_block, self.queue_file) = (None, None);
         (self.start, self.end, self.controls) = (offset, offset, offset..offset);
         self.marks = VecDeque::from([self.mark_at_end()]);
         self.cursors.retain(|place| place.offset == offset);
     }
 
-    fn written_offset(&self) -> u64 {
-        if self.controls.end == self.end { self.controls.start } else { self.end }
+    /// Returns the offset after the last command that changes data, if the stream ends at `end`.
+    fn written_offset(&self, end: u64) -> u64 {
+        if self.controls.end == end { self.controls.start } else { end }
+    }
+
+    /// Returns the offset up to which replicas may get the stream: all earlier writes are in the log.
+    fn logged_end(&self) -> u64 {
+        self.unlogged_starts.first().copied().unwrap_or(self.end)
+    }
+
+    fn bytes_over_backlog(&self) -> u64 {
+        ((self.blocks.len() * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64)
     }
 
     /// Returns the start of the backlog in memory.
@@ -183,11 +174,16 @@ impl BacklogState {
         self.start.max(self.end.saturating_sub(self.backlog_bytes))
     }
 
-    /// Returns the start of the backlog, including its part on the disk.
+    /// Returns the first offset that the backlog or a cursor keeps in memory.
+    fn kept_start(&self) -> u64 {
+        let in_memory = self.cursors.iter().map(|place| place.offset).filter(|offset| *offset >= self.start);
+        in_memory.fold(self.backlog_start(), u64::min)
+    }
+
+    /// Returns the first offset for a partial sync. The memory has the stored bytes that the ring does not have yet.
     fn first_offset(&self) -> u64 {
-        let on_disk = self.writer.as_ref().map(StreamWriter::ring_offsets);
-        let on_disk = on_disk.filter(|offsets| !offsets.is_empty() && !self.ignores_ring);
-        on_disk.map_or(u64::MAX, |offsets| offsets.start).min(self.backlog_start())
+        let stored = self.writer.as_ref().filter(|_| !self.ignores_ring).map(StreamWriter::first_offset);
+        stored.unwrap_or(u64::MAX).min(self.kept_start())
     }
 
     /// Wakes the clients that wait for new bytes.
@@ -206,11 +202,11 @@ impl BacklogState {
         if self.start + BLOCK_BYTES as u64 > self.backlog_start() {
             return;
         }
-        let in_memory = self.cursors.iter().map(|place| place.offset).filter(|offset| *offset >= self.start);
-        let ring_end = self.writer.as_ref().map(|writer| writer.ring_offsets().end);
-        let needed = in_memory.chain(ring_end).fold(self.backlog_start(), u64::min);
+        let ring_end = self.writer.as_ref().map_or(u64::MAX, |writer| writer.ring_offsets().end);
+        let needed = self.kept_start().min(ring_end);
         while self.blocks.len() > 1 && self.start + BLOCK_BYTES as u64 <= needed {
-            self.blocks.pop_front();
+            self.spare_block = self.blocks.pop_front();
+            self.spare_block.iter_mut().for_each(Vec::clear);
             self.start += BLOCK_BYTES as u64;
         }
     }
@@ -225,7 +221,51 @@ pub struct BacklogInfo {
     pub bytes: u64,
 }
 
+impl Default for ReplicationStream {
+    /// Returns a stream with one lane.
+    fn default() -> ReplicationStream {
+        ReplicationStream::new(1)
+    }
+}
+
 impl ReplicationStream {
+    /// Returns a stream that is off. `lanes` is the number of threads that can write at the same time.
+    pub fn new(lanes: usize) -> ReplicationStream {
+        ReplicationStream {
+            accepts_effects: AtomicBool::new(false),
+            reservations: Reservations::default(),
+            lanes,
+            memory_queues: OnceLock::new(),
+            bytes_over_backlog: AtomicU64::new(0),
+            is_stored: AtomicBool::new(false),
+            has_staged: AtomicBool::new(false),
+            has_waiter: AtomicBool::new(false),
+            state: Mutex::default(),
+            progress: Condvar::new(),
+            acks: Acks::new(lanes),
+        }
+    }
+
+    /// Locks the mutex, and merges the published writes. If the caller holds the global lock exclusively, no write is
+    /// left in a queue.
+    fn lock_merged(&self) -> MutexGuard<'_, BacklogState> {
+        let mut state = self.state.lock();
+        self.merge(&mut state);
+        state
+    }
+
+    /// Updates the values that threads read without the mutex. Call it after each change of the blocks or the writer.
+    fn publish(&self, state: &BacklogState) {
+        self.reservations.set_backlog_end(state.end);
+        // Each write reads the other values. A store of the same value would take their cache line from all workers.
+        if state.writer.is_none() && self.is_stored() {
+            self.is_stored.store(false, Ordering::Relaxed);
+        }
+        if self.bytes_over_backlog() != state.bytes_over_backlog() {
+            self.bytes_over_backlog.store(state.bytes_over_backlog(), Ordering::Relaxed);
+        }
+    }
+
     /// Returns true if effects must be appended. The value does not change while the caller holds the global lock.
     #[inline]
     pub fn accepts_effects(&self) -> bool {
@@ -237,32 +277,37 @@ impl ReplicationStream {
             ReplicationSource::Effects => self.acks.begin_term(state.end),
             ReplicationSource::Off | ReplicationSource::Primary => self.acks.end_term(),
         }
+        debug_assert!(state.queued_controls.is_empty() && state.unlogged_starts.is_empty(), "no write runs");
         state.source = source;
-        state.selected_db = None;
-        self.update_is_stored(state);
         if source != ReplicationSource::Off && state.blocks.is_empty() {
             // Allocate the first block now. Otherwise the first write would allocate it after its `maxmemory` check,
             // and could exceed the limit.
-            state.blocks.push_back(Vec::with_capacity(BLOCK_BYTES));
+            state.add_block();
         }
+        match source {
+            ReplicationSource::Effects => self.reservations.open(state.end),
+            ReplicationSource::Off | ReplicationSource::Primary => self.reservations.close(),
+        }
+        self.publish(state);
         self.accepts_effects.store(source == ReplicationSource::Effects, Ordering::Relaxed);
-        self.is_enabled.store(source != ReplicationSource::Off, Ordering::Relaxed);
     }
 
-    /// Returns the offset after the last byte.
+    /// Returns the offset after the last byte. It includes the writes that are still running or in a queue.
+    #[inline]
     pub fn end(&self) -> u64 {
-        self.end.load(Ordering::Acquire)
+        self.reservations.end()
     }
 
     /// Returns the offset after the last command that changes data. Only [`ReplicationStream::append_control`] appends
     /// other commands.
     pub fn written_offset(&self) -> u64 {
-        self.state.lock().written_offset()
+        let state = self.state.lock();
+        state.written_offset(self.end())
     }
 
     /// Returns the range of offsets for a partial sync, or `None` if the stream is off.
     pub fn backlog_info(&self) -> Option<BacklogInfo> {
-        let state = self.state.lock();
+        let state = self.lock_merged();
         let bytes = (state.blocks.len() * BLOCK_BYTES) as u64;
         (state.source != ReplicationSource::Off).then(|| BacklogInfo {
             start: state.first_offset(),
@@ -272,39 +317,42 @@ impl ReplicationStream {
     }
 
     /// Returns the memory beyond the backlog, which is needed only for slow replicas.
+    #[inline]
     pub fn bytes_over_backlog(&self) -> u64 {
-        // Avoids the lock, because every command calls this function if `maxmemory` is set.
-        if !self.is_enabled.load(Ordering::Relaxed) {
-            return 0;
-        }
-        let state = self.state.lock();
-        ((state.blocks.len() * BLOCK_BYTES) as u64).saturating_sub(state.backlog_bytes + BLOCK_BYTES as u64)
+        self.bytes_over_backlog.load(Ordering::Relaxed)
     }
 
     pub fn set_backlog_bytes(&self, bytes: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         state.backlog_bytes = bytes;
         state.free_old_blocks();
+        self.publish(&state);
     }
 
     /// Turns the stream on if it is off, and returns a cursor at its end. The next effect starts with SELECT. The
     /// caller holds the global lock exclusively.
     pub fn start_with_cursor(self: &Arc<ReplicationStream>, backlog_bytes: u64) -> ReplicationCursor {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         state.backlog_bytes = backlog_bytes;
         let end = state.end;
-        if state.source == ReplicationSource::Off {
-            state.restart_at(end);
-            self.set_source(&mut state, ReplicationSource::Effects);
+        match state.source {
+            ReplicationSource::Off => {
+                state.restart_at(end);
+                self.set_source(&mut state, ReplicationSource::Effects);
+            }
+            ReplicationSource::Effects => {
+                assert_eq!(end, self.end(), "no write runs");
+                self.reservations.open(end);
+            }
+            ReplicationSource::Primary => {}
         }
-        state.selected_db = None;
         self.add_cursor(&mut state, end, None)
     }
 
     /// Turns the stream off, drops its bytes and returns true. Returns false instead if a cursor exists or if this
     /// server is a replica. The caller holds the global lock exclusively.
     pub fn turn_off(&self) -> bool {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         if !state.cursors.is_empty() || state.source == ReplicationSource::Primary {
             return false;
         }
@@ -317,26 +365,25 @@ impl ReplicationStream {
     /// Switches the source to the stream of the primary. If `start` is set, the stream drops its bytes and continues
     /// there. The caller holds the global lock exclusively.
     pub fn begin_relay(&self, start: Option<StreamMark>, backlog_bytes: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         state.backlog_bytes = backlog_bytes;
         if let Some(start) = start.or((state.source == ReplicationSource::Off).then(|| state.mark_at_end())) {
             state.database = start.database;
             state.restart_at(start.offset);
         }
         self.set_source(&mut state, ReplicationSource::Primary);
-        self.end.store(state.end, Ordering::Release);
     }
 
     /// Switches the source back to the effects of this server. The caller holds the global lock exclusively.
     pub fn end_relay(&self) {
         self.unstage();
-        self.set_source(&mut self.state.lock(), ReplicationSource::Effects);
+        self.set_source(&mut self.lock_merged(), ReplicationSource::Effects);
     }
 
     /// Returns a cursor at `offset`. The cursor wakes `client` when new bytes arrive. Returns `None` if the stream is
     /// off, or if the backlog does not contain this offset.
     pub fn cursor(self: &Arc<ReplicationStream>, offset: u64, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         let kept = state.source != ReplicationSource::Off && (state.first_offset()..=state.end).contains(&offset);
         kept.then(|| self.add_cursor(&mut state, offset, Some(client.clone())))
     }
@@ -353,82 +400,11 @@ impl ReplicationStream {
         ReplicationCursor { stream: self.clone(), id }
     }
 
-    // ---- appending ----------------------------------------------------------------------------------------------
-
-    fn append_with(&self, write: impl FnOnce(&mut BacklogState)) {
-        let mut state = self.state.lock();
-        write(&mut state);
-        state.add_mark_if_due();
+    /// Tells the readers and the waiting threads that the blocks have new bytes.
+    fn end_append(&self, state: &mut BacklogState) {
         state.wake_cursors();
-        state.free_old_blocks();
-        self.update_is_stored(&state);
-        self.end.store(state.end, Ordering::Release);
-    }
-
-    /// Appends commands without MULTI/EXEC. If `lane` is set, the caller must call [`ReplicationStream::close_write`].
-    pub fn append_commands<'c, C: AsRef<[&'c [u8]]>>(
-        &self,
-        lane: Option<usize>,
-        db: DbIndex,
-        commands: impl IntoIterator<Item = C>,
-    ) {
-        self.append_with(|state| {
-            state.select(db);
-            let mut scratch = std::mem::take(&mut state.scratch);
-            for command in commands {
-                write_command(&mut scratch, command.as_ref());
-                state.write(&scratch);
-                scratch.clear();
-            }
-            scratch.shrink_to(BLOCK_BYTES);
-            state.scratch = scratch;
-            state.commit_own(lane);
-        });
-    }
-
-    /// Like [`ReplicationStream::append_commands`], but wraps the commands in MULTI/EXEC if there are several.
-    pub fn append(&self, lane: Option<usize>, commands: &ReplicationCommands) {
-        let Some((first_db, _)) = commands.command_ends.first() else { return };
-        self.append_with(|state| {
-            let is_transaction = commands.command_ends.len() > 1;
-            state.select(*first_db);
-            if is_transaction {
-                state.write(b"*1\r\n$5\r\nMULTI\r\n");
-            }
-            let mut start = 0;
-            for (db, end) in &commands.command_ends {
-                state.select(*db);
-                state.write(&commands.encoded[start..*end]);
-                start = *end;
-            }
-            if is_transaction {
-                state.write(b"*1\r\n$4\r\nEXEC\r\n");
-            }
-            state.commit_own(lane);
-        });
-    }
-
-    /// Asks all replicas to send their offsets.
-    pub fn request_acks(&self) {
-        self.append_control(&[b"REPLCONF", b"GETACK", b"*"]);
-    }
-
-    /// Appends a command that changes no data. Does nothing if the stream does not accept effects.
-    pub fn append_control(&self, arguments: &[&[u8]]) {
-        if !self.accepts_effects() {
-            return;
-        }
-        let mut command = Vec::new();
-        write_command(&mut command, arguments);
-        self.append_with(|state| {
-            // The caller need not hold the global lock, so this server may just have become a replica.
-            if state.source == ReplicationSource::Effects {
-                let start = state.written_offset();
-                state.write(&command);
-                state.commit_own(None);
-                state.controls = start..state.end;
-            }
-        });
+        self.publish(state);
+        self.progress.notify_all();
     }
 }
 
@@ -456,9 +432,9 @@ impl ReplicationCursor {
         self.with_state(|state, at| self.stream.add_cursor(state, state.cursors[at].offset, Some(client.clone())))
     }
 
-    /// Returns the number of bytes in memory that are not yet read.
+    /// Returns the number of bytes in memory that are not yet read, including those in the queues.
     pub fn lag(&self) -> u64 {
-        self.with_state(|state, at| state.end - state.cursors[at].offset.max(state.start)).unwrap_or(0)
+        self.with_state(|state, at| self.stream.end() - state.cursors[at].offset.max(state.start)).unwrap_or(0)
     }
 
     /// Appends some of the next bytes to `to`. Returns the number of these bytes. If it is 0, the client is woken when
@@ -475,12 +451,13 @@ impl ReplicationCursor {
 
     /// Returns `None` if the next bytes are neither in memory nor on the disk.
     fn read_memory(&self, state: &mut BacklogState, at: usize, to: &mut Vec<u8>) -> Option<CursorRead> {
-        let (offset, mut limit) = (state.cursors[at].offset, state.logged_end());
-        if limit <= offset && limit < state.end {
-            // Either the write sees the flag when it ends, or the second check sees that the write has ended.
-            self.stream.is_cursor_held_back.store(true, Ordering::SeqCst);
-            limit = state.logged_end();
+        let offset = state.cursors[at].offset;
+        if state.logged_end() <= offset {
+            // The merge wakes the other cursors.
+            state.cursors[at].wake_on_append = false;
+            self.stream.merge_or_wake(state);
         }
+        let limit = state.logged_end();
         state.cursors[at].wake_on_append = limit <= offset;
         if limit <= offset {
             return Some(CursorRead::Copied(0));
@@ -508,104 +485,9 @@ impl Drop for ReplicationCursor {
         let mut state = self.stream.state.lock();
         state.cursors.retain(|place| place.id != self.id);
         state.free_old_blocks();
+        self.stream.publish(&state);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn client() -> Arc<ClientHandle> {
-        Arc::new(ClientHandle::placeholder())
-    }
-
-    fn append(stream: &ReplicationStream, db: DbIndex, arguments: &[&[u8]]) {
-        stream.append_commands(None, db, [arguments]);
-    }
-
-    fn read_all(cursor: &ReplicationCursor) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        while cursor.read(&mut bytes).is_some_and(|count| count > 0) {}
-        bytes
-    }
-
-    fn words(bytes: &[u8]) -> String {
-        let text = String::from_utf8_lossy(bytes);
-        let words = text.split("\r\n").filter(|line| !line.is_empty() && !line.starts_with(['*', '$']));
-        words.collect::<Vec<_>>().join(" ")
-    }
-
-    #[test]
-    fn databases_are_selected_and_transactions_framed() {
-        let stream = Arc::new(ReplicationStream::default());
-        let cursor = stream.start_with_cursor(1000);
-        append(&stream, 0, &[b"SET", b"a", b"1"]);
-        append(&stream, 0, &[b"DEL", b"a"]);
-        let mut commands = ReplicationCommands::default();
-        commands.push(3, &[b"SET", b"b", b"2"]);
-        commands.push(0, &[b"SET", b"c", b""]);
-        stream.append(None, &commands);
-        commands.clear();
-        commands.push(0, &[b"DEL", b"c"]);
-        stream.append(None, &commands);
-        stream.append_control(&[b"PING"]);
-        let bytes = read_all(&cursor);
-        assert_eq!(words(&bytes), "SELECT 0 SET a 1 DEL a SELECT 3 MULTI SET b 2 SELECT 0 SET c EXEC DEL c PING");
-        assert!(bytes.starts_with(b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"));
-        assert_eq!((cursor.lag(), stream.end()), (0, bytes.len() as u64));
-        assert_eq!(stream.written_offset(), stream.end() - b"*1\r\n$4\r\nPING\r\n".len() as u64);
-        drop(stream.start_with_cursor(1000));
-        append(&stream, 0, &[b"DEL", b"d"]);
-        assert_eq!(words(&read_all(&cursor)), "SELECT 0 DEL d", "a copy begins with no database selected");
-    }
-
-    #[test]
-    fn what_a_cursor_needs_is_kept_and_no_more_than_the_backlog_beyond() {
-        let stream = Arc::new(ReplicationStream::default());
-        let backlog_bytes = 3 * BLOCK_BYTES as u64;
-        let slow = stream.start_with_cursor(backlog_bytes);
-        let value = vec![b'v'; 10_000];
-        for _ in 0..100 {
-            append(&stream, 0, &[b"SET", b"k", &value]);
-        }
-        let extent = stream.backlog_info().unwrap();
-        assert_eq!((extent.start, extent.end), (stream.end() - backlog_bytes, stream.end()));
-        assert_eq!(read_all(&slow.clone_for(&client()).unwrap()).len() as u64, stream.end(), "the slow one keeps it");
-        assert_eq!(read_all(&slow).len() as u64, stream.end());
-        drop(slow);
-        assert!(stream.cursor(0, &client()).is_none());
-        assert!(stream.cursor(stream.end() + 1, &client()).is_none());
-        let back = stream.cursor(extent.start, &client()).unwrap();
-        assert_eq!(read_all(&back).len() as u64, backlog_bytes);
-        assert!(stream.backlog_info().unwrap().bytes <= backlog_bytes + 2 * BLOCK_BYTES as u64);
-        drop(back);
-        let end = stream.end();
-        assert!(stream.turn_off());
-        assert_eq!((stream.backlog_info(), stream.end()), (None, end), "offsets never go back");
-        assert_eq!(stream.start_with_cursor(1).offset(), Some(end));
-    }
-
-    #[test]
-    fn a_primary_s_bytes_are_relayed_as_they_are() {
-        let stream = Arc::new(ReplicationStream::default());
-        stream.begin_relay(Some(StreamMark { offset: 500, database: 0 }), 1000);
-        assert!(!stream.accepts_effects(), "no effects are appended");
-        stream.append_control(&[b"PING"]);
-        let cursor = stream.start_with_cursor(1000);
-        assert_eq!((cursor.offset(), stream.end()), (Some(500), 500));
-        stream.relay(b"*1\r\n$4\r\nPING\r\n", 0);
-        assert_eq!(read_all(&cursor), b"*1\r\n$4\r\nPING\r\n");
-        let extent = stream.backlog_info().unwrap();
-        assert_eq!((extent.start, extent.end), (500, 514));
-        stream.begin_relay(None, 1000);
-        assert!(stream.cursor(500, &client()).is_some(), "it goes on where it was");
-        assert!(!stream.turn_off());
-        stream.end_relay();
-        append(&stream, 3, &[b"DEL", b"a"]);
-        assert_eq!(words(&read_all(&cursor)), "SELECT 3 DEL a");
-        let (end, mut bytes) = (stream.end(), Vec::new());
-        stream.begin_relay(Some(StreamMark { offset: 7, database: 0 }), 1000);
-        assert_eq!((stream.end(), cursor.offset(), cursor.lag(), cursor.read(&mut bytes)), (7, None, 0, None));
-        assert!(stream.cursor(end, &client()).is_none() && cursor.clone_for(&client()).is_none());
-    }
-}
+mod tests;

@@ -133,7 +133,7 @@ impl Engine {
         match self.find_position(storage) {
             Ok(Some((stream, header))) => {
                 self.cluster.read(ClusterState::on_position_found);
-                return self.resume_stream(stream, &header);
+                return self.resume_stream(storage, stream, &header);
             }
             Ok(None) => {}
             Err(doubt) => tracing::warn!("Replication needs a full sync, because {doubt}."),
@@ -152,7 +152,7 @@ impl Engine {
         Ok(Some((resume::resume(&stored, log)?, stored.header)))
     }
 
-    fn resume_stream(&self, mut stream: ResumedStream, stored: &StreamHeader) {
+    fn resume_stream(&self, storage: &dyn Storage, mut stream: ResumedStream, stored: &StreamHeader) {
         tracing::info!("The stored replication position is {}:{}", stream.ids.current(), stream.end());
         if self.is_replica() {
             stream.ids.undo_unused_branch(stream.end());
@@ -164,9 +164,11 @@ impl Engine {
         self.replication.role.selected_db.store(stream.database, Ordering::Relaxed);
         self.feeds.replication_stream.resume(&stream, self.config.load().repl_backlog_size);
         self.store_stream(|log, mut header, _| {
-            // This replaces the file `replication`. A power failure must not bring back its mark of a clean stop.
+            StreamFile::keep_old_position(storage)?;
+            if stream.changes_ring {
+                StreamFile::remove_old_position(storage)?;
+            }
             let file = log.open_stream_file()?;
-            file.sync_header()?;
             (header.first_offset, header.salt) = (stream.first_offset, stored.salt);
             if header.blocks != stored.blocks {
                 // In a ring of another size, the blocks have other places.
@@ -175,5 +177,8 @@ impl Engine {
             }
             StreamWriter::start(file, header, stream.start, &stream.last_bytes, stream.database)
         });
+        if let Err(error) = StreamFile::remove_old_position(storage) {
+            self.feeds.replication_stream.forget_position(&error.to_string());
+        }
     }
 }

@@ -5,10 +5,18 @@ use bytes::{Buf, BufMut};
 use super::HEADER_BYTES;
 
 const MAGIC: &[u8; 8] = b"CAIRNREP";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 /// Encodes `synced_records: None`.
 const NOT_SYNCED: u64 = u64::MAX;
 const CHECKSUM_AT: usize = HEADER_BYTES - 4;
+
+/// The numbers that give the length of the file.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Layout {
+    pub lanes: usize,
+    /// Version 1 has no queues.
+    pub queues: usize,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamHeader {
@@ -51,14 +59,18 @@ impl StreamHeader {
         bytes
     }
 
-    /// Returns the header and the number of lanes, or `None` if the bytes are invalid or have another version.
-    pub(super) fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<(StreamHeader, usize)> {
+    /// Returns the header and the layout, or `None` if the bytes are invalid or have an unknown version.
+    pub(super) fn decode(bytes: &[u8; HEADER_BYTES]) -> Option<(StreamHeader, Layout)> {
         let (content, checksum) = bytes.split_at(CHECKSUM_AT);
         let mut rest = content.strip_prefix(MAGIC)?;
-        if checksum != crc32fast::hash(content).to_le_bytes() || rest.get_u32_le() != VERSION {
+        if checksum != crc32fast::hash(content).to_le_bytes() {
             return None;
         }
-        let lanes = rest.get_u32_le() as usize;
+        let layout = match (rest.get_u32_le(), rest.get_u32_le() as usize) {
+            (1, lanes) => Layout { lanes, queues: 0 },
+            (VERSION, lanes) => Layout { lanes, queues: lanes },
+            _ => return None,
+        };
         let (first_offset, base_records) = (rest.get_u64_le(), rest.get_u64_le());
         let synced_records = Some(rest.get_u64_le()).filter(|records| *records != NOT_SYNCED);
         let blocks = Some(rest.get_u32_le()).filter(|blocks| *blocks > 0)?;
@@ -70,7 +82,7 @@ impl StreamHeader {
         let (salt, libraries) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
         Some((
             StreamHeader { blocks, first_offset, base_records, synced_records, boot_id, ids, salt, libraries },
-            lanes,
+            layout,
         ))
     }
 }

@@ -21,7 +21,7 @@ const SEQUENCE: usize = 3;
 const OPEN: usize = 4;
 const START: usize = 5;
 const END: usize = 6;
-/// The database, and above its 16 bits 1 for [`WriteOrigin::Primary`].
+/// The database, and above its 16 bits the number of the [`WriteOrigin`].
 const DETAILS: usize = 7;
 /// Value of `RECORDS` when the write was opened.
 const RECORDS_BEFORE: usize = 8;
@@ -30,10 +30,12 @@ pub(super) const WORDS: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOrigin {
-    /// The end of the stream moves before the log gets the write.
-    Own,
+    /// A write of this server that has no queue. The end of the stream moves before the log gets the write.
+    Direct = 0,
     /// The end of the stream moves after the command has succeeded.
-    Primary,
+    Primary = 1,
+    /// A write of this server in the queue of the lane. It is published after the log has got it.
+    Queued = 2,
 }
 
 /// The part of a write that is in the stream.
@@ -79,7 +81,8 @@ impl LaneState {
             {
                 return None;
             }
-            let origin = if words[DETAILS] >> 16 == 0 { WriteOrigin::Own } else { WriteOrigin::Primary };
+            let origins = [WriteOrigin::Direct, WriteOrigin::Primary, WriteOrigin::Queued];
+            let origin = origins.into_iter().find(|origin| *origin as u64 == words[DETAILS] >> 16)?;
             let write = StreamWrite { offsets: words[START]..words[END], database: words[DETAILS] as u16, origin };
             state.stream_write = Some((write, words[RECORDS_BEFORE]));
         }
@@ -115,19 +118,14 @@ impl<'a> LaneEntry<'a> {
     }
 
     #[inline]
-    pub(super) fn open(self, write: &StreamWrite) {
+    pub fn open(self, write: &StreamWrite) {
         debug_assert_eq!(self.get(OPEN), 0, "a lane has one write at a time");
-        let details = u64::from(write.origin == WriteOrigin::Primary) << 16 | u64::from(write.database);
+        let details = (write.origin as u64) << 16 | u64::from(write.database);
         self.set(START, write.offsets.start);
         self.set(END, write.offsets.end);
         self.set(DETAILS, details);
         self.set(RECORDS_BEFORE, self.records());
         self.set(OPEN, check_of([write.offsets.start, write.offsets.end, details ^ self.records().rotate_left(17)]));
-    }
-
-    /// Returns the first offset of the open write.
-    pub(super) fn open_offset(self) -> Option<u64> {
-        (self.0[OPEN].load(Ordering::SeqCst) != 0).then(|| self.get(START))
     }
 
     #[inline]
@@ -142,11 +140,10 @@ impl<'a> LaneEntry<'a> {
         self.set(RECORDS, self.get(NEXT_RECORDS));
     }
 
-    /// Ends the open write, and the doubt about it. The store has the ordering `SeqCst`, so the caller can then check if
-    /// a reader waits for it.
+    /// Ends the open write, and the doubt about it.
     #[inline]
     pub fn close(self) {
-        self.0[OPEN].store(0, Ordering::SeqCst);
+        self.set(OPEN, 0);
         self.set(IN_DOUBT, 0);
     }
 

@@ -2,15 +2,14 @@
 
 use std::{array, fmt, io};
 
+use super::header::Layout;
+use super::queue::QUEUE_BYTES;
 use super::{
-    BACKLOG_FILE_NAME, BLOCK_BYTES, BLOCK_FILE_BYTES, BlockRing, END_WORDS, ENDS_AT, HEADER_BYTES, LANE_BYTES,
-    LANES_AT, LaneState, MARKS_FILE_NAME, POSITION_FILE_NAME, StreamEnd, StreamHeader, StreamMark, block_start,
-    tail_at,
+    BACKLOG_FILE_NAME, BLOCK_BYTES, BlockRing, END_WORDS, ENDS_AT, HEADER_BYTES, LANE_BYTES, LANES_AT, LaneState,
+    MARKS_FILE_NAME, OFFSET_MAX, OLD_POSITION_FILE_NAME, POSITION_FILE_NAME, StoredQueue, StreamEnd, StreamHeader,
+    StreamMark, block_start, has_file, queues_at, tail_at,
 };
 use crate::log::storage::Storage;
-
-/// Offsets are signed numbers in the protocol.
-const OFFSET_MAX: u64 = i64::MAX as u64;
 
 #[derive(Debug)]
 pub enum StreamFileError {
@@ -44,28 +43,33 @@ pub struct StoredStream {
     /// Sorted by their offsets. They can be outside of the stream.
     pub marks: Vec<StreamMark>,
     tail: Vec<u8>,
+    queues: Vec<u8>,
     ring: BlockRing,
 }
 
 impl StoredStream {
     /// Returns `None` if no position is stored.
     pub fn read(storage: &dyn Storage) -> Result<Option<StoredStream>, StreamFileError> {
-        if !storage.file_names()?.iter().any(|name| name == POSITION_FILE_NAME) {
+        let name = if has_file(storage, OLD_POSITION_FILE_NAME)? { OLD_POSITION_FILE_NAME } else { POSITION_FILE_NAME };
+        if !has_file(storage, name)? {
             return Ok(None);
         }
-        let file = storage.open(POSITION_FILE_NAME)?;
+        let file = storage.open(name)?;
         let mut header = [0; HEADER_BYTES];
         file.read_at(&mut header, 0)?;
         if header == [0; HEADER_BYTES] {
             return Ok(None);
         }
-        let (header, lane_count) = StreamHeader::decode(&header).ok_or(StreamFileError::Damaged("the header"))?;
-        if file.len()? != (tail_at(lane_count) + BLOCK_FILE_BYTES) as u64 {
+        let (header, Layout { lanes: lane_count, queues: queue_count }) =
+            StreamHeader::decode(&header).ok_or(StreamFileError::Damaged("the header"))?;
+        if file.len()? != (queues_at(lane_count) + queue_count * QUEUE_BYTES) as u64 {
             return Err(StreamFileError::Damaged("the length"));
         }
         let mut bytes = vec![0; tail_at(lane_count) + BLOCK_BYTES as usize];
         file.read_at(&mut bytes, 0)?;
         let tail = bytes.split_off(tail_at(lane_count));
+        let mut queues = vec![0; queue_count * QUEUE_BYTES];
+        file.read_at(&mut queues, queues_at(lane_count) as u64)?;
         let word = |at: usize, index: usize| u64::from_le_bytes(bytes[at..].as_chunks().0[index]);
         let ends: [[u64; END_WORDS]; 2] =
             array::from_fn(|end| array::from_fn(|index| word(ENDS_AT, 1 + end * END_WORDS + index)));
@@ -80,7 +84,13 @@ impl StoredStream {
         let ring = BlockRing::new(storage.open(BACKLOG_FILE_NAME)?, &header);
         // The position is valid without the marks.
         let marks = storage.open(MARKS_FILE_NAME).and_then(|file| StreamMark::read_all(&*file, header.blocks));
-        Ok(Some(StoredStream { header, end, unused_end, lanes, marks: marks.unwrap_or_default(), tail, ring }))
+        Ok(Some(StoredStream { header, end, unused_end, lanes, marks: marks.unwrap_or_default(), tail, queues, ring }))
+    }
+
+    /// Returns the queue of a lane. It is empty if the files have version 1.
+    pub fn queue(&self, lane: usize) -> Result<StoredQueue<'_>, StreamFileError> {
+        let Some(bytes) = self.queues.as_chunks().0.get(lane) else { return Ok(StoredQueue::default()) };
+        StoredQueue::decode(bytes).ok_or(StreamFileError::Damaged("a queue"))
     }
 
     /// Returns the bytes from `start`, the start of a block, up to `end`.

@@ -43,6 +43,7 @@ impl StreamWriter {
     ) -> io::Result<StreamWriter> {
         assert_eq!(start, block_start(start));
         file.lanes().for_each(|lane| lane.reset());
+        file.queues.reset();
         let ring = BlockRing::new(file.backlog.clone(), &header);
         let end = StreamEnd { offset: start, database, checksum: ring.checksum(start, &[]) };
         let mut writer = StreamWriter { file, header, ring, committed: end, next: end, unused_end: 0 };
@@ -173,6 +174,7 @@ impl StreamWriter {
     /// Opens a write of a lane. It has the bytes since the last commit. `database` is selected after them.
     #[inline]
     pub fn open(&mut self, lane: usize, database: u16, origin: WriteOrigin) {
+        debug_assert_ne!(origin, WriteOrigin::Queued, "the bytes of this write are not in a queue");
         if origin == WriteOrigin::Primary {
             self.file.store_end(self.unused_end, StreamEnd { database, ..self.next });
         }

@@ -82,6 +82,7 @@ impl Connection {
         }
         self.replica_sender = Some(sender);
         self.update_output_info(shared);
+        shared.executor.worker.engine.replication.replicas.update_buffered_bytes();
         // Sending counts as activity for the idle time in CLIENT LIST.
         self.handle.last_active_ms.store(clock::steady_ms(), Ordering::Relaxed);
         close

@@ -45,7 +45,7 @@ impl ReplicationStream {
     /// Returns the last mark that is not after `offset`, and a cursor at this mark. Returns `None` if the backlog has
     /// no such mark.
     pub fn cursor_at_mark(self: &Arc<ReplicationStream>, offset: u64) -> Option<(StreamMark, ReplicationCursor)> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         let mark = *state.marks.iter().rfind(|mark| mark.offset <= offset)?;
         let is_kept = state.source != ReplicationSource::Off && mark.offset >= state.first_offset();
         is_kept.then(|| (mark, self.add_cursor(&mut state, mark.offset, None)))

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use super::{BLOCK_BYTES, BacklogState, ReplicationSource, ReplicationStream};
-use crate::log::stream_file::{self, BlockRing, LaneEntry, StreamMark, StreamWriter, WriteOrigin, block_start};
+use crate::log::stream_file::{self, BlockRing, StreamMark, StreamWriter, WriteOrigin, block_start};
 use crate::replication::resume::ResumedStream;
 use crate::store::DbIndex;
 
@@ -25,24 +25,27 @@ impl BacklogState {
         tracing::warn!("The replication stream is no longer stored, so a restart costs a full sync: {reason}");
         // Ignore an error: `clear` makes the position invalid before it writes to the files.
         let _ = writer.file().clear();
-        self.wake_cursors();
     }
 
-    /// Commits the bytes that this server has appended since the last commit. `lane` must close the write.
-    #[inline]
-    pub(super) fn commit_own(&mut self, lane: Option<usize>) {
-        let Some(writer) = &mut self.writer else { return };
-        let database = self.database;
-        if let Some(lane) = lane {
-            writer.open(lane, database, WriteOrigin::Own);
-        }
-        writer.commit(database);
-    }
-
-    /// Returns the offset up to which replicas may get the stream: all earlier writes are in the log.
-    pub(super) fn logged_end(&self) -> u64 {
-        let first_open = self.writer.as_ref().and_then(|writer| writer.file().first_open_offset());
-        first_open.map_or(self.end, |offset| offset.min(self.end))
+    /// Stores and commits the bytes in memory from the offset `start` on. If `lane` is set, they are one write that the
+    /// log does not have yet, and this lane must close the write.
+    pub(super) fn commit_own(&mut self, start: u64, lane: Option<usize>) {
+        let (blocks, database) = (std::mem::take(&mut self.blocks), self.database);
+        let skipped = (start - self.start) as usize;
+        self.with_writer(|writer| {
+            let mut from = skipped % BLOCK_BYTES;
+            for block in blocks.range(skipped / BLOCK_BYTES..) {
+                writer.write(&block[std::mem::take(&mut from)..])?;
+            }
+            if let Some(lane) = lane {
+                writer.open(lane, database, WriteOrigin::Direct);
+            }
+            writer.commit(database);
+            Ok(())
+        });
+        self.blocks = blocks;
+        self.add_mark_if_due();
+        self.free_old_blocks();
     }
 }
 
@@ -53,18 +56,13 @@ impl ReplicationStream {
         self.is_stored.load(Ordering::Relaxed)
     }
 
-    pub(super) fn update_is_stored(&self, state: &BacklogState) {
-        if state.writer.is_none() && self.is_stored() {
-            self.is_stored.store(false, Ordering::Relaxed);
-        }
-    }
-
     /// Stores the stream from now on, if it is on. `start` gets its end. The caller holds the global lock exclusively.
     pub fn store(&self, start: impl FnOnce(StreamMark) -> io::Result<StreamWriter>) -> io::Result<()> {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         assert!(state.writer.is_none(), "a file has one writer");
         if state.source != ReplicationSource::Off {
-            state.writer = Some(start(state.mark_at_end())?);
+            let writer = start(state.mark_at_end())?;
+            (state.queue_file, state.writer) = (Some(writer.file().clone()), Some(writer));
             state.store_marks();
             self.is_stored.store(state.writer.is_some(), Ordering::Relaxed);
         }
@@ -73,7 +71,7 @@ impl ReplicationStream {
 
     /// Continues the stream of an earlier process. The caller holds the global lock exclusively.
     pub fn resume(&self, stream: &ResumedStream, backlog_bytes: u64) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         let start = stream.start.max(stream.first_offset);
         state.backlog_bytes = backlog_bytes;
         state.restart_at(start);
@@ -82,7 +80,6 @@ impl ReplicationStream {
         state.add_mark_if_due();
         let is_replica = state.source == ReplicationSource::Primary;
         self.set_source(&mut state, if is_replica { ReplicationSource::Primary } else { ReplicationSource::Effects });
-        self.end.store(state.end, Ordering::Release);
     }
 
     /// Removes the bytes after `end`. All cursors become invalid. `ids` and `records` are those of the data set at `end`.
@@ -108,14 +105,13 @@ impl ReplicationStream {
         state.cursors.clear();
         state.marks.retain(|mark| mark.offset <= end.offset);
         state.store_marks();
-        self.update_is_stored(&state);
-        self.end.store(state.end, Ordering::Release);
+        self.publish(&state);
     }
 
     /// Ends the storing. The files keep the position of their log. The caller holds the global lock exclusively.
     pub fn stop_storing(&self) {
         self.unstage();
-        self.change(|state| state.writer = None);
+        self.change(|state| (state.writer, state.queue_file) = (None, None));
     }
 
     /// Ends the storing, and removes the position and the blocks from the files.
@@ -152,20 +148,9 @@ impl ReplicationStream {
     }
 
     fn change(&self, change: impl FnOnce(&mut BacklogState)) {
-        let mut state = self.state.lock();
+        let mut state = self.lock_merged();
         change(&mut state);
-        self.update_is_stored(&state);
-    }
-
-    /// Ends a write of this server that is in the stream and in the log. Replicas may get it now.
-    #[inline]
-    pub fn close_write(&self, lane: LaneEntry<'_>) {
-        lane.close();
-        if self.is_cursor_held_back.load(Ordering::SeqCst) {
-            let mut state = self.state.lock();
-            self.is_cursor_held_back.store(false, Ordering::Relaxed);
-            state.wake_cursors();
-        }
+        self.publish(&state);
     }
 
     /// Stores a request of the primary before it runs on `lane`. `database` is selected after it. The caller must then
@@ -199,19 +184,22 @@ impl ReplicationStream {
     /// Appends bytes of the primary. They must end with a complete command or transaction. `database` is selected after
     /// them.
     pub fn relay(&self, bytes: &[u8], database: DbIndex) {
-        self.append_with(|state| {
-            state.write_to_memory(bytes);
-            state.database = database;
-            state.with_writer(|writer| {
-                if writer.uncommitted_bytes() != bytes.len() as u64 {
-                    writer.roll_back()?;
-                    writer.write(bytes)?;
-                }
-                writer.commit(database);
-                Ok(())
-            });
-            self.close_staged(state);
+        let mut state = self.state.lock();
+        debug_assert_ne!(state.source, ReplicationSource::Effects, "the stream has one source");
+        state.write_to_memory(bytes);
+        state.database = database;
+        state.with_writer(|writer| {
+            if writer.uncommitted_bytes() != bytes.len() as u64 {
+                writer.roll_back()?;
+                writer.write(bytes)?;
+            }
+            writer.commit(database);
+            Ok(())
         });
+        self.close_staged(&mut state);
+        state.add_mark_if_due();
+        state.free_old_blocks();
+        self.end_append(&mut state);
     }
 
     /// Appends the bytes from `offset` to the end of its block to `to`, but none after `limit`. Returns their number,
