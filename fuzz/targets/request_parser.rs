@@ -7,11 +7,14 @@
 //! - No request is shorter than `needed` of an incomplete part of it.
 //! - A request that is written again as an array of bulk strings has the same arguments.
 //! - The parser of the replication stream finds the same requests, however the bytes arrive.
+//! - A parallel run consists of the first requests, each in exactly one part.
 //! - A replication history that is accepted is written back with the same values.
 #![no_main]
 
+use cairn::base::key_slot::SlotId;
 use cairn::log::stream_file::StreamMark;
 use cairn::replication::history::History;
+use cairn::replication::parallel_run::{KeySlots, Plan, Planner, RequestKind, StreamState};
 use cairn::replication::stream_parser::{InvalidStream, StreamParser};
 use cairn::resp::parser::{Parsed, PartialRequest, ProtocolError, RequestLimits, parse, resume_parse};
 use libfuzzer_sys::fuzz_target;
@@ -113,6 +116,29 @@ fn check_stream(input: &[u8], step: usize, whole: &[Request]) {
     });
 }
 
+/// Plans a parallel run. The first byte of a request selects its kind.
+fn check_plan(input: &[u8], whole: &[Request]) {
+    /// Each key counts this many times, so that a short input can be a run.
+    const KEY_REPEATS: usize = 64;
+    let classify = |arguments: &[&[u8]], slots: &mut KeySlots| match arguments[0].first().map(|byte| byte % 8) {
+        None => RequestKind::Other,
+        Some(0) => RequestKind::Multi,
+        Some(1) => RequestKind::Exec,
+        Some(2) => RequestKind::Select(arguments.len() as u16),
+        Some(_) => {
+            slots.extend(arguments.iter().flat_map(|key| [SlotId::of_key(key); KEY_REPEATS]));
+            RequestKind::Write
+        }
+    };
+    let state = StreamState::BetweenUnits { database: 0 };
+    let Plan::Parallel(run) = Planner::default().plan(input, state, 2, classify) else { return };
+    let mut planned: Vec<_> = run.parts.iter().flatten().map(|request| request.bytes.clone()).collect();
+    planned.sort_by_key(|bytes| bytes.start);
+    assert_eq!(planned.last().map(|bytes| bytes.end), Some(run.bytes));
+    // `whole` can end earlier, because it has lower limits.
+    assert!(planned.iter().zip(whole).all(|(bytes, request)| *bytes == (request.start..request.end)));
+}
+
 /// Parses the input as the end of the reply to `REPLCONF history`. The fuzzer cannot guess the start.
 fn check_history(input: &[u8]) {
     if let Some(history) = History::parse(&[b"HISTORY ", &[b'a'; 40][..], b" ", input].concat()) {
@@ -145,6 +171,7 @@ fuzz_target!(|data: &[u8]| {
     }
     check_resumed(input, step, limits, &requests, &end);
     check_stream(input, step, &requests);
+    check_plan(input, &requests);
     check_history(input);
     let default_limits = RequestLimits { bulk_bytes_max: 512 * 1024 * 1024, authenticated: true };
     for request in requests {

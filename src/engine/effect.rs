@@ -55,6 +55,10 @@ pub trait EffectSink: Send + Sync {
     fn disk_bytes(&self) -> Option<u64> {
         None
     }
+    /// Returns about how much disk space the log can still use. A log without files has no limit.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
     /// Returns the files of the replication stream, and creates them at the first call.
     fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {
         Err(io::ErrorKind::Unsupported.into())
@@ -141,6 +145,10 @@ impl EffectSink for Journal {
 
     fn disk_bytes(&self) -> Option<u64> {
         Journal::disk_bytes(self).ok()
+    }
+
+    fn free_bytes(&self) -> u64 {
+        Journal::free_bytes(self)
     }
 
     fn open_stream_file(&self) -> io::Result<Arc<StreamFile>> {

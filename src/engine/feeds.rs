@@ -1,7 +1,8 @@
 //! Feeds: the receivers of effects, and how a thread propagates an effect to all of them.
 //!
 //! The receivers are the log and the replication stream. A command propagates its effects while it still holds the
-//! locks of the changed slots. So each receiver gets the effects of a slot in the order of the changes.
+//! locks of the changed slots. So each receiver gets the effects of a slot in the order of the changes. A
+//! parallel run of a replica keeps this order with the exclusive global lock instead.
 //!
 //! Receivers change only in [`Engine::change_feeds`]. It holds the global lock exclusively, so no command runs. The
 //! same call can also add a slot observer. Then the observer gets a snapshot of that moment, and the new receiver gets

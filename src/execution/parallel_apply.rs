@@ -36,6 +36,10 @@ use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, Req
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
 
+/// Free disk space that runs need. A run reserves more space than its requests would reserve one by one, and a
+/// reservation that fails stops the log.
+const FREE_DISK_BYTES_MIN: u64 = 32 << 20;
+
 /// Result of [`ParallelApplier::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyProgress {
@@ -125,7 +129,10 @@ fn allows_run(worker: &Worker, session: &Session) -> bool {
     let must_wait = engine.persistence.restrictions() & BLOCKING_RESTRICTIONS != 0
         || engine.pause.current().is_some()
         || engine.slots.has_migration();
-    !(is_watched || must_wait || engine.slots.has_refused() || session.lacks_database || relay::is_outdated(session))
+    let may_fail = engine.slots.has_refused()
+        || session.lacks_database
+        || worker.effect_sink().is_some_and(|sink| !sink.is_running() || sink.free_bytes() < FREE_DISK_BYTES_MIN);
+    !(is_watched || must_wait || may_fail || relay::is_outdated(session))
 }
 
 /// Returns the kind of a request. For a write, appends the slots of its keys.
