@@ -192,7 +192,7 @@ impl<'a> CommandKeyspace<'a> {
         }
         self.stats.expired_keys.add(1);
         self.notify_expired(key);
-        self.add_effect(location.slot, index, &[b"DEL", key]);
+        self.add_own_removal(location.slot, index, &[b"DEL", key]);
     }
 
     #[inline(always)]

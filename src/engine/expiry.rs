@@ -257,7 +257,7 @@ impl ExpiringHash<'_> {
         self.engine.keyspace.number_unlogged_change(slot);
         if let Some(propagator) = self.propagator {
             let effect: Vec<&[u8]> = [b"HDEL", key].into_iter().chain(names.iter().map(Vec::as_slice)).collect();
-            propagator.propagate(slot, self.id, self.index, self.now_ms, &effect);
+            propagator.propagate_own_removal(slot, self.id, self.index, self.now_ms, &effect);
         }
         left_ms
     }
@@ -284,7 +284,7 @@ pub(super) fn delete_key(
     }
     engine.keyspace.number_unlogged_change(slot);
     if let Some(propagator) = propagator {
-        propagator.propagate(slot, id, index, now_ms, &[b"DEL", key]);
+        propagator.propagate_own_removal(slot, id, index, now_ms, &[b"DEL", key]);
     }
     background_bytes
 }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 
 use super::effect::EffectSink;
 use super::replicas::replication_stream::{ReplicationCursor, ReplicationStream};
+use super::replicas::unshared_writes::OwnRemovals;
 use super::script::library::LibrarySet;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
@@ -144,6 +145,7 @@ pub struct Propagator<'a> {
     pub sink: Option<&'a dyn EffectSink>,
     /// The replication stream, which may be off.
     pub replication_stream: &'a ReplicationStream,
+    own_removals: &'a OwnRemovals,
     /// The lane of this thread: the part of the journal to which it appends.
     pub lane: usize,
     /// True for write commands, which reserve space in the log before they start. Other commands reserve it when they
@@ -165,6 +167,7 @@ impl<'a> Propagator<'a> {
         (sink.is_some() || replication_stream.accepts_effects()).then_some(Propagator {
             sink,
             replication_stream,
+            own_removals: &engine.replication.unshared_writes.own_removals,
             lane,
             may_write,
         })
@@ -185,8 +188,28 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
-    /// Propagates a change that needs no reply, such as the removal of an expired key. Ignores log errors: after an
-    /// error, the log rejects all further changes anyway.
+    /// Notes that the next command of this slot in the stream with these arguments removes expired or evicted data.
+    pub(super) fn note_own_removal(&self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
+        if self.replication_stream.accepts_effects() {
+            self.own_removals.add(self.replication_stream.end(), id, database, arguments);
+        }
+    }
+
+    /// Like [`Propagator::propagate`], for the removal of expired or evicted data.
+    pub(super) fn propagate_own_removal(
+        &self,
+        slot: &mut SlotGuard<'_>,
+        id: SlotId,
+        database: DbIndex,
+        time_ms: u64,
+        arguments: &[&[u8]],
+    ) {
+        self.note_own_removal(id, database, arguments);
+        self.propagate(slot, id, database, time_ms, arguments);
+    }
+
+    /// Propagates a change that needs no reply. Ignores log errors: after an error, the log rejects all further changes
+    /// anyway.
     pub fn propagate(
         &self,
         slot: &mut SlotGuard<'_>,

@@ -8,6 +8,8 @@
 //! |---|---|---|
 //! | the backlog | it has the offset at which both streams branch | exactly the discarded writes, in their order |
 //! | the log | otherwise, on a former primary | all changes since it last had a replica, slot by slot |
+//!
+//! A file from the backlog leaves out the expiries and evictions of this process, because no client has sent them.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
@@ -95,6 +97,7 @@ impl DiscardedWrites<'_> {
     }
 
     fn read_backlog(&mut self, engine: &Engine, offset: u64) -> Result<(), BacklogError> {
+        let mut removals = engine.replication.unshared_writes.own_removals.finder_from(offset);
         let visited = engine.visit_backlog(offset, |command| match reach_of(&self.lookup, command.arguments) {
             Reach::Nothing | Reach::Server => {}
             Reach::Multi => self.transaction = Transaction::Begun,
@@ -103,6 +106,7 @@ impl DiscardedWrites<'_> {
                     self.write(&[b"EXEC"]);
                 }
             }
+            Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
             Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
             Reach::Everything => {
                 self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());

@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Instant;
 
 use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{DataDirectory, Reply, Server, check, encode_command, wait_until};
@@ -117,6 +118,38 @@ fn the_log_has_the_writes_if_the_backlog_lacks_them() {
         assert!(discarded_text(&old).contains(&encode_lines("SELECT 3\nRPUSH list a b")));
         assert!(old.log().contains(INEXACT_WARNING), "{}", old.log());
     }
+}
+
+#[test]
+fn the_file_lacks_expiries_and_evictions() {
+    let [old, new] = [(); 2].map(|()| Server::start_with(OPTIONS));
+    let mut client = old.client();
+    check(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0\nMSET deleted 1 evicted 1\nHSET hash kept 1 field 1");
+    follow(&new, &old);
+    check(&mut client, "SET read 1 PX 1\nSET written 1 PX 1\nSET unused 1 PX 1\nHPEXPIRE hash 1 FIELDS 1 field");
+    wait_until_in_sync(&mut client, &mut new.client());
+    check(&mut new.client(), "REPLICAOF NO ONE");
+    let set_at = Instant::now();
+    wait_until("all times have passed", || set_at.elapsed().as_millis() > 5);
+    check(&mut client, "HGET hash field => nil");
+    check(&mut client, "GET read => nil\nINCR written => :1\nDEL written\nDEL deleted\nDEBUG SET-ACTIVE-EXPIRE 1");
+    client.wait_for("DBSIZE", &Reply::Integer(2));
+    check(&mut client, "CONFIG SET maxmemory-policy allkeys-random maxmemory 1");
+    client.wait_for("DBSIZE", &Reply::Integer(0));
+    check(&mut client, "CONFIG SET maxmemory 0");
+    follow(&old, &new);
+    assert_discarded(&old, "SELECT 0\nMULTI\nINCR written\nEXEC\nDEL written\nDEL deleted");
+}
+
+#[test]
+fn a_server_without_a_stream_and_keys_reports_nothing() {
+    let [empty, first, second] = [(); 3].map(|()| Server::start_with(OPTIONS));
+    // A PING would add to the stream.
+    check(&mut first.client(), "CONFIG SET repl-ping-replica-period 3600");
+    follow(&empty, &first);
+    check(&mut empty.client(), "REPLICAOF NO ONE");
+    follow(&empty, &second);
+    assert!(discarded_files(&empty).is_empty() && !empty.log().contains(WARNING), "{}", empty.log());
 }
 
 /// A full sync without lost writes makes no file: neither on a primary whose replica had everything, nor on a server

@@ -155,14 +155,14 @@ impl CommandKeyspace<'_> {
                     if is_locked {
                         removed.push(key);
                     } else if let Some(propagator) = propagator {
-                        propagator.propagate(slot, id, index, now_ms, &[b"DEL", key]);
+                        propagator.propagate_own_removal(slot, id, index, now_ms, &[b"DEL", key]);
                     }
                 }
             }
         });
         expired.into_iter().for_each(|key| self.notify_expired(key));
         ready.into_iter().for_each(|key| self.notifications.signal_key_as_ready(index, key));
-        removed.into_iter().for_each(|key| self.add_effect(id, index, &[b"DEL", key]));
+        removed.into_iter().for_each(|key| self.add_own_removal(id, index, &[b"DEL", key]));
     }
 
     /// Returns a random key of the database. Removes the expired keys that it finds.

@@ -31,7 +31,7 @@ impl CommandKeyspace<'_> {
         self.stats.expired_fields.add(names.len() as u64);
         let mut effect: SmallVec<[&[u8]; 8]> = SmallVec::from_slice(&[b"HDEL", key]);
         effect.extend(names.iter().map(AsRef::as_ref));
-        self.add_effect(location.slot, index, &effect);
+        self.add_own_removal(location.slot, index, &effect);
         self.add_key_change(key, true);
         self.notify(notify::HASH, "hexpired", key);
         if is_empty {

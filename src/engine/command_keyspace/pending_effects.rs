@@ -130,6 +130,14 @@ impl CommandKeyspace<'_> {
         self.pending_effects.add_replica_command(database, arguments);
     }
 
+    /// Like [`CommandKeyspace::add_effect`], for the removal of expired data.
+    pub(super) fn add_own_removal(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
+        if let Some(propagator) = self.pending_effects.propagator.filter(|_| !self.pending_effects.skips_replicas) {
+            propagator.note_own_removal(id, database, arguments);
+        }
+        self.add_effect(id, database, arguments);
+    }
+
     /// Like [`CommandKeyspace::add_effect`], but only for the log. For commands that change several slots: the log
     /// needs one effect for each slot, and replicas get the whole command.
     pub fn add_log_effect(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {

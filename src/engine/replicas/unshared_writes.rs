@@ -5,8 +5,11 @@
 //! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded writes
 //! that are saved already. One mutex guards the state.
 
+mod own_removals;
+
 use parking_lot::Mutex;
 
+pub use self::own_removals::OwnRemovals;
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::log::storage::Storage;
@@ -41,7 +44,10 @@ struct UnsharedState {
 }
 
 #[derive(Default)]
-pub struct UnsharedWrites(Mutex<UnsharedState>);
+pub struct UnsharedWrites {
+    state: Mutex<UnsharedState>,
+    pub own_removals: OwnRemovals,
+}
 
 fn read_text(storage: &dyn Storage, name: &str) -> Option<String> {
     let file = storage.open(name).ok()?;
@@ -65,25 +71,25 @@ impl UnsharedWrites {
     /// Returns the Unix time in milliseconds since which other servers may lack the changes of this server. Returns
     /// `None` unless this server was a primary with replicas, or was promoted.
     pub fn since_ms(&self) -> Option<u64> {
-        self.0.lock().replicated_ms.map(|time_ms| time_ms.saturating_sub(LOSS_DELAY_MS))
+        self.state.lock().replicated_ms.map(|time_ms| time_ms.saturating_sub(LOSS_DELAY_MS))
     }
 
     /// Returns the Unix time in milliseconds of the oldest change that checkpoints must keep, or `u64::MAX` for none.
     pub fn keep_changes_from_ms(&self, now_ms: u64) -> u64 {
-        let lost_ms = now_ms.saturating_sub(self.0.lock().keep_since_ms);
+        let lost_ms = now_ms.saturating_sub(self.state.lock().keep_since_ms);
         self.since_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms)).unwrap_or(u64::MAX)
     }
 
     /// Returns true if [`Engine::note_reported_loss`] had these arguments. So a repeated sync writes no second file.
     pub fn is_reported(&self, loss: Loss, end: &StreamPoint) -> bool {
-        self.0.lock().reported == Some(loss_line(loss, end))
+        self.state.lock().reported == Some(loss_line(loss, end))
     }
 }
 
 impl Engine {
     /// Loads the time that an earlier process has stored. The log in `storage` must be attached.
     pub fn load_replicated_time(&self, storage: &dyn Storage) {
-        let mut state = self.replication.unshared_writes.0.lock();
+        let mut state = self.replication.unshared_writes.state.lock();
         state.replicated_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
         state.reported = read_text(storage, LOSS_FILE_NAME).filter(|line| !line.starts_with(' '));
         state.keep_since_ms = clock::unix_ms().saturating_sub(LOSS_DELAY_MS);
@@ -94,8 +100,12 @@ impl Engine {
 
     /// Notes the time if this server is a primary and a replica receives its stream. Called several times a second.
     pub fn check_replicated_time(&self) {
+        let replicas = self.replication.replicas.all();
+        if let Some(offset) = replicas.iter().filter_map(|replica| replica.progress().acked_offset()).min() {
+            self.replication.unshared_writes.own_removals.forget_before(offset);
+        }
         let (stream, now_ms) = (&self.feeds.replication_stream, clock::unix_ms());
-        let mut state = self.replication.unshared_writes.0.lock();
+        let mut state = self.replication.unshared_writes.state.lock();
         if !stream.accepts_effects() || self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) == 0 {
             return;
         }
@@ -108,14 +118,17 @@ impl Engine {
 
     /// Notes that other servers have all writes up to now, and may lack later ones.
     pub fn begin_unshared_writes(&self) {
-        let (mut state, now_ms) = (self.replication.unshared_writes.0.lock(), clock::unix_ms());
+        let (mut state, now_ms) = (self.replication.unshared_writes.state.lock(), clock::unix_ms());
         (state.replicated_ms, state.keep_since_ms) = (Some(now_ms), now_ms);
         self.save_replicated_time(&mut state);
     }
 
     /// Notes that this replica has no unshared writes: the primary has them, or they are reported as discarded.
     pub fn end_unshared_writes(&self) {
-        let mut state = self.replication.unshared_writes.0.lock();
+        if self.is_replica() {
+            self.replication.unshared_writes.own_removals.forget_before(u64::MAX);
+        }
+        let mut state = self.replication.unshared_writes.state.lock();
         if self.is_replica() && state.replicated_ms.take().is_some() {
             self.save_replicated_time(&mut state);
         }
@@ -125,13 +138,13 @@ impl Engine {
     pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
         let line = loss_line(loss, end);
         self.effect_sink().inspect(|log| log.write_file(LOSS_FILE_NAME, line.as_bytes()));
-        self.replication.unshared_writes.0.lock().reported = Some(line);
+        self.replication.unshared_writes.state.lock().reported = Some(line);
     }
 
     /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
     /// reported.
     pub fn forget_reported_loss(&self) {
-        let reported = self.replication.unshared_writes.0.lock().reported.take();
+        let reported = self.replication.unshared_writes.state.lock().reported.take();
         if let Some(log) = self.effect_sink().filter(|_| reported.is_some()) {
             log.write_file(LOSS_FILE_NAME, loss_line(Loss::Nothing, &StreamPoint::default()).as_bytes());
         }
@@ -139,7 +152,7 @@ impl Engine {
 
     /// Writes the time to a new log, which must be attached.
     pub fn copy_replicated_time(&self) {
-        let mut state = self.replication.unshared_writes.0.lock();
+        let mut state = self.replication.unshared_writes.state.lock();
         state.saved.0 = None;
         self.save_replicated_time(&mut state);
     }
@@ -171,9 +184,17 @@ mod tests {
     }
 
     #[test]
+    fn the_line_of_a_reported_loss_keeps_its_format() {
+        let end = StreamPoint { id: "a".repeat(40), offset: 109 };
+        let stored = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 00000000000000000085 00000000000000000109\n";
+        assert_eq!(loss_line(Loss::From(85), &end), stored);
+        assert_eq!(loss_line(Loss::Nothing, &StreamPoint::default()).len(), stored.len());
+    }
+
+    #[test]
     fn changes_are_kept_for_a_while_after_the_loss_of_the_replicas() {
         let state = UnsharedState { replicated_ms: Some(100_000), keep_since_ms: 100_000, ..UnsharedState::default() };
-        let writes = UnsharedWrites(Mutex::new(state));
+        let writes = UnsharedWrites { state: Mutex::new(state), ..UnsharedWrites::default() };
         assert_eq!(writes.keep_changes_from_ms(100_200), u64::MAX);
         assert_eq!(writes.keep_changes_from_ms(104_000), 100_000 - LOSS_DELAY_MS);
         assert_eq!(writes.keep_changes_from_ms(100_000 + KEEP_CHANGES_MS), u64::MAX);
