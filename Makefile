@@ -84,7 +84,7 @@ cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks unde
 	$(STAGE) 'Acknowledged writes in a cluster with failures'
 	cargo test --locked --test server cluster_acks -- --ignored --nocapture
 
-replication-suite: quick setup-test ## Run the long replication tests of Redis's suite
+replication-suite: quick setup-test ## Run the long replication tests of Redis's suite, which take about 10 minutes
 	$(STAGE) "The replication tests of Redis's suite"
 	redis-tests/run --server $(QUICK_SERVER) --replication
 

@@ -90,8 +90,11 @@ fn a_killed_primary_loses_nothing_and_needs_no_full_sync() {
     with_cluster("cccccc", Load::Saturating, |nodes, counters| {
         // The nodes 3 to 5 are primaries when their turn comes.
         for at in 0..nodes.len() {
-            wait_until("the replica is current", || {
-                nodes[at].run("CLUSTER INFO").text().contains("cluster_my_current_replicas:1")
+            counters.begin_burst(|| {
+                wait_until_in_sync(&mut nodes[at].server.client(), &mut nodes[partner(at)].server.client());
+                wait_until("the replica is current", || {
+                    nodes[at].run("CLUSTER INFO").text().contains("cluster_my_current_replicas:1")
+                });
             });
             nodes[at].server.kill();
             wait_within(SILENT_TIMEOUT, "the replica takes over", || nodes[partner(at)].is_primary());

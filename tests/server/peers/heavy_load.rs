@@ -43,6 +43,7 @@ fn a_replica_can_miss_one_minute_of_20_000_writes_a_second() {
     assert_eq!((primary.full_syncs(), primary.info("sync_partial_ok")), (0, "1".into()));
 }
 
+/// The promise needs a healthy link, so each kill comes in a burst.
 /// The servers swap their roles after each kill. CAIRN_RESTART_ROUNDS sets the number of kills.
 #[test]
 #[ignore = "`make replication-peers` runs it"]
@@ -51,14 +52,21 @@ fn a_primary_that_is_killed_at_full_speed_has_sent_all_acknowledged_writes() {
     let mut primary = Peer::start(Program::Cairn);
     let mut replica = Peer::start_replica(Program::Cairn, &primary);
     Counters::run(Load::Saturating, |counters| {
-        for _ in 0..rounds {
-            // The stream grows by about 15 MB, which is more than the socket buffers hold.
-            (0..10).for_each(|_| counters.wait_for_writes(&[primary.server.port()], 350));
+        for round in 0..rounds {
+            counters.wait_for_writes(&[primary.server.port()], 2000);
+            counters.begin_burst(|| {
+                wait_for_copy(&primary, &replica);
+                if round % 4 >= 2 {
+                    // The whole burst waits in the socket of the replica.
+                    replica.server.signal("STOP");
+                }
+            });
             primary.server.kill();
+            replica.server.signal("CONT");
             wait_until("the link is down", || replica.has_info("master_link_status:down"));
             replica.check("REPLICAOF NO ONE");
             std::mem::swap(&mut primary, &mut replica);
-            counters.wait_for_writes(&[primary.server.port()], 1);
+            counters.wait_for_writes(&[primary.server.port()], 200);
             add_directive(&replica.directory, &format!("replicaof 127.0.0.1 {}", primary.server.port()));
             replica.start_again();
             wait_for_copy(&primary, &replica);

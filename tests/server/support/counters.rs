@@ -14,6 +14,12 @@ const KEYS: [&str; 6] = ["bar", "c", "foo", "b", "{c}2", "a"];
 const PIPELINE: usize = 50;
 /// Number of the other keys that [`Load::Saturating`] writes.
 const FILLER_KEYS: usize = 50_000;
+/// Most increments of each counter in a burst. They add 1.5 MB to the replication stream, which fits into the receive
+/// buffer of a replica.
+const BURST: i64 = 2000;
+/// Most increments of each counter between two waits of the test. Without a limit, a slow restart would cause a long
+/// log, and so a slower restart.
+const WRITES_MAX: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
@@ -31,6 +37,8 @@ pub struct Counters {
     ports: Mutex<Vec<u16>>,
     /// The highest value of each key that a client has got.
     seen: [AtomicI64; KEYS.len()],
+    /// The clients of a key send nothing while it has this value or a higher one.
+    limits: [AtomicI64; KEYS.len()],
     /// The first reply with an old value.
     old_value: OnceLock<String>,
     is_over: AtomicBool,
@@ -64,21 +72,33 @@ impl Counters {
     }
 
     /// Tells the clients the ports, and waits until each counter has got `count` more writes. Panics if a client has
-    /// found an old value.
+    /// found an old value. The clients then continue for at most [`WRITES_MAX`] writes.
     pub fn wait_for_writes(&self, ports: &[u16], count: i64) {
         *self.ports.lock().unwrap() = ports.to_vec();
-        for seen in &self.seen {
-            let before = seen.load(Ordering::SeqCst);
-            wait_until("each key gets writes", || {
-                assert_eq!(self.old_value.get(), None);
-                seen.load(Ordering::SeqCst) > before + count
-            });
-        }
+        self.allow_and_wait(count + WRITES_MAX, count);
     }
 
     /// Like [`Counters::wait_for_writes`], for a few writes to a cluster.
     pub fn wait_for_cluster(&self, nodes: &[Node]) {
         self.wait_for_writes(&nodes.iter().map(|node| node.server.port()).collect::<Vec<_>>(), 10);
+    }
+
+    /// Holds the clients while `prepare` lets the replicas catch up. Then starts a burst, and returns while it runs.
+    /// So the links are healthy even if the replicas get no core.
+    pub fn begin_burst(&self, prepare: impl FnOnce()) {
+        self.limits.iter().for_each(|limit| limit.store(0, Ordering::SeqCst));
+        prepare();
+        self.allow_and_wait(BURST, BURST / 10);
+    }
+
+    /// Allows `allowed` more writes to each counter, and waits for `count` of them.
+    fn allow_and_wait(&self, allowed: i64, count: i64) {
+        let before = self.seen.each_ref().map(|seen| seen.load(Ordering::SeqCst));
+        self.limits.iter().zip(before).for_each(|(limit, seen)| limit.store(seen + allowed, Ordering::SeqCst));
+        wait_until("each key gets writes", || {
+            assert_eq!(self.old_value.get(), None);
+            self.seen.iter().zip(before).all(|(seen, before)| seen.load(Ordering::SeqCst) > before + count)
+        });
     }
 
     /// Reads and increments each counter on one server. Gives up each request whose reply does not come soon.
@@ -110,7 +130,9 @@ impl Counters {
         let (request, value) = (encode_command(&[command, KEYS[key]]), "v".repeat(64));
         while !self.is_over.load(Ordering::Relaxed) {
             let seen = self.seen[key].load(Ordering::SeqCst);
-            if load == Load::Saturating {
+            if seen >= self.limits[key].load(Ordering::SeqCst) {
+                thread::sleep(Duration::from_millis(1));
+            } else if load == Load::Saturating {
                 let mut filler = || encode_command(&["SET", &format!("filler:{}", random.below(FILLER_KEYS)), &value]);
                 let pipeline: Vec<_> = (0..PIPELINE).flat_map(|_| [filler(), request.clone()]).collect();
                 client.try_send(&pipeline.concat()).ok()?;
