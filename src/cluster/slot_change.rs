@@ -108,6 +108,17 @@ impl ClusterState {
         }
     }
 
+    /// Fails if this node has fewer replicas than `replica-acks`. Then it could not serve the keys that move to it.
+    fn require_replicas_for_acks(&self) -> AdminResult {
+        let (found, needed) = (self.replicas_of(self.myself).count(), self.settings.replica_acks);
+        if found >= needed {
+            return Ok(());
+        }
+        Err(format!(
+            "This node has {found} replicas, but replica-acks is {needed}. Add a replica before you move slots to it."
+        ))
+    }
+
     fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
         change == SlotChange::OwnedBy(self.myself().id) && self.importing_from.contains_key(&slot)
     }
@@ -140,6 +151,10 @@ impl ClusterState {
                     return Err(format!("I'm already the owner of hash slot {}", slot.number()));
                 }
                 let source = self.find_primary(&id, "I don't know about node")?;
+                // A move that has begun must be able to continue.
+                if !self.importing_from.contains_key(&slot) {
+                    self.require_replicas_for_acks()?;
+                }
                 self.importing_from.insert(slot, source);
             }
             SlotChange::Stable => {

@@ -98,6 +98,42 @@ fn up_starts_a_cluster_and_later_only_its_missing_nodes() {
 }
 
 #[test]
+fn up_keeps_replica_acks_for_its_nodes() {
+    let cluster = new_cluster(2);
+    let refused = cluster.up(&["--replica-acks", "2"]);
+    assert!(text(&refused).contains("needs at least --replicas 2") && !Path::new(&cluster.dir()).exists());
+    let up = |arguments: &[&str], expected: &str| {
+        let started = cluster.up(arguments);
+        assert!(started.status.success(), "{}", text(&started));
+        for node in 0..2 {
+            assert_eq!(cluster.client(node).run("CONFIG GET replica-acks").items()[1], Reply::bulk(expected));
+        }
+    };
+    up(&["--primaries", "1", "--replica-acks", "1"], "1");
+    let restart_replica = |expected| {
+        assert_eq!(cluster.client(1).try_command(&["SHUTDOWN", "NOW"]), None);
+        wait_until("the node has ended", || Client::connect(("127.0.0.1", cluster.port + 1)).is_err());
+        up(&[], expected);
+    };
+    restart_replica("1");
+    up(&["--replica-acks", "0"], "0");
+    restart_replica("0");
+}
+
+#[test]
+fn a_primary_without_replicas_gets_no_slots_with_replica_acks() {
+    let nodes = start_cluster("c", 1);
+    let bus_port = free_port().to_string();
+    let new = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--replica-acks", "1"]);
+    let added = run(&["add", &format!("127.0.0.1:{}", new.port()), &nodes[0].address()]);
+    assert!(text(&added).contains("it needs replicas first"), "{}", text(&added));
+    let import = format!("CLUSTER SETSLOT 0 IMPORTING {}", nodes[0].id());
+    check(&mut new.client(), &format!("{import} => contains \"Add a replica before you move slots to it\""));
+    // A move that has begun can continue.
+    check(&mut new.client(), &format!("CONFIG SET replica-acks 0\n{import}\nCONFIG SET replica-acks 1\n{import}"));
+}
+
+#[test]
 fn an_interrupted_up_is_completed_by_the_next_one() {
     let cluster = new_cluster(4);
     let is_running = |node: u16| Client::connect(("127.0.0.1", cluster.port + node)).is_ok();

@@ -2,9 +2,10 @@
 //!
 //! Each node has a directory of its own, with its port as the name. This directory contains the data, `nodes.conf` and
 //! `server.log`. Until a new cluster is complete, the file [`PLAN_FILE`] says how it must look. So the next `up`
-//! completes it, however the first one has ended.
+//! completes it, however the first one has ended. All nodes read [`DIRECTIVES_FILE`] at each start, if it exists.
 
 use std::fs;
+use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -25,6 +26,8 @@ use crate::tool::ToolStatus;
 const HOST: &str = "127.0.0.1";
 /// Contains the first port, the number of nodes and the number of primaries.
 const PLAN_FILE: &str = "unfinished";
+/// A configuration file for all nodes. `--replica-acks` changes it, and users can add other directives.
+const DIRECTIVES_FILE: &str = "cairn.conf";
 
 /// The nodes of a new cluster. The first nodes become the primaries.
 struct Plan {
@@ -126,13 +129,38 @@ fn connect(port: u16, node_dir: &Path) -> Result<Option<Client>, String> {
     Err(format!("another program uses the port {port}. Choose other ports with --port, and another --dir"))
 }
 
-fn start_node(server: &Path, port: u16, node_dir: &Path) -> Result<(), String> {
+/// Stores `replica-acks` for the next starts, and sets it on the nodes that are running.
+fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), String> {
+    const NAME: &str = "replica-acks";
+    let path = dir.join(DIRECTIVES_FILE);
+    let failed = |error: std::io::Error| format!("{}: {error}", path.display());
+    let mut file = fs::File::options().create(true).read(true).append(true).open(&path).map_err(failed)?;
+    let (old, line) = (std::io::read_to_string(&file).map_err(failed)?, format!("{NAME} {count}"));
+    // The last line of a directive counts.
+    if old.lines().last() != Some(&line) {
+        let separator = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
+        writeln!(file, "{separator}{line}").map_err(failed)?;
+    }
+    for port in ports {
+        if let Some(mut node) = connect(*port, &dir.join(port.to_string()))? {
+            node.run(&["CONFIG", "SET", NAME, &count.to_string()])?;
+        }
+    }
+    Ok(())
+}
+
+fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
+    let node_dir = &dir.join(port.to_string());
     directory::create(node_dir).map_err(|error| format!("{}: {error}", node_dir.display()))?;
     let mut command = Command::new(server);
     command.args(["--port", &port.to_string(), "--bind", HOST, "--cluster-enabled", "yes", "--daemonize", "yes"]);
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
     // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
+    if dir.join(DIRECTIVES_FILE).exists() {
+        // The path is relative to the node's directory. In a full path, `include` would expand `*` and `[`.
+        command.args(["--include", &format!("../{DIRECTIVES_FILE}")]);
+    }
     // Ctrl-C must not reach a node while it starts.
     command.process_group(0);
     let started = command.stdin(Stdio::null()).status().map_err(|error| format!("{}: {error}", server.display()))?;
@@ -151,6 +179,9 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     let known = known_ports(dir);
     let plan = match known.is_empty() {
         true => {
+            if let Some(acks) = arguments.replica_acks.filter(|acks| *acks > arguments.replicas) {
+                return Err(format!("--replica-acks {acks} needs at least --replicas {acks}"));
+            }
             let count = arguments.primaries * (arguments.replicas + 1);
             let plan = Plan::new(arguments.port, count, arguments.primaries);
             Some(plan.ok_or("there are not enough ports after --port")?)
@@ -168,8 +199,10 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     if !missing.is_empty() {
         check_open_files(ports.len())?;
     }
-    let start = |port: &u16| start_node(&server, *port, &dir.join(port.to_string()));
+    let start = |port: &u16| start_node(&server, *port, dir);
+    let configure = || arguments.replica_acks.map_or(Ok(()), |count| set_replica_acks(dir, ports, count));
     let Some(plan) = &plan else {
+        configure()?;
         missing.iter().try_for_each(start)?;
         println!("{} already has a cluster. Started {} of its nodes.", dir.display(), missing.len());
         return wait_for_nodes(dir, ports, || Ok(()));
@@ -179,6 +212,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     if known.is_empty() {
         plan.write(dir).map_err(failed)?;
     }
+    configure()?;
     let started = missing.iter().try_for_each(|port| interrupt.check().and_then(|()| start(port)));
     started.and_then(|()| create(plan, &interrupt)).map_err(|reason| {
         stop_all(dir, ports);

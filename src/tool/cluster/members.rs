@@ -66,6 +66,12 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
     println!("{new_node} is part of the cluster, with the id {id}.");
     if replica_of.is_none() {
+        if NodeReport::read(&mut new)?.needs_acks() {
+            println!(
+                "With replica-acks, it needs replicas first: cairn cluster add NEW_NODE {} --replica-of {id}",
+                node.node
+            );
+        }
         println!("To give it slots: redis-cli --cluster rebalance {} --cluster-use-empty-masters", node.node);
     }
     Ok(ToolStatus::Intact)

@@ -101,6 +101,9 @@ pub struct UpArguments {
     /// Number of replicas of each primary
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=10))]
     replicas: u16,
+    /// Let each reply wait for this many replicas. The nodes keep the value for their next starts
+    #[arg(long, value_name = "N")]
+    replica_acks: Option<u16>,
     /// Port of the first node. The others have the ports after it
     #[arg(long, default_value_t = 7001)]
     port: u16,
