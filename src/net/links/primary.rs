@@ -9,6 +9,7 @@
 //! states of the link. If the primary changes, the thread stops the current attempt and starts again.
 
 mod full_sync;
+mod keepalive;
 mod rewind;
 
 use std::io;

@@ -191,6 +191,9 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     });
     check(&mut old.client(), "GET b => contains \"LOADING\"\nREPLICAOF NO ONE => contains \"LOADING\"");
     assert_discarded(&old, "SELECT 0\nINCR {a}1");
+    let replconf_calls = || new.client().info("commandstats", "cmdstat_replconf");
+    let earlier_calls = replconf_calls();
+    wait_until("the rewind keeps its link alive", || replconf_calls() != earlier_calls);
 
     old.kill();
     old = Server::start_on(&directory, OPTIONS);

@@ -3,12 +3,12 @@
 //! Threads of `persistence/` read the socket with blocking calls. Another thread sends empty lines, so that the primary
 //! keeps the link open while the data set is loaded.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Read};
 use std::net::TcpStream;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
+use super::keepalive::Keepalive;
 use super::{ConnectAttempt, PrimarySocket};
 use crate::base::clock;
 use crate::persistence::service::SyncOffer;
@@ -17,8 +17,6 @@ use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::IncomingSyncProgress;
 use crate::replication::psync::Exactness;
 
-/// Time between two empty lines to the primary.
-const KEEPALIVE_PERIOD: Duration = Duration::from_secs(1);
 /// Time between two checks for a cancellation, while the primary sends nothing.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
 
@@ -44,8 +42,9 @@ impl ConnectAttempt<'_> {
         socket.set_read_timeout(Some(CANCEL_POLL)).and(socket.set_write_timeout(Some(CANCEL_POLL))).map_err(failed)?;
         let offer = SyncOffer { generation: self.generation, replication_id: id, total_bytes: incoming.total_bytes };
         let mut source = SyncSource { attempt: self, buffered: &buffered, socket: &socket, incoming, failure: None };
-        let loaded =
-            with_keepalive(&socket, || self.link.service.load_full_sync(&offer, &mut source)).map_err(failed)?;
+        let keepalive = Keepalive::start(&socket, b"\n".to_vec()).map_err(failed)?;
+        let loaded = self.link.service.load_full_sync(&offer, &mut source);
+        drop(keepalive);
         let selected_db = loaded.map_err(|error| source.failure.take().unwrap_or(LinkError::Load(error)))?;
         let engine = &self.link.engine;
         engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
@@ -56,20 +55,6 @@ impl ConnectAttempt<'_> {
         socket.set_nonblocking(true).map_err(failed)?;
         Ok((socket, first_bytes))
     }
-}
-
-/// Runs `work`, and sends empty lines to `socket` meanwhile.
-fn with_keepalive<R>(mut socket: &TcpStream, work: impl FnOnce() -> R) -> io::Result<R> {
-    std::thread::scope(|scope| {
-        let (_running, ended) = mpsc::channel::<()>();
-        std::thread::Builder::new().name("sync-keepalive".into()).spawn_scoped(scope, move || {
-            while ended.recv_timeout(KEEPALIVE_PERIOD) == Err(RecvTimeoutError::Timeout) {
-                // Ignore errors. If the socket buffer is full, earlier lines are still waiting in it.
-                let _ = socket.write(b"\n");
-            }
-        })?;
-        Ok(work())
-    })
 }
 
 /// A reader for the bytes of a full sync, including its delimiter if it has one.

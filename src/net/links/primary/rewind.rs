@@ -8,13 +8,14 @@ use std::path::PathBuf;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
+use super::keepalive::Keepalive;
 use super::{ConnectAttempt, PrimarySocket};
 use crate::engine::replicas::full_sync::unlinked_file;
 use crate::persistence::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;
 use crate::replication::psync::Exactness;
-use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
+use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo, ack_command};
 use crate::replication::rewind::{Rewind, RewindError, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame};
 
@@ -38,6 +39,8 @@ impl ConnectAttempt<'_> {
     ) -> Result<(), LinkError> {
         let (engine, offset, slots) = (&self.link.engine, plan.branch.point.offset, plan.copied.len());
         tracing::info!("Rewinding to the offset {offset}. Slots to copy: {slots}");
+        // The primary expects acknowledgements since PSYNC, which has already acknowledged this offset.
+        let _keepalive = Keepalive::start(socket.get_ref(), ack_command(offset, 0)).map_err(LinkError::Socket)?;
         let outcome = self.run_rewind(socket, Rewind::start(plan.clone(), id)).await;
         outcome.inspect_err(|error| engine.replication.rewind.lock().on_link_error(error))?;
         tracing::info!("The rewind is complete at the offset {}.", engine.feeds.replication_stream.end());
