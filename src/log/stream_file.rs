@@ -155,13 +155,13 @@ pub struct StreamFile {
 }
 
 impl StreamFile {
-    /// Creates the file `replication` without a position, and removes the marks. Keeps the blocks in `backlog`.
+    /// Creates the file `replication` without a position. Keeps the blocks and the marks in the other files.
     pub fn create(storage: &dyn Storage, lanes: usize) -> io::Result<StreamFile> {
         let bytes = queues_at(lanes) + lanes * queue::QUEUE_BYTES;
         let file = storage.create(POSITION_FILE_NAME)?;
         file.write_at(&vec![0; bytes], 0)?;
-        let backlog = storage.open(BACKLOG_FILE_NAME).or_else(|_| storage.create(BACKLOG_FILE_NAME))?;
-        let marks = storage.create(MARKS_FILE_NAME)?;
+        let open = |name| storage.open(name).or_else(|_| storage.create(name));
+        let (backlog, marks) = (open(BACKLOG_FILE_NAME)?, open(MARKS_FILE_NAME)?);
         let mapping = Arc::new(file.map(bytes)?);
         let queues = WriteQueues::in_file(mapping.clone(), queues_at(lanes), lanes);
         Ok(StreamFile { mapping, queues, file, backlog, marks, lanes })
@@ -197,7 +197,11 @@ impl StreamFile {
         // Either change is enough. A disk with errors may accept only one of them.
         self.words(ENDS_AT, 1)[0].store(0, Ordering::Release);
         let cleared = self.file.write_at(&[0; HEADER_BYTES], 0);
-        self.backlog.set_len(0).and(self.marks.set_len(0)).and(cleared)
+        self.backlog.set_len(0).and(self.clear_marks()).and(cleared)
+    }
+
+    pub fn clear_marks(&self) -> io::Result<()> {
+        self.marks.set_len(0)
     }
 
     /// Makes the file `replication` durable.

@@ -165,10 +165,12 @@ impl Engine {
         self.feeds.replication_stream.resume(&stream, self.config.load().repl_backlog_size);
         self.store_stream(|log, mut header, _| {
             StreamFile::keep_old_position(storage)?;
-            if stream.changes_ring {
-                StreamFile::remove_old_position(storage)?;
-            }
             let file = log.open_stream_file()?;
+            if stream.changes_ring {
+                // The old position and the old marks do not fit the new bytes.
+                StreamFile::remove_old_position(storage)?;
+                file.clear_marks()?;
+            }
             (header.first_offset, header.salt) = (stream.first_offset, stored.salt);
             if header.blocks != stored.blocks {
                 // In a ring of another size, the blocks have other places.

@@ -34,8 +34,23 @@ impl StreamMark {
         (mark.encode() == *bytes).then_some(mark)
     }
 
+    fn position(self, blocks: u32) -> u64 {
+        self.offset / BLOCK_BYTES % places(blocks) * MARK_BYTES as u64
+    }
+
     pub(super) fn write(self, file: &dyn StorageFile, blocks: u32) -> io::Result<()> {
-        file.write_at(&self.encode(), self.offset / BLOCK_BYTES % places(blocks) * MARK_BYTES as u64)
+        file.write_at(&self.encode(), self.position(blocks))
+    }
+
+    /// Replaces all marks in the file. A kill during the call loses no mark that is both in the file and in `marks`.
+    pub(super) fn write_all(marks: &[StreamMark], file: &dyn StorageFile, blocks: u32) -> io::Result<()> {
+        let end = marks.iter().map(|mark| mark.position(blocks) + MARK_BYTES as u64).max().unwrap_or(0);
+        let mut bytes = vec![0; end as usize];
+        for mark in marks {
+            bytes[mark.position(blocks) as usize..][..MARK_BYTES].copy_from_slice(&mark.encode());
+        }
+        file.write_at(&bytes, 0)?;
+        file.set_len(end)
     }
 
     /// Returns the valid marks in the file, sorted by their offsets.
@@ -70,6 +85,10 @@ mod tests {
             file.write_at(&[byte[0] ^ 1 << rng.below(8)], at).unwrap();
             let found = StreamMark::read_all(&*file, 7).unwrap();
             assert!(found.len() == 7 && found.iter().all(|mark| marks.contains(mark)), "seed {seed}");
+            for kept in [&marks[14..17], &[]] {
+                StreamMark::write_all(kept, &*file, 7).unwrap();
+                assert_eq!(StreamMark::read_all(&*file, 7).unwrap(), kept, "seed {seed}");
+            }
         }
     }
 }

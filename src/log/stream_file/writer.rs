@@ -78,8 +78,7 @@ impl StreamWriter {
     }
 
     pub fn replace_marks(&self, marks: &[StreamMark]) -> io::Result<()> {
-        self.file.marks.set_len(0)?;
-        marks.iter().try_for_each(|mark| self.add_mark(*mark))
+        StreamMark::write_all(marks, &*self.file.marks, self.header.blocks)
     }
 
     fn write_header(&self) -> io::Result<()> {

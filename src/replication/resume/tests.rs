@@ -298,11 +298,16 @@ fn after_a_kill_at_any_step_the_stream_has_the_writes_of_the_log() {
 fn a_second_kill_during_the_start_keeps_the_position() {
     for_each_server(4, |_, mut server| {
         (0..60).for_each(|_| server.step_any_lane());
+        let mark = StreamMark { offset: server.first_offset, database: 0 };
+        server.writer.add_mark(mark).unwrap();
         let (stream, bytes) = server.resume_on(&server.disk, BOOT_ID).unwrap();
         if stream.changes_ring {
             return;
         }
-        let check = || assert!(server.resume_on(&server.disk, BOOT_ID).unwrap().1 == bytes);
+        let check = || {
+            let (again, same_bytes) = server.resume_on(&server.disk, BOOT_ID).unwrap();
+            assert!(same_bytes == bytes && again.marks == [mark]);
+        };
         let stored = StoredStream::read(&server.disk).unwrap().unwrap();
         let header = StreamHeader { base_records: server.sequences.iter().sum(), ..stored.header };
         for _start in 0..2 {
