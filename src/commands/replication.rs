@@ -6,23 +6,17 @@ use std::sync::Arc;
 use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::base::number::parse_i64;
-use crate::cluster::{NodeId, SlotSet};
+use crate::cluster::NodeId;
 use crate::engine::replicas::Replica;
-use crate::engine::replicas::full_sync::SyncContent;
 use crate::engine::session::BlockedOn;
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
-use crate::rdb::RdbDialect;
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
-use crate::replication::slot_copy;
+use crate::replication::replica_options::parse_unsigned;
+use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
 use crate::resp::ReplyError;
-
-/// Maximum length of the host name or IP address that a replica announces.
-const ADDRESS_BYTES_MAX: usize = 255;
-/// First version of Valkey with expiry times of hash fields.
-const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
 
 /// SYNC: starts a full sync. The replication stream follows.
 pub fn sync(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
@@ -71,10 +65,6 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     Ok(())
 }
 
-fn parse_u64(text: &[u8]) -> Result<u64, ReplyError> {
-    parse_i64(text).and_then(|number| u64::try_from(number).ok()).ok_or(ReplyError::NotAnInteger)
-}
-
 /// REPLCONF option value [option value ...]. ACK and GETACK have no reply. HISTORY returns the replication ids.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
@@ -107,59 +97,12 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandResult {
     let handle = cx.session.handle.clone();
     let replica = cx.session.replica.get_or_insert_with(|| Arc::new(Replica::new(handle)));
-    let mut capabilities = replica.options.lock();
-    match option {
-        b"listening-port" => {
-            capabilities.listening_port = u16::try_from(parse_u64(value)?).map_err(|_| ReplyError::NotAnInteger)?;
-        }
-        b"ip-address" if value.len() > ADDRESS_BYTES_MAX => {
-            let text =
-                format!("ERR REPLCONF ip-address provided by replica instance is too long: {} bytes", value.len());
-            return Err(ReplyError::Text(text.into()));
-        }
-        b"ip-address" => {
-            capabilities.address =
-                Some(String::from_utf8_lossy(value).into_owned()).filter(|address| !address.is_empty());
-        }
-        b"capa" => match value.to_ascii_lowercase().as_slice() {
-            b"eof" => capabilities.supports_eof = true,
-            b"psync2" => capabilities.supports_psync2 = true,
-            word if word == slot_copy::CAPABILITY.as_bytes() => capabilities.supports_slot_copy = true,
-            // Cairn does not need other capabilities.
-            _ => {}
-        },
-        // Only Valkey and Cairn send their version, in the numbering of Valkey.
-        b"version" => {
-            let major = value.split(|byte| *byte == b'.').next().and_then(parse_i64);
-            let Some(major) = major else {
-                return Err(ReplyError::with_quoted_bytes("ERR Unrecognized version format: ", value, ""));
-            };
-            let is_new = major >= VALKEY_WITH_FIELD_EXPIRIES;
-            capabilities.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
-        }
-        b"set-cluster-node-id" => capabilities.node_id = NodeId::parse(value),
-        // The full sync is a slot copy for a rewind. The value has one bit for each slot.
-        b"copy-slots" => {
-            let bitmap = value.try_into().map_err(|_| ReplyError::new("ERR Invalid set of slots"))?;
-            capabilities.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
-            capabilities.rdb_only = true;
-        }
-        b"rdb-only" => capabilities.rdb_only = parse_u64(value)? == 1,
-        // Lists the parts of the data set that the full sync must contain. The other parts are left out.
-        b"rdb-filter-only" => {
-            let mut content = SyncContent { keys: false, functions: false, ..capabilities.rdb_content };
-            for part in value.split(u8::is_ascii_whitespace).filter(|part| !part.is_empty()) {
-                if !part.eq_ignore_ascii_case(b"functions") {
-                    let text = "ERR Unsupported rdb-filter-only option: ";
-                    return Err(ReplyError::with_quoted_bytes(text, part, ""));
-                }
-                content.functions = true;
-            }
-            capabilities.rdb_content = content;
-        }
-        _ => return Err(ReplyError::with_quoted_bytes("ERR Unrecognized REPLCONF option: ", option, "")),
+    // `ReplicaOptions` cannot hold this id, because `replication/` is a lower layer than `cluster/`.
+    if option == b"set-cluster-node-id" {
+        *replica.node_id.lock() = NodeId::parse(value);
+        return Ok(());
     }
-    Ok(())
+    replica.options.lock().set(option, value)
 }
 
 /// REPLCONF ACK offset [FACK durable-offset]
@@ -169,10 +112,10 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
     }
     let Some(replica) = &cx.session.replica else { return Ok(()) };
     let durable = match words {
-        [_, _, option, durable] if option.eq_ignore_ascii_case(b"fack") => parse_u64(durable).ok(),
+        [_, _, option, durable] if option.eq_ignore_ascii_case(b"fack") => parse_unsigned(durable).ok(),
         _ => None,
     };
-    if let Ok(offset) = parse_u64(words[1]) {
+    if let Ok(offset) = parse_unsigned(words[1]) {
         let is_first = replica.progress().acked_offset().is_none();
         replica.update_progress(|progress| progress.on_ack(offset, durable, clock::steady_ms()));
         if cx.config().replica_acks > 0 {
@@ -188,48 +131,47 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
 /// REPLICAOF host port, REPLICAOF NO ONE
 pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let engine = cx.engine();
-    if cx.config().cluster_enabled {
-        return Err(ReplyError::new("ERR REPLICAOF not allowed in cluster mode."));
-    }
-    if !engine.replication.failover.is_idle() {
-        return Err(ReplyError::new("ERR REPLICAOF not allowed while failing over."));
-    }
-    // The server may have started to load a data set after it admitted this command.
-    if engine.persistence.is_loading() {
-        return Err(ReplyError::new(LOADING_DATA_SET));
-    }
-    if args[1].eq_ignore_ascii_case(b"no") && args[2].eq_ignore_ascii_case(b"one") {
-        if engine.is_replica() {
-            engine.become_primary();
-            tracing::warn!("Primary mode enabled (request from {})", cx.session.handle.peer.address());
+    let state = ReplicaofState {
+        is_in_cluster: cx.config().cluster_enabled,
+        is_failing_over: !engine.replication.failover.is_idle(),
+        // The server may have started to load a data set after it admitted this command.
+        is_loading: engine.persistence.is_loading(),
+        is_from_replica: cx.session.is_connected_replica(),
+        has_pending_effects: !cx.keyspace.pending_effects.is_empty(),
+        primary: engine.replication.role.link_target().primary,
+        is_stopped: engine.is_replication_stopped(),
+    };
+    let peer = cx.session.handle.peer.address();
+    match state.decide(args[1], args[2]).map_err(replicaof_error)? {
+        RoleChange::StayPrimary => {}
+        RoleChange::StayReplica => {
+            cx.reply.raw(b"+OK Already connected to specified master\r\n");
+            return Ok(());
         }
-        cx.reply.ok();
-        return Ok(());
+        RoleChange::Promote => {
+            engine.become_primary();
+            tracing::warn!("Primary mode enabled (request from {peer})");
+        }
+        RoleChange::Follow { primary, needs_full_sync } => {
+            if needs_full_sync {
+                engine.require_full_sync();
+            }
+            tracing::warn!("Replica of {}:{} from now on (request from {peer})", primary.host, primary.port);
+            engine.become_replica_of(primary);
+        }
     }
-    if cx.session.is_connected_replica() {
-        return Err(ReplyError::new("ERR Command is not valid when client is a replica."));
-    }
-    let port = parse_i64(args[2]).and_then(|port| u16::try_from(port).ok());
-    let port = port.ok_or(ReplyError::new("ERR Invalid master port"))?;
-    let primary = PrimaryAddress { host: String::from_utf8_lossy(args[1]).into_owned(), port };
-    if engine.is_replication_stopped() {
-        // After a partial sync, the replica would stop at the same command again.
-        engine.require_full_sync();
-    } else if engine.replication.role.status().is_some_and(|status| status.primary == primary) {
-        cx.reply.raw(b"+OK Already connected to specified master\r\n");
-        return Ok(());
-    } else if !cx.keyspace.pending_effects.is_empty() {
-        // The replication stream does not get the earlier changes of this transaction.
-        engine.require_full_sync();
-    }
-    tracing::warn!(
-        "Replica of {}:{port} from now on (request from {})",
-        primary.host,
-        cx.session.handle.peer.address()
-    );
-    engine.become_replica_of(primary);
     cx.reply.ok();
     Ok(())
+}
+
+fn replicaof_error(error: ReplicaofError) -> ReplyError {
+    ReplyError::new(match error {
+        ReplicaofError::InCluster => "ERR REPLICAOF not allowed in cluster mode.",
+        ReplicaofError::FailingOver => "ERR REPLICAOF not allowed while failing over.",
+        ReplicaofError::Loading => LOADING_DATA_SET,
+        ReplicaofError::FromReplica => "ERR Command is not valid when client is a replica.",
+        ReplicaofError::InvalidPort => "ERR Invalid master port",
+    })
 }
 
 /// FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]: hands over to a replica in the background.
@@ -312,6 +254,8 @@ pub fn role(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
+    use crate::rdb::RdbDialect;
+    use crate::replication::replica_options::SyncContent;
 
     #[test]
     fn replconf_stores_the_options_of_a_replica() {

@@ -250,7 +250,7 @@ impl Engine {
     fn acked_links(&self) -> impl Iterator<Item = AckedLink> {
         self.replication.replicas.all().into_iter().filter_map(|replica| {
             let offset = replica.progress().acked_offset()?;
-            let node_id = replica.options.lock().node_id;
+            let node_id = *replica.node_id.lock();
             let address = if node_id.is_none() { replica.address() } else { Default::default() };
             Some(AckedLink { node_id, address, offset })
         })

@@ -58,11 +58,8 @@ impl Engine {
         let action = handshake.handle_line(line);
         let is_last = !matches!(action, Ok(HandshakeAction::Send(_) | HandshakeAction::Diverged(_)));
         if is_last && self.replication.failover.is_handing_over() {
-            let _exclusive_guard = self.global_lock.lock_exclusive();
-            // FAILOVER ABORT may have run while this thread waited for the lock.
-            if !self.replication.role.is_current(generation) {
-                return Err(LinkError::Outdated);
-            }
+            // FAILOVER ABORT may run while this thread waits for the lock.
+            let _exclusive_guard = self.lock_for_generation(generation).ok_or(LinkError::Outdated)?;
             match action {
                 Ok(_) => self.end_failover(),
                 Err(_) => self.abort_failover("Failover target rejected psync request"),

@@ -8,7 +8,6 @@ pub mod client_memory;
 pub mod clients;
 pub mod cluster;
 pub mod command_keyspace;
-pub mod copy_failure;
 pub mod effect;
 pub mod eviction;
 pub mod expiry;

@@ -250,6 +250,12 @@ impl Engine {
         self.replication.role.notify_link_thread();
     }
 
+    /// Gives the data set a new replication id. Then this server needs a full sync, and so do its replicas.
+    pub fn require_full_sync(&self) {
+        self.change_replication_ids(|ids| *ids = ReplicationIds::default());
+        self.disconnect_replicas();
+    }
+
     pub(super) fn disconnect_replicas(&self) {
         self.replication.replicas.all().iter().for_each(|replica| replica.client.kill());
     }
@@ -257,7 +263,7 @@ impl Engine {
     /// Starts to load the data set of the primary. The old data set keeps its position. Fails, and changes nothing, if
     /// there was a newer REPLICAOF. The caller must not hold the global lock, and must call [`Engine::end_sync_load`].
     pub fn begin_sync_load(&self, generation: u64, access: ClientAccess, bytes: u64) -> Result<(), SyncError> {
-        let _exclusive_guard = self.lock_for_sync(generation)?;
+        let _exclusive_guard = self.lock_for_generation(generation).ok_or(SyncError::Cancelled)?;
         self.persistence.reset_load_progress(bytes);
         self.persistence.set_restriction(restriction::LOADING, access == ClientAccess::Refused);
         self.persistence.set_restriction(restriction::ASYNC_LOADING, access == ClientAccess::OldData);
@@ -267,16 +273,17 @@ impl Engine {
     /// Refuses all changes of the old data set and of the role. Clients that could read the old data set still can.
     /// Fails if there was a newer REPLICAOF. The caller must not hold the global lock.
     pub fn freeze_for_swap(&self, generation: u64) -> Result<(), SyncError> {
-        let _exclusive_guard = self.lock_for_sync(generation)?;
+        let _exclusive_guard = self.lock_for_generation(generation).ok_or(SyncError::Cancelled)?;
         if !self.persistence.is_loading() {
             self.persistence.set_restriction(restriction::LOADING | restriction::ASYNC_LOADING, true);
         }
         Ok(())
     }
 
-    fn lock_for_sync(&self, generation: u64) -> Result<impl Sized + use<'_>, SyncError> {
+    /// Takes the global lock exclusively. Returns `None` if there was a REPLICAOF after `generation`.
+    pub fn lock_for_generation(&self, generation: u64) -> Option<impl Sized + use<'_>> {
         let exclusive_guard = self.global_lock.lock_exclusive();
-        if self.replication.role.is_current(generation) { Ok(exclusive_guard) } else { Err(SyncError::Cancelled) }
+        self.replication.role.is_current(generation).then_some(exclusive_guard)
     }
 
     /// Ends the reads that [`Engine::freeze_for_swap`] allows. The caller must not hold the global lock.
@@ -298,13 +305,10 @@ impl Engine {
     /// Starts to change the data set for a rewind. Clients cannot read it, and no election can choose it. Returns false,
     /// and changes nothing, if there was a newer REPLICAOF. The caller must not hold the global lock.
     pub fn begin_rewind(&self, generation: u64, bytes: u64) -> bool {
-        let _exclusive_guard = self.global_lock.lock_exclusive();
-        let is_current = self.replication.role.is_current(generation);
-        if is_current {
-            self.persistence.begin_loading(bytes);
-            self.disconnect_replicas();
-        }
-        is_current
+        let Some(_exclusive_guard) = self.lock_for_generation(generation) else { return false };
+        self.persistence.begin_loading(bytes);
+        self.disconnect_replicas();
+        true
     }
 
     /// Gives up the stream and the position of this replica, because they do not fit its keys. The caller must not hold the
@@ -319,10 +323,7 @@ impl Engine {
     /// Starts to relay the primary's stream at `offset`, after a full sync. `id` is the replication id of the primary.
     /// Returns false if there was a newer REPLICAOF. The caller must not hold the global lock.
     pub fn begin_relay(&self, generation: u64, id: &str, offset: u64, exactness: Exactness) -> bool {
-        let exclusive_guard = self.global_lock.lock_exclusive();
-        if !self.replication.role.is_current(generation) {
-            return false;
-        }
+        let Some(exclusive_guard) = self.lock_for_generation(generation) else { return false };
         self.feeds.replication_stream.stop_storing();
         self.change_replication_ids(|ids| *ids = ReplicationIds::of_primary(id));
         if offset != self.feeds.replication_stream.end() {

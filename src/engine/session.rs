@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 
 use super::blocking::BlockedClient;
 use super::clients::{ClientHandle, flag};
-use super::copy_failure::CommandFailure;
 use super::mailbox::MessageBuffer;
 use super::persistence_state::PendingJobResult;
 use super::pubsub::Subscriptions;
@@ -21,6 +20,7 @@ use crate::acl::Users;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
 use crate::replication::acks::Dependency;
+use crate::replication::command_failure::CommandFailure;
 use crate::replication::psync::PsyncRequest;
 use crate::resp::Protocol;
 use crate::store::{DbIndex, SlotData, WatchFlag};

@@ -8,10 +8,9 @@ use super::context::Cx;
 use super::keys::KeyPositions;
 use super::registry::Command;
 use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
-use crate::config::choices::PropagationError;
-use crate::engine::copy_failure::{CommandFailure, FailureCause};
 use crate::engine::session::CloseMode;
 use crate::engine::{Engine, Session, Worker};
+use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction, reaction_to};
 use crate::replication::link_to_primary::LinkFault;
 use crate::resp::ReplyError;
 
@@ -114,26 +113,25 @@ pub fn take_failures(session: &mut Session) -> Vec<CommandFailure> {
 pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     let (engine, config) = (&worker.engine, worker.config());
     let failures = take_failures(session);
-    let temporary = failures.iter().find(|failure| failure.cause == FailureCause::ServerState);
-    let Some(CommandFailure { text, .. }) = temporary.or(failures.first()) else { return };
-    if temporary.is_none() {
+    let Some((reaction, CommandFailure { text, .. })) = reaction_to(&failures, config) else { return };
+    if reaction != Reaction::Retry {
         engine.statistics.totals.unexpected_error_replies.add(failures.len() as u64);
         // Whatever happens next, a restart must lead to an equal copy.
         engine.note_inexact_copy("a command of the primary has failed");
     }
-    let fault = match config.propagation_error_behavior {
-        _ if temporary.is_some() => {
+    let fault = match reaction {
+        Reaction::Retry => {
             tracing::warn!("Closing the link to the primary for now, because {text}");
             LinkFault::Retrying(text.clone())
         }
-        PropagationError::Ignore => {
+        Reaction::Ignore => {
             return tracing::warn!("This replica now differs from its primary, because {text}");
         }
-        PropagationError::Panic | PropagationError::PanicOnReplicas if config.replica_read_only => {
+        Reaction::Exit => {
             tracing::error!("This replica ends, as propagation-error-behavior demands, because {text}");
             std::process::exit(1)
         }
-        PropagationError::Stop | PropagationError::Panic | PropagationError::PanicOnReplicas => {
+        Reaction::Stop => {
             tracing::error!(
                 "Replication has stopped, because {text}. Send REPLICAOF or restart this replica for a full sync. To \
                  continue without such commands, set propagation-error-behavior to ignore."

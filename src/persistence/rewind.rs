@@ -120,10 +120,7 @@ pub fn plan(engine: &Engine, branch: Branch) -> Option<RewindPlan> {
 /// Does the step [`RewindStep::CutStream`]. `generation` is the role generation of the link.
 pub fn cut_stream(engine: &Engine, generation: u64, rewind: &Rewind) -> Result<(), RewindError> {
     assert_eq!(rewind.step(), RewindStep::CutStream);
-    let _exclusive_guard = engine.global_lock.lock_exclusive();
-    if !engine.replication.role.is_current(generation) {
-        return Err(RewindError::Cancelled);
-    }
+    let _exclusive_guard = engine.lock_for_generation(generation).ok_or(RewindError::Cancelled)?;
     engine.truncate_stream(rewind.plan().branch_mark(), rewind.history());
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! has the sockets, `engine/` has the replication stream and the list of replicas, `persistence/` writes full syncs.
 
 pub mod acks;
+pub mod command_failure;
 pub mod failover;
 pub mod history;
 pub mod ids;
@@ -13,7 +14,9 @@ pub mod parallel_run;
 pub mod primary;
 pub mod psync;
 pub mod replica;
+pub mod replica_options;
 pub mod replica_progress;
+pub mod replicaof;
 pub mod resume;
 pub mod rewind;
 pub mod slot_copy;

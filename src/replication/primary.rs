@@ -10,6 +10,7 @@
 //! waits for an acknowledgement before it sends the stream. Otherwise the replica could not find the end of the file.
 
 use super::psync::{Exactness, PsyncReply, SyncCommand};
+use super::replica_options::ReplicaOptions;
 use super::replica_progress::ReplicaState;
 use crate::config::Config;
 
@@ -31,21 +32,14 @@ pub enum SyncMethod {
     RdbFileWithLength,
 }
 
-/// What a replica can read and wants to get.
-#[derive(Clone, Copy, Debug)]
-pub struct SyncRequest {
-    pub supports_eof: bool,
-    pub supports_slot_copy: bool,
-    /// True if the client wants only an RDB file, or only a part of the data set.
-    pub needs_rdb: bool,
-}
-
 impl SyncMethod {
     /// Selects the method for a replica. `can_write_file` returns true if the data directory is writable.
-    pub fn select(request: SyncRequest, config: &Config, can_write_file: impl FnOnce() -> bool) -> SyncMethod {
-        if !request.supports_eof {
+    pub fn select(options: &ReplicaOptions, config: &Config, can_write_file: impl FnOnce() -> bool) -> SyncMethod {
+        if options.copy_slots.is_some() {
+            SyncMethod::SlotCopy
+        } else if !options.supports_eof {
             SyncMethod::RdbFileWithLength
-        } else if config.repl_diskless_sync && request.supports_slot_copy && !request.needs_rdb {
+        } else if config.repl_diskless_sync && options.accepts_slot_copy() {
             SyncMethod::SlotCopy
         } else if !can_write_file() {
             SyncMethod::RdbPipe
@@ -153,7 +147,7 @@ pub enum LinkAction {
 pub struct LinkInput<'a> {
     /// The current replication id.
     pub replication_id: &'a str,
-    /// What the replica is told about the data set.
+    /// The exactness that `+FULLRESYNC` announces.
     pub exactness: Exactness,
     pub sync_progress: FullSyncProgress,
     /// True if the replica has sent an acknowledgement.
@@ -284,9 +278,14 @@ pub fn due_actions(status: PrimaryStatus, config: &Config) -> DueActions {
     }
 }
 
+/// Returns `repl-timeout` in milliseconds.
+pub fn timeout_ms(config: &Config) -> u64 {
+    u64::from(config.repl_timeout) * 1000
+}
+
 /// Returns true if the other side of a link was silent for longer than `repl-timeout`.
 pub fn has_timed_out(idle_ms: u64, config: &Config) -> bool {
-    idle_ms > u64::from(config.repl_timeout) * 1000
+    idle_ms > timeout_ms(config)
 }
 
 #[cfg(test)]
@@ -349,21 +348,25 @@ mod tests {
 
     #[test]
     fn a_replica_gets_the_best_method_that_it_can_read() {
-        let cairn = SyncRequest { supports_eof: true, supports_slot_copy: true, needs_rdb: false };
-        let redis = SyncRequest { supports_slot_copy: false, ..cairn };
-        for (request, repl_diskless_sync, can_write_file, expected, delay_ms) in [
+        let cairn = &ReplicaOptions { supports_eof: true, supports_slot_copy: true, ..ReplicaOptions::default() };
+        let redis = &ReplicaOptions { supports_slot_copy: false, ..cairn.clone() };
+        let rdb_only = &ReplicaOptions { rdb_only: true, ..cairn.clone() };
+        let rewinding = &ReplicaOptions { copy_slots: Some(Box::default()), ..rdb_only.clone() };
+        let without_eof = &ReplicaOptions { supports_eof: false, ..cairn.clone() };
+        for (options, repl_diskless_sync, can_write_file, expected, delay_ms) in [
             (cairn, true, false, SyncMethod::SlotCopy, 0),
             (cairn, false, true, SyncMethod::RdbFileWithLength, 0),
-            (SyncRequest { needs_rdb: true, ..cairn }, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
+            (rewinding, false, true, SyncMethod::SlotCopy, 0),
+            (rdb_only, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
             (redis, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
             (redis, true, false, SyncMethod::RdbPipe, 0),
             (redis, false, false, SyncMethod::RdbPipe, 0),
-            (SyncRequest { supports_eof: false, ..cairn }, true, true, SyncMethod::RdbFileWithLength, 0),
+            (without_eof, true, true, SyncMethod::RdbFileWithLength, 0),
         ] {
             let config = Config { repl_diskless_sync, ..Config::default() };
-            let method = SyncMethod::select(request, &config, || can_write_file);
+            let method = SyncMethod::select(options, &config, || can_write_file);
             let first_due_ms = [0, 4999, 5000].into_iter().find(|ms| SyncSchedule::of(&config).is_due(method, *ms, 1));
-            assert_eq!((method, first_due_ms), (expected, Some(delay_ms)), "{request:?}");
+            assert_eq!((method, first_due_ms), (expected, Some(delay_ms)), "{options:?}");
         }
     }
 

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::ReplicaOptions;
 use super::replication_stream::ReplicationCursor;
 use super::sync_pipe::SyncPipe;
 use crate::base::key_slot::SlotId;
@@ -26,27 +25,11 @@ use crate::base::{clock, directory, random};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
-use crate::rdb::RdbDialect;
-use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncRequest, SyncSchedule};
+use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncSchedule, timeout_ms};
+use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 
 /// Time between two checks if a writer that waits must stop.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
-
-/// Content and format of a full sync.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SyncContent {
-    /// See REPLCONF rdb-filter-only.
-    pub keys: bool,
-    pub functions: bool,
-    /// Depends on REPLCONF version.
-    pub dialect: RdbDialect,
-}
-
-impl Default for SyncContent {
-    fn default() -> SyncContent {
-        SyncContent { keys: true, functions: true, dialect: RdbDialect::Redis }
-    }
-}
 
 struct SyncStart {
     /// `None` if the bytes go through the pipe.
@@ -86,10 +69,6 @@ pub fn unlinked_file(path: &Path) -> std::io::Result<File> {
     let file = File::options().read(true).write(true).create(true).truncate(true).open(path)?;
     std::fs::remove_file(path)?;
     Ok(file)
-}
-
-fn timeout_ms(config: &Config) -> u64 {
-    u64::from(config.repl_timeout) * 1000
 }
 
 const RUNNING: usize = 0;
@@ -296,16 +275,11 @@ impl Engine {
     /// Adds a replica to a full sync that has not finished, or requests a new one.
     pub fn join_full_sync(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, now_ms: u64) -> Arc<FullSync> {
         let config = self.config.load();
-        let request = SyncRequest {
-            supports_eof: options.supports_eof,
-            supports_slot_copy: options.supports_slot_copy,
-            needs_rdb: options.rdb_only || !options.rdb_content.keys,
-        };
-        let new = |method| FullSync::new(options.rdb_content, method, &config, now_ms);
-        let wanted = match &options.copy_slots {
-            Some(slots) => FullSync { slots: slots.iter().collect(), ..new(SyncMethod::SlotCopy) },
-            None => new(SyncMethod::select(request, &config, || directory::is_writable(Path::new(".")))),
-        };
+        let method = SyncMethod::select(options, &config, || directory::is_writable(Path::new(".")));
+        let mut wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
+        if let Some(slots) = &options.copy_slots {
+            wanted.slots = slots.iter().collect();
+        }
         let full_syncs = &self.replication.replicas.full_syncs;
         full_syncs.apply_config(&config);
         let (copy, is_new) = full_syncs.join(client, options, wanted);

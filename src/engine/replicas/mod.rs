@@ -12,4 +12,4 @@ mod stored_position;
 mod sync_pipe;
 pub mod unshared_writes;
 
-pub use replica_list::{Replica, ReplicaOptions, Replicas};
+pub use replica_list::{Replica, Replicas};

@@ -8,44 +8,26 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
-use super::full_sync::{FullSyncs, SyncContent};
+use super::full_sync::FullSyncs;
 use super::live_links::LiveLinks;
-use crate::cluster::{NodeId, SlotSet};
+use crate::cluster::NodeId;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
+use crate::replication::replica_options::ReplicaOptions;
 use crate::replication::replica_progress::ReplicaProgress;
-
-/// Options that a replica has sent with REPLCONF.
-#[derive(Clone, Debug, Default)]
-pub struct ReplicaOptions {
-    pub listening_port: u16,
-    /// The address that INFO and ROLE show, if it is not the address of the connection.
-    pub address: Option<String>,
-    /// The id of the replica in its cluster.
-    pub node_id: Option<NodeId>,
-    /// The replica accepts a data set of unknown size, which ends with a delimiter (`capa eof`).
-    pub supports_eof: bool,
-    /// The replica accepts a new replication id in the reply to a partial sync (`capa psync2`).
-    pub supports_psync2: bool,
-    /// The replica accepts a slot copy instead of an RDB file.
-    pub supports_slot_copy: bool,
-    /// The replica wants only the data set, not the stream.
-    pub rdb_only: bool,
-    pub rdb_content: SyncContent,
-    /// The replica rewinds, and wants only a slot copy of these slots.
-    pub copy_slots: Option<Box<SlotSet>>,
-}
 
 pub struct Replica {
     pub client: Arc<ClientHandle>,
     pub options: Mutex<ReplicaOptions>,
+    /// The id of the replica in its cluster, if the replica has announced it.
+    pub node_id: Mutex<Option<NodeId>>,
     /// A thread that holds this mutex takes no other lock.
     progress: Mutex<ReplicaProgress>,
 }
 
 impl Replica {
     pub fn new(client: Arc<ClientHandle>) -> Replica {
-        Replica { client, options: Mutex::default(), progress: Mutex::default() }
+        Replica { client, options: Mutex::default(), node_id: Mutex::default(), progress: Mutex::default() }
     }
 
     pub fn progress(&self) -> ReplicaProgress {
@@ -120,12 +102,12 @@ impl Replicas {
         self.all.lock().clone()
     }
 
-    /// Returns the replicas that clients see. A killed one stays in the list until its task runs, but is not shown.
+    /// Returns the replicas that clients see. A killed replica stays in the list until its task runs, but is hidden.
     pub fn connected(&self) -> Vec<Arc<Replica>> {
         self.all.lock().iter().filter(|replica| !replica.client.has_flag(flag::CLOSE_ASAP)).cloned().collect()
     }
 
-    /// Called when this server becomes a primary. Its replicas then have the full time `repl-backlog-ttl` to reconnect.
+    /// Records that this server has become a primary. Its replicas get the full time `repl-backlog-ttl` to reconnect.
     pub fn on_promotion(&self, now_ms: u64) {
         self.no_replicas_since_ms.store(now_ms, Ordering::Relaxed);
     }
@@ -159,7 +141,8 @@ impl Replicas {
     /// Returns true if [`Replicas::count_good`] is at least `count`. Each write can call this. While the result is true,
     /// the list is locked only once in each millisecond.
     pub fn has_good(&self, count: usize, now_ms: u64, lag_max_s: u64) -> bool {
-        // A shorter lag and a lower count can only turn the stored result into false.
+        // The stored lag and count are cut to their bits, so the stored count can be too low. The last line then counts
+        // again.
         let stored_lag_s = lag_max_s.min(0xfff);
         let (key, mut stored) = (now_ms << 20 | stored_lag_s << 8, self.good_count.load(Ordering::Relaxed));
         if stored & !0xff != key {

@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientHandle;
-use crate::engine::copy_failure::{CommandFailure, FailureCause};
 use crate::engine::feeds::Propagator;
 use crate::engine::{CommandKeyspace, EffectSink, Session, Worker};
 use crate::execution::call::run_handler;
@@ -23,6 +22,7 @@ use crate::execution::required_slots::RequiredSlots;
 use crate::execution::{CommandLookup, blocking, key_events, statistics};
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
+use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::replication::parallel_run::PlannedRequest;
 use crate::replication::stream_parser::LIMITS;
 use crate::resp::ReplyWriter;

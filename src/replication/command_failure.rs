@@ -1,0 +1,85 @@
+//! Commands of a primary or of an imported file that failed on this server, and what a replica does about them.
+//!
+//! ```text
+//!              a command fails                      REPLICAOF, or a new primary in a cluster
+//! following ---------------------> stopped --------------------------------------------------> following
+//!                                     +------------ propagation-error-behavior ignore -------->
+//! ```
+//! A stopped replica has no link to its primary, and its offset stays before the failed command or its transaction. So
+//! it acknowledges only writes that it has. Its clients can still read.
+
+use crate::config::Config;
+use crate::config::choices::PropagationError;
+
+/// A command that succeeded on the source of the data set, but failed here.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandFailure {
+    /// The name of the command and its error, as one line of printable characters.
+    pub text: String,
+    pub cause: FailureCause,
+    /// True if the command, its transaction or its script may have changed keys. Then it must not run again.
+    pub may_have_changed: bool,
+}
+
+/// The reason why a command failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureCause {
+    /// The state of this server, for example a full disk. The command can succeed later.
+    ServerState,
+    /// The command itself, for example an option that this server does not know.
+    Command,
+    /// The command needs a database that this server does not have.
+    MissingDatabase,
+}
+
+/// The reaction of a replica to a request of its primary that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reaction {
+    /// Close the link, and connect again later.
+    Retry,
+    /// Continue without the failed commands.
+    Ignore,
+    /// Close the link, and stay stopped.
+    Stop,
+    /// End the process.
+    Exit,
+}
+
+/// Returns the reaction to the failures of one request, and the failure that causes it. Returns `None` if there is no
+/// failure.
+pub fn reaction_to<'f>(failures: &'f [CommandFailure], config: &Config) -> Option<(Reaction, &'f CommandFailure)> {
+    if let Some(temporary) = failures.iter().find(|failure| failure.cause == FailureCause::ServerState) {
+        return Some((Reaction::Retry, temporary));
+    }
+    let reaction = match config.propagation_error_behavior {
+        PropagationError::Ignore => Reaction::Ignore,
+        PropagationError::Panic | PropagationError::PanicOnReplicas if config.replica_read_only => Reaction::Exit,
+        PropagationError::Stop | PropagationError::Panic | PropagationError::PanicOnReplicas => Reaction::Stop,
+    };
+    Some((reaction, failures.first()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directive_decides_unless_a_failure_is_temporary() {
+        let failures = [FailureCause::Command, FailureCause::ServerState].map(|cause| CommandFailure {
+            text: String::new(),
+            cause,
+            may_have_changed: false,
+        });
+        for (propagation_error_behavior, replica_read_only, expected) in [
+            (PropagationError::Ignore, true, Reaction::Ignore),
+            (PropagationError::Stop, true, Reaction::Stop),
+            (PropagationError::Panic, true, Reaction::Exit),
+            (PropagationError::PanicOnReplicas, false, Reaction::Stop),
+        ] {
+            let config = Config { propagation_error_behavior, replica_read_only, ..Config::default() };
+            assert_eq!(reaction_to(&[], &config), None);
+            assert_eq!(reaction_to(&failures[..1], &config), Some((expected, &failures[0])));
+            assert_eq!(reaction_to(&failures, &config), Some((Reaction::Retry, &failures[1])));
+        }
+    }
+}

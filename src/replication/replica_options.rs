@@ -1,0 +1,108 @@
+//! The options that a replica announces to its primary with REPLCONF, before it sends SYNC or PSYNC.
+
+use super::slot_copy;
+use crate::base::number::parse_i64;
+use crate::base::slot_set::SlotSet;
+use crate::rdb::RdbDialect;
+use crate::resp::ReplyError;
+
+/// Maximum length of the host name or IP address that a replica announces.
+const ADDRESS_BYTES_MAX: usize = 255;
+/// First version of Valkey with expiry times of hash fields.
+const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
+
+/// Content and format of a full sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SyncContent {
+    /// See REPLCONF rdb-filter-only.
+    pub keys: bool,
+    pub functions: bool,
+    /// Depends on REPLCONF version.
+    pub dialect: RdbDialect,
+}
+
+impl Default for SyncContent {
+    fn default() -> SyncContent {
+        SyncContent { keys: true, functions: true, dialect: RdbDialect::Redis }
+    }
+}
+
+/// Options that a replica has sent with REPLCONF.
+#[derive(Clone, Debug, Default)]
+pub struct ReplicaOptions {
+    pub listening_port: u16,
+    /// The address that INFO and ROLE show, if it is not the address of the connection.
+    pub address: Option<String>,
+    /// The replica accepts a data set of unknown size, which ends with a delimiter (`capa eof`).
+    pub supports_eof: bool,
+    /// The replica accepts a new replication id in the reply to a partial sync (`capa psync2`).
+    pub supports_psync2: bool,
+    /// The replica accepts a slot copy instead of an RDB file.
+    pub supports_slot_copy: bool,
+    /// The replica wants only the data set, not the stream.
+    pub rdb_only: bool,
+    pub rdb_content: SyncContent,
+    /// The replica rewinds, and wants only a slot copy of these slots.
+    pub copy_slots: Option<Box<SlotSet>>,
+}
+
+impl ReplicaOptions {
+    /// Stores one option. `option` must be in lower case. After an error, all options are unchanged.
+    pub fn set(&mut self, option: &[u8], value: &[u8]) -> Result<(), ReplyError> {
+        match option {
+            b"listening-port" => self.listening_port = parse_unsigned(value)?,
+            b"ip-address" if value.len() > ADDRESS_BYTES_MAX => {
+                let text =
+                    format!("ERR REPLCONF ip-address provided by replica instance is too long: {} bytes", value.len());
+                return Err(ReplyError::Text(text.into()));
+            }
+            b"ip-address" => self.address = (!value.is_empty()).then(|| String::from_utf8_lossy(value).into_owned()),
+            b"capa" => match value.to_ascii_lowercase().as_slice() {
+                b"eof" => self.supports_eof = true,
+                b"psync2" => self.supports_psync2 = true,
+                word if word == slot_copy::CAPABILITY.as_bytes() => self.supports_slot_copy = true,
+                // Cairn does not need other capabilities.
+                _ => {}
+            },
+            // Only Valkey and Cairn send their version, in the numbering of Valkey.
+            b"version" => {
+                let Some(major) = value.split(|byte| *byte == b'.').next().and_then(parse_i64) else {
+                    return Err(ReplyError::with_quoted_bytes("ERR Unrecognized version format: ", value, ""));
+                };
+                let is_new = major >= VALKEY_WITH_FIELD_EXPIRIES;
+                self.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
+            }
+            // The full sync is a slot copy for a rewind. The value has one bit for each slot.
+            b"copy-slots" => {
+                let bitmap = value.try_into().map_err(|_| ReplyError::new("ERR Invalid set of slots"))?;
+                self.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
+                self.rdb_only = true;
+            }
+            b"rdb-only" => self.rdb_only = parse_unsigned::<u64>(value)? == 1,
+            // Lists the parts of the data set that the full sync must contain. The other parts are left out.
+            b"rdb-filter-only" => {
+                let mut content = SyncContent { keys: false, functions: false, ..self.rdb_content };
+                for part in value.split(u8::is_ascii_whitespace).filter(|part| !part.is_empty()) {
+                    if !part.eq_ignore_ascii_case(b"functions") {
+                        let text = "ERR Unsupported rdb-filter-only option: ";
+                        return Err(ReplyError::with_quoted_bytes(text, part, ""));
+                    }
+                    content.functions = true;
+                }
+                self.rdb_content = content;
+            }
+            _ => return Err(ReplyError::with_quoted_bytes("ERR Unrecognized REPLCONF option: ", option, "")),
+        }
+        Ok(())
+    }
+
+    /// Returns true if the replica can read a slot copy, and wants both the whole data set and the stream.
+    pub(super) fn accepts_slot_copy(&self) -> bool {
+        self.supports_slot_copy && !self.rdb_only && self.rdb_content.keys
+    }
+}
+
+/// Parses a number in the value of an option. Fails if the number does not fit into the unsigned type `N`.
+pub fn parse_unsigned<N: TryFrom<i64>>(text: &[u8]) -> Result<N, ReplyError> {
+    parse_i64(text).and_then(|number| N::try_from(number).ok()).ok_or(ReplyError::NotAnInteger)
+}
