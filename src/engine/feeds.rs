@@ -57,7 +57,8 @@ impl<'e> FeedChanges<'e> {
         self.divert_log(log);
     }
 
-    /// Like [`FeedChanges::set_log`], for another way into the same log. So the stream stays stored beside this log.
+    /// Replaces the receiver of effects by another receiver that writes to the same log. Unlike
+    /// [`FeedChanges::set_log`], this keeps the replication stream stored.
     pub fn divert_log(&self, log: Option<Arc<dyn EffectSink>>) {
         let feeds = &self.engine.feeds;
         self.engine.keyspace.set_logged(log.is_some());
@@ -188,7 +189,7 @@ impl<'a> Propagator<'a> {
         self.sink.is_none_or(|sink| sink.is_running())
     }
 
-    /// Notes that the next command of this slot in the stream with these arguments removes expired or evicted data.
+    /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.
     pub(super) fn note_own_removal(&self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
         if self.replication_stream.accepts_effects() {
             self.own_removals.add(self.replication_stream.end(), id, database, arguments);

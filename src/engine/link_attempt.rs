@@ -1,7 +1,7 @@
 //! The steps of an attempt of a replica to sync with its primary, without the socket. `replication::link_to_primary`
 //! has the states, and `replication::replica` has the handshake.
 //!
-//! Each step names the role generation in which its attempt began. After a newer REPLICAOF, it changes nothing. The
+//! Each step gets the role generation in which its attempt began. After a newer REPLICAOF, the step changes nothing. The
 //! caller must not hold the global lock.
 
 use super::state::Engine;
@@ -11,7 +11,7 @@ use crate::replication::link_to_primary::LinkToPrimary;
 use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
 
 impl Engine {
-    /// Returns true if a new attempt makes sense: the log has space, no failed command stops replication, and the pause
+    /// Returns true if a new attempt may begin: the log has space, no failed command stops replication, and the pause
     /// after a failed full sync is over.
     pub fn may_connect(&self, free_disk_bytes: impl FnOnce() -> u64) -> bool {
         // A log that has failed does not recover, but a full sync replaces it.
@@ -47,8 +47,8 @@ impl Engine {
         Handshake::start(self.replica_info())
     }
 
-    /// Handles a line of the primary. The last line also ends a running FAILOVER. After
-    /// [`HandshakeAction::PartialSync`], only [`Engine::attach_link`] remains to be called.
+    /// Handles a line of the primary. The last line also ends a running FAILOVER. If the result is
+    /// [`HandshakeAction::PartialSync`], the caller must call [`Engine::attach_link`] next.
     pub fn handle_handshake_line(
         &self,
         generation: u64,

@@ -1,13 +1,13 @@
 //! Applies the stream of a replica that lags, with one thread for each worker. `replication/parallel_run.rs` finds the
-//! runs and their parts.
+//! runs and their parts. The *link's worker* is the worker that has the connection to the primary.
 //!
 //! ```text
 //! the link's worker: plan -> lock -> stage the run -> run parts -> wait -> log the run -> relay the run -> unlock
 //! other threads:                  +-> run parts, collect their records -+
 //! ```
 //! The worker holds the global lock exclusively for the whole run. So clients, snapshots, full syncs and a promotion see
-//! all of a run or nothing, and the data set always shows a prefix of the stream. The other workers wait meanwhile, so
-//! each other thread uses the core and the counters of one of them.
+//! all of a run or nothing, and the data set always shows a prefix of the stream. The other workers wait meanwhile. So
+//! each additional thread can use the core and the counters of one waiting worker.
 //!
 //! The log gets the records of a run as one transaction. So for a restart after a kill, a run is like a single request.
 //!
@@ -43,7 +43,7 @@ const FREE_DISK_BYTES_MIN: u64 = 32 << 20;
 /// Result of [`ParallelApplier::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyProgress {
-    /// The requests in this number of bytes have run. If one of them has failed, the session may demand to be closed.
+    /// The requests in this number of bytes have run. After a failed request, the session can have a new `close_mode`.
     Applied(usize),
     /// Nothing has run. The caller must pass the requests in this number of bytes to [`Executor::run`]. The bytes can
     /// reach beyond the input, and can end inside a request.
@@ -58,7 +58,7 @@ pub struct ParallelApplier {
 }
 
 impl ParallelApplier {
-    /// `thread_count` includes the calling thread. With 1, the caller runs all parts, in an order that is always the same.
+    /// Creates an applier. `thread_count` includes the calling thread. With 1, the caller runs all parts in a fixed order.
     pub fn new(thread_count: usize) -> ParallelApplier {
         assert!(thread_count > 0, "the caller is one of the threads");
         ParallelApplier { planner: Planner::default(), thread_count, threads: None }
@@ -119,20 +119,20 @@ impl ParallelApplier {
 /// Returns true if no request of a run would be delayed or rejected, and no client can see the order of its requests.
 /// While the caller holds the global lock exclusively, no command can change the result.
 fn allows_run(worker: &Worker, session: &Session) -> bool {
-    const BLOCKING_RESTRICTIONS: u32 =
+    const RESTRICTIONS: u32 =
         restriction::LOADING | restriction::ASYNC_LOADING | restriction::BUSY_SCRIPT | restriction::SLOTS_RESERVED;
     let engine = &worker.engine;
     let has_subscribers = |kind| engine.pubsub.name_count(kind) > 0;
-    let is_watched = engine.clients.has_monitors()
+    let is_observed = engine.clients.has_monitors()
         || worker.enabled_events() != 0
             && (has_subscribers(SubscriptionKind::Channel) || has_subscribers(SubscriptionKind::Pattern));
-    let must_wait = engine.persistence.restrictions() & BLOCKING_RESTRICTIONS != 0
+    let must_wait = engine.persistence.restrictions() & RESTRICTIONS != 0
         || engine.pause.current().is_some()
         || engine.slots.has_migration();
     let may_fail = engine.slots.has_refused()
         || session.lacks_database
         || worker.effect_sink().is_some_and(|sink| !sink.is_running() || sink.free_bytes() < FREE_DISK_BYTES_MIN);
-    !(is_watched || must_wait || may_fail || relay::is_outdated(session))
+    !(is_observed || must_wait || may_fail || relay::is_outdated(session))
 }
 
 /// Returns the kind of a request. For a write, appends the slots of its keys.
@@ -167,7 +167,7 @@ fn classify(lookup: &CommandLookup, databases: DbIndex, args: &[&[u8]], slots: &
     }
 }
 
-/// Returns false if the log has no space for the run.
+/// Reserves log space for the run. Returns false if the log has no space.
 fn reserve_log_space(worker: &Worker, run: &ParallelRun) -> bool {
     let bytes = effect_bytes_for_request(run.bytes, run.arguments);
     worker.effect_sink().is_none_or(|sink| sink.reserve(worker.index, bytes).is_ok())

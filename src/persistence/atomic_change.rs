@@ -1,7 +1,7 @@
-//! Makes any number of commands one change of the log: after a crash, the log has all their effects or none.
+//! Writes the effects of any number of commands to the log atomically: after a crash, the log has all of them or none.
 //!
 //! ```text
-//! effects --> RecordBuffer --> behind the ends of the slot logs --> one new manifest names the new ends
+//! effects --> RecordBuffer --> appended to the slot logs --> one new manifest names the new ends
 //! ```
 //! The records do not pass through the journal. Until the manifest is replaced, nothing on the disk refers to them. So
 //! recovery has nothing to undo. Checkpoints are paused, because they would read changed slots from memory.
@@ -40,7 +40,8 @@ struct Records {
     bytes: usize,
 }
 
-/// Receives the effects instead of the journal. The stored stream does not count them.
+/// The receiver of effects during a change, instead of the journal. The stored replication stream does not count its
+/// records.
 struct RecordBuffer {
     journal: Arc<Journal>,
     records: Mutex<Records>,

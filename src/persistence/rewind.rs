@@ -235,7 +235,7 @@ fn give_up_position(engine: &Engine) {
     engine.forget_old_data_set();
 }
 
-/// Removes all keys after a rewind that has not ended. The server must be in the loading state, and nobody else may use
+/// Removes all keys after an incomplete rewind. The server must be in the loading state, and no other thread may use
 /// the background lane. If the log fails, the keys are removed only from memory.
 pub(super) fn discard_data_set(engine: &Engine) -> io::Result<()> {
     tracing::warn!("A rewind has changed only a part of the data set. All keys are removed, and a full sync follows.");
@@ -336,7 +336,8 @@ fn empty_slots(engine: &Engine, slots: &SlotSet) -> io::Result<()> {
         slot.watched_keys().for_each(|(db, key)| _ = slot.touch_watched_key(db, key));
         for index in 0..slot.db_index_end().max(1) {
             let db = slot.take_db(index);
-            // The log gets at least one record. So the new stream never fits the old log.
+            // Always log the first database of the first slot. This extra record makes the old log differ from the new
+            // stored position, so a restart cannot combine them.
             if db.is_empty() && (number, index) != (0, 0) {
                 continue;
             }

@@ -23,7 +23,7 @@ pub struct FailoverRequest {
     pub at_deadline: AtDeadline,
 }
 
-/// What happens if no replica has all writes at the deadline.
+/// The action if no replica has all writes at the deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AtDeadline {
     #[default]
@@ -32,7 +32,7 @@ pub enum AtDeadline {
     Force,
 }
 
-/// A replica of this server, with the address that it has as a primary.
+/// A replica of this server: the address at which it accepts clients, and its progress.
 pub type Candidate = (PrimaryAddress, ReplicaProgress);
 
 /// The reason why FAILOVER is refused.
@@ -63,7 +63,7 @@ impl From<FailoverError> for ReplyError {
     }
 }
 
-/// What a primary in the state `Waiting` must do.
+/// The next step of a primary in the state `Waiting`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailoverStep {
     Wait,

@@ -7,7 +7,7 @@ use super::incoming_sync::SyncError;
 use super::rewind::RewindError;
 use super::sync_retry::SyncFault;
 
-/// A line of the primary that ends the attempt. The values are the text of this line.
+/// A line of the primary that ends the attempt. Each `String` is the text of this line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyFault {
     /// The replica has sent no command for this line.
@@ -54,7 +54,7 @@ pub enum LinkError {
     SendTimeout,
     Read(io::Error),
     ReplyTimeout,
-    /// A line has no end.
+    /// The connection has closed inside a line, or the line is too long.
     BrokenLine,
     Reply(ReplyFault),
     /// The server has not told its cluster id, and the primary is silent on the cluster bus.

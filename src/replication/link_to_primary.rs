@@ -90,7 +90,7 @@ pub enum LinkFault {
     Retrying(String),
 }
 
-/// What INFO, ROLE and the cluster know about a replica. All times are values of `clock::steady_ms`.
+/// The status of a replica for INFO, ROLE and the cluster. All times are values of `clock::steady_ms`.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaStatus {
     pub primary: PrimaryAddress,
@@ -109,7 +109,7 @@ pub struct ReplicaStatus {
 pub struct LinkToPrimary<C> {
     primary: PrimaryAddress,
     state: LinkState,
-    /// The connection on which the primary sends its stream. It exists exactly in the state `Connected`.
+    /// The connection on which the primary sends its stream. `None` unless the state is `Connected`.
     connection: Option<C>,
     down_since_ms: u64,
     /// Time of the last data on the previous connection. A broken connection can stay open for long after this time.
@@ -146,7 +146,7 @@ impl<C> LinkToPrimary<C> {
         self.fault.as_ref()
     }
 
-    /// Returns the status without what only the current connection knows: its last data, and its unapplied bytes.
+    /// Returns the status. If a connection exists, the caller must update `last_received_ms` and `unapplied_bytes`.
     pub fn status(&self) -> ReplicaStatus {
         ReplicaStatus {
             primary: self.primary.clone(),
@@ -192,7 +192,7 @@ impl<C> LinkToPrimary<C> {
         self.enter(LinkState::Sync(progress));
     }
 
-    /// Ends an attempt without a link. Returns the text for the server log. `free_bytes` is the free disk space.
+    /// Ends an attempt that has failed. Returns the text for the server log. `free_bytes` is the free disk space.
     pub fn on_failure(&mut self, error: &LinkError, now_ms: u64, free_bytes: u64) -> String {
         let mut text = error.to_string();
         if let Some(fault) = error.sync_fault() {
@@ -205,7 +205,7 @@ impl<C> LinkToPrimary<C> {
         text
     }
 
-    /// Ends an attempt with a link. The data set is now at a position in the stream of the primary.
+    /// Ends an attempt that has succeeded. The data set is now at a position in the stream of the primary.
     pub fn on_synced(&mut self, connection: C) {
         assert!(self.connection.replace(connection).is_none(), "a replica has one link");
         (self.data, self.fault, self.pause) = (ShardData::Synced, None, None);
@@ -223,7 +223,7 @@ impl<C> LinkToPrimary<C> {
         self.enter(LinkState::Connect);
     }
 
-    /// Records that the primary is in the same shard as the previous one. `before` is the status with that primary.
+    /// Records that the new primary is in the same shard as the old primary. `before` is the status before the change.
     pub fn keep_earlier_data(&mut self, before: &ReplicaStatus) {
         // A partial sync with the new primary may be complete already.
         if self.data != ShardData::Synced {

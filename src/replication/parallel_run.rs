@@ -18,18 +18,20 @@ use crate::resp::parser::{Parsed, parse};
 
 /// Maximum length of a run. Clients wait while a run is applied, so it must be short.
 pub const RUN_BYTES_MAX: usize = 120 << 10;
-/// With fewer keys, waking the threads costs more time than they save.
+/// Minimum number of keys in a run. With fewer keys, waking the threads costs more time than they save.
 const RUN_KEYS_MIN: usize = 128;
-/// A run ends when a group has more slots. Otherwise writes with several keys would join most slots into one group.
+/// Number of slots in a group above which the run ends. Otherwise writes with several keys would join most slots into
+/// one group.
 const GROUP_SLOTS_MAX: u16 = 256;
 /// Number of parts for each thread. With several parts, a thread that starts late or runs slowly can take fewer.
 const PARTS_PER_THREAD: usize = 4;
-/// After this number of attempts in a row that find no run, the planner skips [`SKIPPED_BYTES`]. So a stream without
-/// runs is not parsed twice.
+/// Number of attempts in a row that may find no run. The next [`SKIPPED_BYTES`] then run on one thread, without a plan.
+/// So most bytes of a stream without runs are parsed only once.
 const MISSES_MAX: u32 = 8;
 const SKIPPED_BYTES: usize = 2 << 20;
 
-// The stored stream gets a run before it is applied. Even the smallest ring must then keep the block with the old end.
+// The stored stream gets a run before the run is applied. In the smallest ring, the run must not overwrite the block
+// in which the stream ended before.
 const _: () = assert!(RUN_BYTES_MAX as u64 <= 2 * BLOCK_BYTES);
 
 pub type KeySlots = SmallVec<[SlotId; 16]>;
@@ -64,7 +66,7 @@ pub struct PlannedRequest {
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct ParallelRun {
-    /// Length of the run.
+    /// Length of the run in bytes.
     pub bytes: usize,
     /// The database that is selected after the run.
     pub database: u16,
@@ -103,7 +105,7 @@ impl Planner {
     ) -> Plan {
         let mut reader = UnitReader::new(&input[..input.len().min(RUN_BYTES_MAX)], state, classify);
         let mut run = RunBuilder::default();
-        while !run.is_full() && reader.read_unit() == Some(UnitKind::Plain) {
+        while !run.is_full() && reader.read_unit() == Some(UnitKind::Parallel) {
             run.add(&reader.unit);
         }
         if let Some(run) = run.finish(threads * PARTS_PER_THREAD) {
@@ -123,7 +125,7 @@ impl Planner {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum UnitKind {
     /// The unit can be in a run.
-    Plain,
+    Parallel,
     Other,
 }
 
@@ -167,7 +169,7 @@ impl<'i, C: FnMut(&[&[u8]], &mut KeySlots) -> RequestKind> UnitReader<'i, C> {
         unit.slots.clear();
         (unit.writes, unit.arguments) = (0, 0);
         let (mut at, database) = (unit.end, unit.database);
-        let mut unit_kind = if self.is_in_transaction { UnitKind::Other } else { UnitKind::Plain };
+        let mut unit_kind = if self.is_in_transaction { UnitKind::Other } else { UnitKind::Parallel };
         loop {
             self.arguments.clear();
             let (length, kind) = match parse(&self.input[at..], LIMITS, &mut self.arguments) {

@@ -19,7 +19,7 @@ const INEXACT_WORD: &str = "inexact";
 /// Errors in reply to PSYNC that can disappear without a change of the configuration.
 const TEMPORARY_ERRORS: [&str; 2] = ["-NOMASTERLINK", "-LOADING"];
 
-/// Says if a data set is the result of its stream.
+/// Whether a data set has exactly the changes of its replication stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exactness {
     Exact,
@@ -151,7 +151,7 @@ impl SourceState {
 pub enum PsyncReply<'a> {
     /// Only a replica with the capability `psync2` gets the id.
     Continue { replication_id: Option<&'a str> },
-    /// Only a replica that can read slot copies is told of an inexact data set.
+    /// Only a replica that can read slot copies gets the word `inexact`.
     FullSync { replication_id: &'a str, offset: u64, exactness: Exactness },
 }
 

@@ -1,4 +1,4 @@
-//! What a primary knows about one replica: its state, its acknowledgements, and the time of its last sign of life.
+//! The progress of one replica, as its primary sees it: the state, the acknowledged offsets and their time.
 //!
 //! ```text
 //! full sync --> WaitBgsave --> SendBulk --> Online <-- partial sync
@@ -104,7 +104,8 @@ impl ReplicaProgress {
         self.command == SyncCommand::Psync && self.acked_offset < Some(offset)
     }
 
-    /// Returns true if the replica will probably acknowledge `offset` soon: it was not silent for `silence_ms`.
+    /// Returns true if the replica will probably acknowledge `offset` soon. This needs an acknowledgement or a
+    /// change of state within the last `silence_ms`.
     pub fn is_catching_up(self, offset: u64, now_ms: u64, silence_ms: u64) -> bool {
         self.must_send_acks() && !self.has_offset(offset) && self.idle_ms(now_ms) < silence_ms
     }

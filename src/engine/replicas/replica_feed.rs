@@ -4,7 +4,7 @@
 //! The next chunk is read only after the previous one is sent. So the data for a slow replica stays in the RDB file and
 //! in the replication stream, which all replicas share.
 //!
-//! When the replica has caught up, the feed lends its cursor to `LiveLinks`, where each worker can send the stream.
+//! When the replica has caught up, the feed moves its cursor to `LiveLinks`. Then each worker can send the stream.
 
 use std::sync::Arc;
 
@@ -27,12 +27,13 @@ pub struct ReplicaFeed {
     link: ReplicaLink,
     /// The full sync, until it is sent.
     full_sync: Option<Arc<FullSync>>,
-    /// Position of the replica in the replication stream. `None` until the full sync has its offset, and while it is lent.
+    /// Position of the replica in the replication stream. `None` until the full sync has its offset, and while
+    /// `LiveLinks` has the cursor.
     cursor: Option<ReplicationCursor>,
     health: LinkHealth,
 }
 
-/// What the connection must do after [`ReplicaFeed::next`]. Deadlines are values of `clock::steady_ms`.
+/// The task of the connection after [`ReplicaFeed::next`]. Deadlines are values of `clock::steady_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeedStep {
     /// Send the chunk, which can be empty. Then ask for the next one.
@@ -157,7 +158,7 @@ impl ReplicaFeed {
         self.link.step(LinkInput { replication_id: &id, exactness, sync_progress, has_acked, now_ms })
     }
 
-    /// Reads the next chunk of the stream. If the replica has nearly caught up, lends the cursor instead.
+    /// Reads the next chunk of the stream. If the replica has nearly caught up, moves the cursor to `LiveLinks`.
     fn catch_up(&mut self, engine: &Engine, chunk: &mut Vec<u8>) -> FeedStep {
         let Some(offset) = self.cursor.as_ref().and_then(ReplicationCursor::offset) else { return FeedStep::Close };
         self.health.on_lag(engine.feeds.replication_stream.end().saturating_sub(offset));
@@ -168,15 +169,15 @@ impl ReplicaFeed {
                 Some(_) => FeedStep::Send,
             };
         }
-        let lend = |cursor| LiveLink::new(self.replica.client.clone(), self.socket.clone(), cursor, self.health);
-        let Some(link) = self.cursor.take().and_then(lend) else { return FeedStep::Close };
+        let new_link = |cursor| LiveLink::new(self.replica.client.clone(), self.socket.clone(), cursor, self.health);
+        let Some(link) = self.cursor.take().and_then(new_link) else { return FeedStep::Close };
         // The live link has its own buffer.
         *chunk = Vec::new();
         engine.replication.replicas.live_links.add(link);
         FeedStep::Send
     }
 
-    /// Sends what no other thread has sent. Takes the cursor back if the link has fallen behind.
+    /// Sends the bytes that no other thread has sent. Takes the cursor back if the link has fallen behind.
     fn send_on_live_link(&mut self, worker: &Worker, chunk: &mut Vec<u8>) -> FeedStep {
         let (links, client) = (&worker.engine.replication.replicas.live_links, &self.replica.client);
         match links.send_to(client, worker.engine.feeds.replication_stream.end(), &worker.stats) {

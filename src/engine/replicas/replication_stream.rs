@@ -74,7 +74,7 @@ pub struct ReplicationStream {
     /// True if a cursor or a thread may wait for the next published write.
     has_waiter: AtomicBool,
     state: Mutex<BacklogState>,
-    /// Wakes the threads that wait at a gap.
+    /// Wakes the threads that wait for an earlier write to be published.
     progress: Condvar,
     pub acks: Acks,
 }
@@ -92,7 +92,7 @@ struct BacklogState {
     backlog_bytes: u64,
     /// Offsets of the last commands in a row that change no data.
     controls: Range<u64>,
-    /// The commands that change no data and wait behind a gap, each with its offset.
+    /// The commands that change no data, each with its offset. They wait here until all earlier writes are merged.
     queued_controls: VecDeque<(u64, Vec<u8>)>,
     /// Offsets of the large writes that are in the blocks, but not yet in the log. They are sorted.
     unlogged_starts: Vec<u64>,
@@ -106,7 +106,7 @@ struct BacklogState {
     last_cursor_id: u64,
     /// Stores the stream. Its commits end at `end` whenever the mutex is free.
     writer: Option<StreamWriter>,
-    /// The file of the last writer. After an error, running writes still use its queues.
+    /// The file that holds the queues. It stays here if an error removes `writer`, because running writes still use it.
     queue_file: Option<Arc<StreamFile>>,
     /// The lane that runs a request of the primary, if the writer has this request already.
     staged_lane: Option<usize>,
@@ -455,7 +455,7 @@ impl ReplicationCursor {
         if state.logged_end() <= offset {
             // The merge wakes the other cursors.
             state.cursors[at].wake_on_append = false;
-            self.stream.merge_or_wake(state);
+            self.stream.merge_and_request_wake(state);
         }
         let limit = state.logged_end();
         state.cursors[at].wake_on_append = limit <= offset;

@@ -63,7 +63,7 @@ pub struct PartRunner {
 }
 
 impl PartRunner {
-    /// `link` is the client that sends the stream.
+    /// Creates a runner. `link` is the connection to the primary.
     pub fn new(mut worker: Worker, lookup: Arc<CommandLookup>, link: &ClientHandle) -> PartRunner {
         // A runner that waits must not keep an old log open.
         worker.replace_effect_sink(None);
@@ -71,7 +71,7 @@ impl PartRunner {
         PartRunner { worker, lookup, handle, collector: Arc::default(), reply: Vec::new() }
     }
 
-    /// Gives access to the records that were collected so far.
+    /// Calls `work` with the records that were collected so far.
     pub fn with_records<R>(&self, work: impl FnOnce(&mut TransactionBuffer) -> R) -> R {
         work(&mut self.collector.0.lock())
     }
@@ -103,7 +103,7 @@ impl PartRunner {
             self.run_batch(&mut session, &batch, planned, &mut result.unserved_keys);
         }
         assert!(session.transaction.is_none(), "a part has whole transactions");
-        // Other parts have changed keys, whatever the failed command has done.
+        // Other parts have changed keys, even if the failed command has changed none.
         let failures = session.failures.into_iter();
         result.failures.extend(failures.map(|failure| CommandFailure { may_have_changed: true, ..failure }));
         self.worker.wake_notified_clients();
@@ -209,7 +209,7 @@ impl PartRunner {
     }
 }
 
-/// Takes the place of the log while a part runs. It accepts everything, because the space for the run is reserved.
+/// The receiver of effects while a part runs. It accepts all records, because the log space for the run is reserved.
 #[derive(Default)]
 struct RecordCollector(Mutex<TransactionBuffer>);
 

@@ -1,4 +1,4 @@
-//! The threads that run the parts of a run: the link's worker, and one thread in the place of each other worker.
+//! The threads that run the parts of a run: the link's worker, and one additional thread for each other worker.
 //!
 //! Each thread takes the next free part until none is left. The link's worker waits only for parts that another thread
 //! has taken. So a thread that gets no core in time does not delay the run.

@@ -7,8 +7,8 @@
 //! One thread at a time uses a lane. It fills a write, and publishes it when the log has it. One thread at a time reads
 //! the queues, and releases the writes that the backlog has. Neither thread takes a lock here.
 //!
-//! A queue is a ring. A write that begins near the end of the ring continues in the space after the ring. So each write
-//! is in one piece.
+//! A queue is a ring buffer, which is separate from the ring of blocks in `backlog`. A write that begins near the end of
+//! the buffer continues in extra space after the buffer. So each write is in one piece.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl QueuePosition {
         Some(QueuePosition(word as u32)).filter(|position| position.encode() == word)
     }
 
-    /// Returns the place of this position in its queue.
+    /// Returns the index of the byte at this position, from the start of its queue.
     #[inline]
     fn place(self) -> usize {
         RING_AT + self.0 as usize % RING_BYTES
@@ -86,7 +86,7 @@ impl<'a> QueuedWrite<'a> {
         self.start..self.start + self.bytes.len() as u64
     }
 
-    /// Returns the write with this header. `bytes` gets its length, and returns its bytes.
+    /// Returns the write with this header. Calls `bytes` with the length of the write to get its content.
     #[inline]
     fn decode(header: &[u8], bytes: impl FnOnce(usize) -> Option<&'a [u8]>) -> Option<QueuedWrite<'a>> {
         let words = header.as_chunks().0;
@@ -101,15 +101,15 @@ pub struct WriteQueues {
     mapping: Arc<Mapping>,
     at: usize,
     lanes: usize,
-    /// True if the writes get a check, because another process may read them.
-    has_checks: bool,
+    /// True if each write gets a checksum. The next process needs it when it reads the file after a kill.
+    has_checksums: bool,
 }
 
 impl WriteQueues {
     /// Returns the queues that begin at the byte `at` of a file. All their bytes must have disk space, and no other code
     /// may use them.
     pub(super) fn in_file(mapping: Arc<Mapping>, at: usize, lanes: usize) -> WriteQueues {
-        WriteQueues { mapping, at, lanes, has_checks: true }
+        WriteQueues { mapping, at, lanes, has_checksums: true }
     }
 
     /// Returns queues that belong to no file. Only the pages that a lane has used take memory.
@@ -118,7 +118,7 @@ impl WriteQueues {
         let memory = MmapRaw::from(MmapMut::map_anon(lanes * QUEUE_BYTES).expect("the queues need address space"));
         // SAFETY: the mapping owns the memory, which is writable and does not move. It needs no populating.
         let mapping = unsafe { Mapping::new(memory.as_mut_ptr(), memory.len(), |_, _, _| Ok(()), Box::new(memory)) };
-        WriteQueues { mapping: Arc::new(mapping), at: 0, lanes, has_checks: false }
+        WriteQueues { mapping: Arc::new(mapping), at: 0, lanes, has_checksums: false }
     }
 
     #[allow(unsafe_code)]
@@ -192,7 +192,7 @@ impl WriteQueue<'_> {
         write[8..16].copy_from_slice(&start.to_le_bytes());
         write[16..24].copy_from_slice(&details.to_le_bytes());
         encode(&mut write[WRITE_HEADER_BYTES..]);
-        if self.queues.has_checks {
+        if self.queues.has_checksums {
             let check = xxh3_64(&write[8..]);
             write[..8].copy_from_slice(&check.to_le_bytes());
         }
@@ -242,7 +242,7 @@ impl QueueReader<'_> {
 #[derive(Debug, Default)]
 pub struct StoredQueue<'a> {
     pub published: Vec<QueuedWrite<'a>>,
-    /// The write after the tail, if it is valid. It can be old.
+    /// The unpublished write after the tail, if its checksum is valid. It can also be a write that was released long ago.
     pub filled: Option<QueuedWrite<'a>>,
 }
 

@@ -1,7 +1,7 @@
 //! Lets a replica that lags apply its stream on several threads. See `execution/parallel_apply.rs`.
 //!
 //! A read that fills its buffer shows that more bytes wait in the socket. Then the next read is larger. If it brings
-//! enough bytes, the connection looks for a run. A replica that is level never gets that far.
+//! enough bytes, the connection looks for a run. A replica without lag reads too few bytes for this.
 
 use std::task::Context;
 
@@ -42,7 +42,7 @@ impl Connection {
         }
     }
 
-    /// Makes space in `input` for a large read, if this replica probably lags.
+    /// If this replica probably lags, makes space in `input` for a large read and returns true.
     #[inline]
     pub(super) fn prepare_large_read(&mut self) -> bool {
         let expects_more = self.catch_up.as_ref().is_some_and(|catch_up| catch_up.expects_more);
@@ -79,7 +79,8 @@ impl Connection {
             self.partial_request = PartialRequest::default();
         }
         let result = self.run_requests(cx, shared, &input[..length], true);
-        // If the last request is incomplete, all of the bytes count. Otherwise its start would be tried again and again.
+        // If the last request is incomplete, its bytes count as finished, too. Otherwise each later call would pass the
+        // same incomplete bytes.
         let finished_bytes = if result.needed > 0 { length } else { result.consumed };
         self.catch_up.as_mut()?.serial_bytes -= finished_bytes;
         Some(if length < input.len() { RunResult::stopped(result.consumed, result.delay_reason) } else { result })

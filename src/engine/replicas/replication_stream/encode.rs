@@ -1,6 +1,6 @@
 //! Encodes the writes of this server for the stream.
 //!
-//! A write is measured first, because it must reserve its offsets. Then it is encoded once, straight into its place.
+//! A write is measured first, because it must reserve its offsets. Then it is encoded once, directly into its queue or block.
 //! The same function does both, with different outputs.
 
 use crate::base::number::DecimalText;
@@ -63,7 +63,7 @@ impl Output for &mut [u8] {
     }
 }
 
-/// Counts the bytes.
+/// An output that only counts the bytes.
 struct Length(usize);
 
 impl Output for Length {

@@ -22,7 +22,8 @@ use crate::log::stream_file::{
     LaneEntry, QUEUED_BYTES_MAX, QueuePosition, StreamFile, StreamWrite, WriteOrigin, WriteQueue, WriteQueues,
 };
 
-/// A merge commits after this many bytes. So it adds a mark to each block, and never overwrites a whole small ring.
+/// Number of bytes after which a merge commits. So each block gets a mark, and one commit never fills the ring on the
+/// disk, even if this ring is small.
 const COMMIT_BYTES: u64 = BLOCK_BYTES as u64 / 2;
 
 /// The lane of the calling thread. One thread at a time uses a lane, for one write at a time.
@@ -40,7 +41,8 @@ impl<'a> StreamLane<'a> {
     }
 }
 
-/// A write that has its offsets in the stream. Drop it when the log has the write. Then replicas can get it.
+/// A write that has its offsets in the stream. Drop this value when the log has the write. Only then can replicas get
+/// the write.
 #[must_use]
 pub struct OpenWrite<'a> {
     stream: &'a ReplicationStream,
@@ -61,7 +63,7 @@ enum Place<'a> {
 impl Drop for OpenWrite<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        // `replication::resume` depends on the order of the steps.
+        // Publish first, and then close the entry. After a kill, `replication::resume` depends on this order.
         match self.place {
             Place::Queue(queue, end) => {
                 queue.publish(end);
@@ -178,9 +180,8 @@ impl ReplicationStream {
         }
     }
 
-    /// Like [`ReplicationStream::merge`]. The first write that is published too late for this merge wakes the cursors
-    /// and the threads that wait.
-    pub(super) fn merge_or_wake(&self, state: &mut BacklogState) {
+    /// Merges, and asks for a wake-up: the next write that is published wakes the cursors and the threads that wait.
+    pub(super) fn merge_and_request_wake(&self, state: &mut BacklogState) {
         // Either the write sees the flag after it is published, or the merge sees the write.
         self.has_waiter.store(true, Ordering::SeqCst);
         self.merge(state);
@@ -190,7 +191,7 @@ impl ReplicationStream {
     fn merge_until(&self, state: &mut MutexGuard<'_, BacklogState>, is_done: impl Fn(&BacklogState) -> bool) {
         self.merge(state);
         while !is_done(state) {
-            self.merge_or_wake(state);
+            self.merge_and_request_wake(state);
             if !is_done(state) {
                 self.progress.wait(state);
             }

@@ -1,8 +1,8 @@
 //! Gives each write its offsets in the stream, with one atomic operation.
 //!
-//! One word has the end of the last reservation and the database that is selected there. So a write learns in the same
-//! step whether it must begin with SELECT. The word has only the lower 47 bits of the offset. The end of the backlog,
-//! which is always near, gives the other bits.
+//! One atomic 64-bit word holds the end of the last reservation, and the database that is selected there. So the same
+//! operation tells a write whether it must begin with SELECT. The word holds only the lower 47 bits of the offset. The
+//! upper bits come from the end of the backlog, which is always close to this offset.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -10,7 +10,7 @@ use super::encode::select_length;
 use crate::log::stream_file::Databases;
 use crate::store::DbIndex;
 
-/// The lower bits of the word have [`CLOSED`], [`NOT_SELECTED`] or the code of a database.
+/// Number of lower bits of the word that hold [`CLOSED`], [`NOT_SELECTED`] or the code of a database.
 const CODE_BITS: u32 = 17;
 const CODE_MASK: u64 = (1 << CODE_BITS) - 1;
 /// The stream takes no writes of this server.
@@ -39,7 +39,7 @@ impl Reservation {
     }
 }
 
-/// All writers change this value, so it has its own cache lines.
+/// The end of the reserved offsets. All writers change this value, so it has its own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 pub(super) struct Reservations {
@@ -49,7 +49,7 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    /// Returns the whole offset of a value of the word.
+    /// Returns the 64-bit offset whose lower 47 bits are in `word`.
     #[inline]
     fn offset_of(&self, word: u64) -> u64 {
         let near = self.backlog_end.load(Ordering::Acquire);
@@ -65,19 +65,20 @@ impl Reservations {
         }
     }
 
-    /// The caller holds the mutex of the stream.
+    /// Stores the end of the backlog. The caller holds the mutex of the stream.
     #[inline]
     pub fn set_backlog_end(&self, end: u64) {
         self.backlog_end.store(end, Ordering::Release);
     }
 
-    /// Allows reservations from the end of the backlog on, with no database selected. No write may run.
+    /// Allows reservations from the end of the backlog on, with no database selected. The caller ensures that no
+    /// write runs.
     pub fn open(&self, backlog_end: u64) {
         self.set_backlog_end(backlog_end);
         self.word.store(backlog_end << CODE_BITS | NOT_SELECTED, Ordering::SeqCst);
     }
 
-    /// Ends the reservations. No write may run.
+    /// Forbids further reservations. The caller ensures that no write runs.
     pub fn close(&self) {
         self.word.store(CLOSED, Ordering::SeqCst);
     }

@@ -16,7 +16,7 @@ const PART_COUNT: usize = 16;
 /// If a part has this many notes, a new note replaces the oldest one. All parts together need at most 4 MB.
 const PART_NOTES_MAX: usize = 16 << 10;
 
-/// The first command with this digest at or after this offset is a removal of the server.
+/// A note of one expiry or eviction. It refers to the first command with this digest at or after this offset.
 #[derive(Clone, Copy)]
 struct Note {
     offset: u64,
@@ -50,7 +50,7 @@ impl OwnRemovals {
         notes.push_back(note);
     }
 
-    /// Drops the oldest notes, up to the first one at `offset`.
+    /// Drops the oldest notes while their offset is below `offset`.
     pub(super) fn forget_before(&self, offset: u64) {
         for part in &self.0 {
             let mut notes = part.0.lock();
@@ -73,7 +73,7 @@ impl OwnRemovals {
 }
 
 impl RemovalFinder {
-    /// Returns true if the command at `offset` is a removal of the server. The offsets of the calls must ascend.
+    /// Returns true if the command at `offset` is an expiry or an eviction. The offsets of the calls must ascend.
     pub fn is_own_removal(&mut self, offset: u64, database: DbIndex, arguments: &[&[u8]]) -> bool {
         let is_removal = matches!(arguments, [b"DEL" | b"HDEL", ..]);
         let noted = if is_removal { self.0.get_mut(&digest_of(database, arguments)) } else { None };
