@@ -62,7 +62,7 @@ pub struct ReplicaRole {
     pub selected_db: AtomicU16,
     pub local_expiries: LocalExpiries,
     /// Offset up to which the stream is known to be on the disk. 0 if there is no log.
-    pub durable_offset: AtomicU64,
+    pub(super) durable_offset: AtomicU64,
 }
 
 impl ReplicaRole {

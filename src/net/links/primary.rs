@@ -17,7 +17,6 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
@@ -26,7 +25,6 @@ use tokio::time::timeout;
 
 use crate::base::{clock, process, supervisor};
 use crate::cluster::ClusterState;
-use crate::config::choices::AppendFsync;
 use crate::engine::Engine;
 use crate::engine::mailbox::Message;
 use crate::log::disk::Disk;
@@ -36,7 +34,7 @@ use crate::net::socket::connect_from;
 use crate::persistence::service::PersistenceService;
 use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::PrimaryAddress;
-use crate::replication::primary::has_timed_out;
+use crate::replication::primary::{has_timed_out, timeout_ms};
 use crate::replication::replica::HandshakeAction;
 
 /// Time between two attempts to connect, and between two acknowledgements.
@@ -141,7 +139,7 @@ impl PrimaryLink {
             }
             // Requests at most one sync of the log per period.
             let disk = async {
-                self.update_durable_offset(&mut pending_offset).await;
+                self.engine.update_durable_offset(&mut pending_offset).await;
                 acknowledge();
                 std::future::pending::<()>().await;
             };
@@ -151,54 +149,6 @@ impl PrimaryLink {
                 () = disk => {}
             }
         }
-    }
-}
-
-/// An offset of the replication stream that is not yet on the disk. The offset is on the disk when `ticket` is durable.
-#[derive(Clone, Copy)]
-struct PendingOffset {
-    offset: u64,
-    ticket: u64,
-    /// The generation of the log.
-    log_generation: u64,
-}
-
-impl PrimaryLink {
-    /// Waits until more of the replication stream is on the disk, and then updates `durable_offset`. Requests a sync of
-    /// the log, unless `appendfsync` is `no`. If the caller cancels the wait, the next call continues with
-    /// `pending_offset`.
-    async fn update_durable_offset(&self, pending_offset: &mut Option<PendingOffset>) {
-        let (engine, durable) = (&self.engine, &self.engine.replication.role.durable_offset);
-        let log = engine.effect_sink_generation();
-        *pending_offset = pending_offset.filter(|pending| pending.log_generation == log);
-        if pending_offset.is_none() {
-            // Read the offset first. Then the ticket covers at least this offset.
-            let offset = engine.feeds.replication_stream.end();
-            let ticket = engine.effect_sink().map(|sink| sink.ticket());
-            if ticket.is_none() {
-                durable.store(0, Ordering::Relaxed);
-            }
-            let has_more = offset != durable.load(Ordering::Relaxed);
-            *pending_offset =
-                ticket.filter(|_| has_more).map(|ticket| PendingOffset { offset, ticket, log_generation: log });
-        }
-        let Some(pending) = *pending_offset else { return std::future::pending().await };
-        let may_request_sync = engine.config.load().appendfsync != AppendFsync::No;
-        std::future::poll_fn(|cx| {
-            // Get the log again for each poll, because it can be replaced meanwhile.
-            let sink = engine.effect_sink().filter(|_| engine.effect_sink_generation() == log);
-            match sink {
-                Some(sink) if sink.is_durable(pending.ticket) => return Poll::Ready(()),
-                Some(sink) if may_request_sync && !sink.has_failed() => {
-                    sink.wake_when_durable(pending.ticket, cx.waker())
-                }
-                _ => {}
-            }
-            Poll::Pending
-        })
-        .await;
-        durable.store(pending.offset, Ordering::Relaxed);
-        *pending_offset = None;
     }
 }
 
@@ -218,7 +168,7 @@ impl ConnectAttempt<'_> {
     }
 
     fn timeout(&self) -> Duration {
-        Duration::from_secs(u64::from(self.link.engine.config.load().repl_timeout))
+        Duration::from_millis(timeout_ms(&self.link.engine.config.load()))
     }
 
     /// Connects, synchronizes and gives the connection to a worker.
