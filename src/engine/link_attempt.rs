@@ -1,8 +1,8 @@
 //! The steps of an attempt of a replica to sync with its primary, without the socket. `replication::link_to_primary`
 //! has the states, and `replication::replica` has the handshake.
 //!
-//! Each step gets the role generation in which its attempt began. After a newer REPLICAOF, the step changes nothing. The
-//! caller must not hold the global lock.
+//! Each step gets the role generation in which its attempt began. After a newer REPLICAOF, the step changes nothing.
+//! The caller must not hold the global lock.
 
 use super::state::Engine;
 use crate::base::clock;

@@ -311,8 +311,8 @@ impl Engine {
         true
     }
 
-    /// Gives up the stream and the position of this replica, because they do not fit its keys. The caller must not hold the
-    /// global lock.
+    /// Gives up the stream and the position of this replica, because they do not fit its keys. The caller must not hold
+    /// the global lock.
     pub fn forget_stream(&self) {
         let _exclusive_guard = self.global_lock.lock_exclusive();
         let start = StreamMark { offset: 0, database: 0 };

@@ -5,9 +5,9 @@
 //! the link's worker: plan -> lock -> stage the run -> run parts -> wait -> log the run -> relay the run -> unlock
 //! other threads:                  +-> run parts, collect their records -+
 //! ```
-//! The worker holds the global lock exclusively for the whole run. So clients, snapshots, full syncs and a promotion see
-//! all of a run or nothing, and the data set always shows a prefix of the stream. The other workers wait meanwhile. So
-//! each additional thread can use the core and the counters of one waiting worker.
+//! The worker holds the global lock exclusively for the whole run. So clients, snapshots, full syncs and a promotion
+//! see all of a run or nothing, and the data set always shows a prefix of the stream. The other workers wait meanwhile.
+//! So each additional thread can use the core and the counters of one waiting worker.
 //!
 //! The log gets the records of a run as one transaction. So for a restart after a kill, a run is like a single request.
 //!
@@ -58,7 +58,8 @@ pub struct ParallelApplier {
 }
 
 impl ParallelApplier {
-    /// Creates an applier. `thread_count` includes the calling thread. With 1, the caller runs all parts in a fixed order.
+    /// Creates an applier. `thread_count` includes the calling thread. With 1, the caller runs all parts in a fixed
+    /// order.
     pub fn new(thread_count: usize) -> ParallelApplier {
         assert!(thread_count > 0, "the caller is one of the threads");
         ParallelApplier { planner: Planner::default(), thread_count, threads: None }

@@ -1,7 +1,7 @@
 //! The files that store the replication stream beside the log: `replication`, `backlog` and `backlog-marks`.
 //!
-//! `replication` is mapped. It has the end of the stream, the last block of the stream, and an entry and a queue for each
-//! lane of the journal. `backlog` is a ring of the complete blocks. `docs/disk-format.md` describes every byte.
+//! `replication` is mapped. It has the end of the stream, the last block of the stream, and an entry and a queue for
+//! each lane of the journal. `backlog` is a ring of the complete blocks. `docs/disk-format.md` describes every byte.
 //!
 //! A write goes first to the stream and then to the log. The entry of its lane records both steps. So after a kill,
 //! `replication::resume` can tell which bytes of the stream belong to the data set in the log.
@@ -183,7 +183,8 @@ impl StreamFile {
         storage.rename(POSITION_FILE_NAME, OLD_POSITION_FILE_NAME)
     }
 
-    /// Removes the position of the earlier process durably. A power failure must not bring back its mark of a clean stop.
+    /// Removes the position of the earlier process durably. A power failure must not bring back its mark of a clean
+    /// stop.
     pub fn remove_old_position(storage: &dyn Storage) -> io::Result<()> {
         if !has_file(storage, OLD_POSITION_FILE_NAME)? {
             return Ok(());

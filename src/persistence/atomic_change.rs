@@ -129,8 +129,8 @@ impl<'a> AtomicChange<'a> {
         batch.publish(self.log.journal.journal_bounds(&[]), &mut || {})
     }
 
-    /// Makes the change durable. After an error, the memory keeps the new data set, the disk has the old or the new one,
-    /// and the log has failed.
+    /// Makes the change durable. After an error, the memory keeps the new data set, the disk has the old or the new
+    /// one, and the log has failed.
     pub fn publish(mut self) -> io::Result<()> {
         let published = self.replace_manifest();
         self.end(published)

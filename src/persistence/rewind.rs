@@ -154,8 +154,8 @@ fn check_database(engine: &Engine, db: DbIndex) -> Result<(), RewindError> {
     if db < engine.keyspace.database_count() { Ok(()) } else { Err(RewindError::NoDatabase(db)) }
 }
 
-/// Does the step [`RewindStep::ChangeSlots`]. `log` is the log of the engine, and `generation` is the role generation of
-/// the link. No other thread may read the whole data set or replace the log meanwhile.
+/// Does the step [`RewindStep::ChangeSlots`]. `log` is the log of the engine, and `generation` is the role generation
+/// of the link. No other thread may read the whole data set or replace the log meanwhile.
 pub fn change_slots<F: Read + Seek>(
     engine: &Arc<Engine>,
     log: Option<&LogStore>,
@@ -243,8 +243,8 @@ pub(super) fn discard_data_set(engine: &Engine) -> io::Result<()> {
     empty_slots(engine, &SlotSet::all())
 }
 
-/// Runs the missed commands, and replaces the copied slots. `after_command` gets the result of each command, and decides
-/// if the work continues.
+/// Runs the missed commands, and replaces the copied slots. `after_command` gets the result of each command, and
+/// decides if the work continues.
 fn run_commands<F: Read + Seek>(
     engine: &Arc<Engine>,
     plan: &RewindPlan,

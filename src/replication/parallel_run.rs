@@ -94,8 +94,8 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Returns the plan for the start of `input`, which begins with a request. `classify` returns the kind of a request.
-    /// For a write, it also appends the slots of its keys.
+    /// Returns the plan for the start of `input`, which begins with a request. `classify` returns the kind of a
+    /// request. For a write, it also appends the slots of its keys.
     pub fn plan(
         &mut self,
         input: &[u8],

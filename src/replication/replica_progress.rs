@@ -98,8 +98,8 @@ impl ReplicaProgress {
         self.is_online() && self.durable_offset >= offset && offset > 0
     }
 
-    /// Returns true if the replica sends acknowledgements, but has not sent one for `offset` yet. This includes a replica
-    /// that waits for its full sync.
+    /// Returns true if the replica sends acknowledgements, but has not sent one for `offset` yet. This includes a
+    /// replica that waits for its full sync.
     pub fn lacks(self, offset: u64) -> bool {
         self.command == SyncCommand::Psync && self.acked_offset < Some(offset)
     }

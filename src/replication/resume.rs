@@ -11,7 +11,8 @@
 //! | the primary | no | the stream ends before it, and the primary sends it again |
 //!
 //! The stream continues with the writes in the queues of the lanes, in the order of their offsets. After a gap, the
-//! writes get lower offsets and a new replication id. A SELECT fills each gap, because the missing write may have had one.
+//! writes get lower offsets and a new replication id. A SELECT fills each gap, because the missing write may have had
+//! one.
 
 use std::fmt;
 

@@ -7,8 +7,8 @@
 //! primary:      ---+--missed---------+--->  a copy of these slots has their content at C
 //! ```
 //! The replica continues at the branch offset B, with a normal PSYNC. [`Rewind`] then has the order of the steps, and
-//! [`RewindState`] decides what follows a failure. If no slot has diverged, C is B and no copy is needed. Only this case
-//! also works with a primary of Redis or Valkey.
+//! [`RewindState`] decides what follows a failure. If no slot has diverged, C is B and no copy is needed. Only this
+//! case also works with a primary of Redis or Valkey.
 
 use std::{fmt, io};
 

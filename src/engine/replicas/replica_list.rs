@@ -60,7 +60,8 @@ pub struct Replicas {
     count: AtomicUsize,
     /// Size of the output buffers of all replicas. With `maxmemory`, each write reads it.
     buffered_bytes: AtomicUsize,
-    /// The last count of [`Replicas::has_good`]: 44 bits of its time, 12 bits of its maximum lag, and 8 bits of the count.
+    /// The last count of [`Replicas::has_good`]: 44 bits of its time, 12 bits of its maximum lag, and 8 bits of the
+    /// count.
     good_count: AtomicU64,
     /// Clients to wake at the next acknowledgement.
     waiting_clients: Mutex<Vec<Arc<ClientHandle>>>,
@@ -138,8 +139,8 @@ impl Replicas {
         self.count_if(|progress| progress.is_good(now_ms, lag_max_s))
     }
 
-    /// Returns true if [`Replicas::count_good`] is at least `count`. Each write can call this. While the result is true,
-    /// the list is locked only once in each millisecond.
+    /// Returns true if [`Replicas::count_good`] is at least `count`. Each write can call this. While the result is
+    /// true, the list is locked only once in each millisecond.
     pub fn has_good(&self, count: usize, now_ms: u64, lag_max_s: u64) -> bool {
         // The stored lag and count are cut to their bits, so the stored count can be too low. The last line then counts
         // again.

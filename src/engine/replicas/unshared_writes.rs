@@ -2,8 +2,8 @@
 //!
 //! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
 //! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
-//! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded writes
-//! that are saved already. One mutex guards the state.
+//! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded
+//! writes that are saved already. One mutex guards the state.
 
 mod own_removals;
 

@@ -1,7 +1,8 @@
 //! Runs the requests of one part of a run, and collects their records instead of logging them.
 //!
-//! Each thread has its own runner. The link's worker holds the global lock exclusively, and has checked that all requests
-//! are admitted. No other part uses the same slots, so only short reads of background threads can delay a command.
+//! Each thread has its own runner. The link's worker holds the global lock exclusively, and has checked that all
+//! requests are admitted. No other part uses the same slots, so only short reads of background threads can delay a
+//! command.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

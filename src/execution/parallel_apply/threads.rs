@@ -71,7 +71,8 @@ impl ApplyThreads {
         ApplyThreads { runner, inboxes, finished_parts }
     }
 
-    /// Wakes the other threads. The caller must hold the global lock exclusively until [`ApplyThreads::finish`] returns.
+    /// Wakes the other threads. The caller must hold the global lock exclusively until [`ApplyThreads::finish`]
+    /// returns.
     pub fn begin(&self, run: &Arc<SharedRun>) {
         for inbox in self.inboxes.iter().take(run.plan.parts.len() - 1) {
             // A full inbox has an earlier run, for which the thread has not woken yet. That thread misses this run.

@@ -7,8 +7,8 @@
 //! One thread at a time uses a lane. It fills a write, and publishes it when the log has it. One thread at a time reads
 //! the queues, and releases the writes that the backlog has. Neither thread takes a lock here.
 //!
-//! A queue is a ring buffer, which is separate from the ring of blocks in `backlog`. A write that begins near the end of
-//! the buffer continues in extra space after the buffer. So each write is in one piece.
+//! A queue is a ring buffer, which is separate from the ring of blocks in `backlog`. A write that begins near the end
+//! of the buffer continues in extra space after the buffer. So each write is in one piece.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -106,8 +106,8 @@ pub struct WriteQueues {
 }
 
 impl WriteQueues {
-    /// Returns the queues that begin at the byte `at` of a file. All their bytes must have disk space, and no other code
-    /// may use them.
+    /// Returns the queues that begin at the byte `at` of a file. All their bytes must have disk space, and no other
+    /// code may use them.
     pub(super) fn in_file(mapping: Arc<Mapping>, at: usize, lanes: usize) -> WriteQueues {
         WriteQueues { mapping, at, lanes, has_checksums: true }
     }
@@ -242,7 +242,8 @@ impl QueueReader<'_> {
 #[derive(Debug, Default)]
 pub struct StoredQueue<'a> {
     pub published: Vec<QueuedWrite<'a>>,
-    /// The unpublished write after the tail, if its checksum is valid. It can also be a write that was released long ago.
+    /// The unpublished write after the tail, if its checksum is valid. It can also be a write that was released long
+    /// ago.
     pub filled: Option<QueuedWrite<'a>>,
 }
 

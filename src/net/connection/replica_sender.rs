@@ -1,5 +1,5 @@
-//! Sends the bytes of a [`ReplicaFeed`] to a replica. The connection runs the commands of the replica like those of other
-//! clients, but never replies.
+//! Sends the bytes of a [`ReplicaFeed`] to a replica. The connection runs the commands of the replica like those of
+//! other clients, but never replies.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Encodes the writes of this server for the stream.
 //!
-//! A write is measured first, because it must reserve its offsets. Then it is encoded once, directly into its queue or block.
-//! The same function does both, with different outputs.
+//! A write is measured first, because it must reserve its offsets. Then it is encoded once, directly into its queue or
+//! block. The same function does both, with different outputs.
 
 use crate::base::number::DecimalText;
 use crate::log::stream_file::Databases;

@@ -183,7 +183,8 @@ fn a_kill_keeps_the_writes_behind_a_gap_with_their_database() {
     }
 }
 
-/// Writes commands of all sizes. Each has its lane, its number and its database. `logged` counts those that the log has.
+/// Writes commands of all sizes. Each has its lane, its number and its database. `logged` counts those that the log
+/// has.
 fn write_commands(stream: &ReplicationStream, lane: StreamLane<'_>, count: u64, logged: &AtomicU64) {
     let mut rng = Rng::from_seed(lane.index as u64);
     for number in 0..count {

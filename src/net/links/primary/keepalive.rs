@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Time between two messages.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// A thread that repeats a message on a socket until this value is dropped. Nobody else may write to the socket meanwhile.
+/// A thread that repeats a message on a socket until this value is dropped. Nobody else may write to the socket
+/// meanwhile.
 pub(super) struct Keepalive(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Keepalive {

@@ -1,5 +1,5 @@
-//! Does the I/O of a rewind: receives the missed commands, and on a second connection a copy of the diverged slots. Both
-//! go to temporary files. `replication::rewind` decides the order of the steps, and what follows a failure.
+//! Does the I/O of a rewind: receives the missed commands, and on a second connection a copy of the diverged slots.
+//! Both go to temporary files. `replication::rewind` decides the order of the steps, and what follows a failure.
 
 use std::fs::File;
 use std::io::Write;
