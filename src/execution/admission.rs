@@ -17,7 +17,7 @@ use crate::config::is_read_only_while_loading;
 use crate::engine::blocking::BlockedCall;
 use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::persistence_state::restriction;
-use crate::engine::session::{CloseMode, Transaction};
+use crate::engine::session::Transaction;
 use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
 
@@ -81,8 +81,8 @@ impl Admission<'_> {
         if !command.spec.accepts(args.len()) {
             return Err(ReplyError::wrong_arity(&command.full_name));
         }
-        if session.is_connected_replica() {
-            check_request_of_replica(session, command)?;
+        if session.is_connected_replica() && causes_output(command) {
+            return Err(ReplyError::new("ERR Command is not valid when client is a replica."));
         }
         if command.has(PROTECTED) {
             self.check_protected_command(session, command)?;
@@ -346,18 +346,12 @@ fn is_refused_by_loading(restrictions: u32, command: &Command, args: &[&[u8]]) -
     is_refused || command.full_name == "config|set" && directives.any(|name| is_read_only_while_loading(name))
 }
 
-/// Closes the connection of a replica, unless the command belongs to the replication protocol. This connection carries
-/// the replication stream, so it cannot carry a reply.
-fn check_request_of_replica(session: &mut Session, command: &Command) -> Result<(), ReplyError> {
+/// Returns true if the command turns replies on, or makes the server send messages although replies are off. On the
+/// connection of a replica, these bytes would damage the replication stream.
+#[cold]
+fn causes_output(command: &Command) -> bool {
     let name = command.full_name.as_str();
-    if matches!(name, "replconf" | "sync" | "psync") {
-        return Ok(());
-    }
-    let address = session.handle.peer.address();
-    tracing::warn!("Closing the connection of replica {address}, because its command '{name}' needs a reply.");
-    session.close_mode = CloseMode::CloseAfterReply;
-    session.handle.kill();
-    Err(ReplyError::new("ERR Command is not valid when client is a replica."))
+    matches!(name, "client|reply" | "client|tracking" | "monitor" | "reset") || name.ends_with("subscribe")
 }
 
 /// Returns true if this replica has no link to its primary and must not serve stale data.

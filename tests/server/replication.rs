@@ -295,17 +295,22 @@ fn a_slow_replica_is_disconnected() {
     assert_eq!(client.info("stats", "sync_partial_err"), "1");
 }
 
-/// A reply would damage the replication stream. So the command does not run, and the connection ends.
+/// The commands of a replica run, but neither a reply nor a message gets into its replication stream.
 #[test]
-fn a_replica_that_sends_a_command_of_a_client_is_disconnected() {
-    let server = Server::start();
-    for command in ["SET key value", "CLIENT REPLY ON"] {
-        let mut replica = server.client();
-        replica.send(format!("PSYNC ? -1\r\nREPLCONF ACK 0\r\n{command}\r\nSET key value\r\n").as_bytes());
-        assert!(!replica.read_until_closed().ends_with(b"+OK\r\n"));
+fn a_replica_gets_no_replies() {
+    let server = Server::start_with(&["--repl-ping-replica-period", "3600"]);
+    let (mut client, mut replica) = (server.client(), server.client());
+    replica.send_line("SYNC");
+    wait_until("the replica is online", || client.run("INFO replication").text().contains("state=online"));
+    check(&mut client, "SET first 1 => +OK");
+    replica.read_raw_until(b"first\r\n$1\r\n1\r\n");
+    for line in ["CLIENT REPLY ON", "RESET", "HELLO 3", "CLIENT TRACKING ON BCAST", "SUBSCRIBE a", "MONITOR", "PING"] {
+        replica.send_line(line);
     }
-    check(&mut server.client(), "EXISTS key => :0");
-    assert_eq!(server.log().matches("needs a reply").count(), 2, "{}", server.log());
+    replica.send_line("SET second 2");
+    assert_eq!(escape(&replica.read_raw_until(b"$1\r\n2\r\n")), escape(&encode_command(&["SET", "second", "2"])));
+    check(&mut client, "SET third 3 => +OK");
+    assert_eq!(escape(&replica.read_raw_until(b"$1\r\n3\r\n")), escape(&encode_command(&["SET", "third", "3"])));
 }
 
 #[test]
