@@ -21,6 +21,11 @@ def _log_pattern(first_words: str, text: str) -> tuple[str, str]:
     return rf'"\*{first_words}[^"]*"', f'"*{text}*"'
 
 
+def _wait_for_replicas(count: str) -> str:
+    """Returns code that waits until the third server from the top has this number of replicas."""
+    return f"wait_for_condition 50 100 {{[s -2 connected_slaves] == {count}}} else {{fail {{not {count} replicas}}}}"
+
+
 _REFUSE_SYNCS = "$master acl setuser default -psync"
 _ALLOW_SYNCS = "$master acl setuser default +psync"
 _BACKLOG_END = "[s repl_backlog_first_byte_offset] + [s repl_backlog_histlen] - 1"
@@ -62,6 +67,14 @@ EXPECTATIONS = (
     ),
     _adapt(
         "replication",
+        "the replicas share no pipe, so INFO and not the log shows how many of them have stayed",
+        ["/ replicas drop during rdb pipe$"],
+        (r"wait_for_log_messages .*last replica.*", _wait_for_replicas("0")),
+        (r"wait_for_log_messages .*, (\d) replicas.*", _wait_for_replicas(r"\1")),
+        _log_pattern("Disconnecting timedout", "has read nothing for repl-timeout"),
+    ),
+    _adapt(
+        "replication",
         "a replica has the state send_bulk during a slot copy, and a shutdown without NOW waits for it",
         ["/ before loading transferred RDB "],
         (r'wait_bgsave(?=\*" \[s -2 )', "send_bulk"),
@@ -77,10 +90,8 @@ EXPECTATIONS = (
     ),
     _adapt(
         "replication",
-        "the log has other texts for the wrong commands of a replica, and INFO shows that GET has not run",
-        ["/^replica do not write the reply ", "/^PSYNC with wrong offset "],
-        (r""""\*Replica generated[^']*('[^']+')[^"]*\"""", r'"*\1 needs a reply*"'),
-        (r"verify_log_message .*CRITICAL.*\n.*", "assert_match {calls=0,*,rejected_calls=1,*} [cmdrstat get r]"),
+        "the log has another text for an invalid offset",
+        ["/^PSYNC with wrong offset "],
         (r"asks for .* offset(?=\})", "sent PSYNC with an offset that is not a number"),
     ),
     _adapt(
