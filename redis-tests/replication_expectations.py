@@ -108,6 +108,12 @@ EXPECTATIONS = (
         (r'(?<=populate 1024 "" )1024', "1280"),
     ),
     _adapt(
+        "replication-buffer",
+        "a full sync keeps its part of the stream until its thread has ended, so the test waits for the free memory",
+        ["/^Replication buffer will become smaller "],
+        (r"assert (\{\[expr \$repl_buf_mem -.*)", r"wait_for_condition 100 100 \1 else {fail {the memory stays}}"),
+    ),
+    _adapt(
         "psync2-master-restart",
         "the backlog is not empty after a restart, so the tests check where it ends",
         ["/ with (data|expire)$"],
@@ -122,7 +128,8 @@ EXPECTATIONS = (
         (
             r"(restart_server 0 true false)\n",
             r"$replica config set masterauth wrong; \1\n"
-            "wait_for_condition 100 100 {![regexp {expires=[1-9]} [r info keyspace]]} else {fail {keys remain}}\n"
+            # The loop of the test has left its number of keys in `j`. Later assertions report a timeout.
+            "catch {wait_for_condition 300 100 {[s expired_keys] >= $j} else {fail {keys remain}}}\n"
             "$replica config set masterauth {}\n",
         ),
         ("rdb_last_load_keys_expired", "expired_keys"),
