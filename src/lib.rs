@@ -22,5 +22,7 @@ pub mod replication;
 pub mod resp;
 pub mod scripting;
 pub mod server;
+#[cfg(test)]
+mod simulation;
 pub mod store;
 pub mod tool;

@@ -26,7 +26,7 @@ const RANKS: &[&[&str]] = &[
     &["scripting"],
     &["net"],
     &["server", "tool"],
-    &["bin"],
+    &["bin", "simulation"],
 ];
 
 /// Names in code that reads the clock or the random numbers of the operating system.

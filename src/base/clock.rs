@@ -47,8 +47,18 @@ impl RawTicks {
     }
 }
 
+#[cfg(test)]
+thread_local! {
+    /// True while this thread runs a simulated machine.
+    pub(crate) static STOPS_RAW_TICKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
 #[inline]
 pub fn raw_ticks() -> RawTicks {
+    #[cfg(test)]
+    if STOPS_RAW_TICKS.get() {
+        return RawTicks(0);
+    }
     RawTicks(TICKER.raw())
 }
 

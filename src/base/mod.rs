@@ -20,6 +20,8 @@ pub mod process;
 pub mod process_title;
 pub mod quoting;
 pub mod random;
+#[cfg(test)]
+pub(crate) mod register_history;
 pub mod sha1;
 pub mod slot_set;
 pub mod supervisor;

@@ -155,9 +155,19 @@ pub fn system_name() -> String {
     format!("{} {} {}", kernel("ostype"), kernel("osrelease"), std::env::consts::ARCH)
 }
 
+#[cfg(test)]
+thread_local! {
+    /// Takes the place of the boot id while this thread runs a simulated machine.
+    pub(crate) static SIMULATED_BOOT: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+}
+
 /// Returns a text that changes at each start of the operating system. It is empty if the system does not tell it.
 pub fn boot_id() -> Vec<u8> {
     const BYTES_MAX: usize = 64;
+    #[cfg(test)]
+    if let Some(boot) = SIMULATED_BOOT.get() {
+        return boot.to_string().into_bytes();
+    }
     let text = fs::read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     text.trim_ascii().iter().copied().take(BYTES_MAX).collect()
 }

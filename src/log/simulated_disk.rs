@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use memmap2::{MmapMut, MmapRaw};
@@ -58,6 +58,7 @@ pub(crate) struct SimulatedDisk(Arc<DiskShared>);
 struct DiskShared {
     file_bytes_max: usize,
     state: Mutex<DiskState>,
+    observer: OnceLock<fn(&str)>,
 }
 
 struct DiskState {
@@ -200,7 +201,17 @@ impl SimulatedDisk {
             sync_count: 0,
             rng: Rng::from_seed(seed),
         };
-        SimulatedDisk(Arc::new(DiskShared { file_bytes_max, state: Mutex::new(state) }))
+        SimulatedDisk(Arc::new(DiskShared { file_bytes_max, state: Mutex::new(state), observer: OnceLock::new() }))
+    }
+
+    /// Calls `observer` with the name of a file before this file is created, changed or synced, and after it is renamed
+    /// or removed. The disk is not locked meanwhile.
+    pub(crate) fn set_observer(&self, observer: fn(&str)) {
+        assert!(self.0.observer.set(observer).is_ok(), "a disk has one observer");
+    }
+
+    fn notify_observer(&self, name: &str) {
+        self.0.observer.get().inspect(|observer| observer(name));
     }
 
     /// Lets `count` operations of this kind fail, after `skip` successful ones.
@@ -344,8 +355,8 @@ impl SimulatedDisk {
         }
     }
 
-    fn open_inode(&self, inode: Arc<Inode>) -> Arc<dyn StorageFile> {
-        Arc::new(SimulatedFile { disk: self.clone(), inode })
+    fn open_inode(&self, name: &str, inode: Arc<Inode>) -> Arc<dyn StorageFile> {
+        Arc::new(SimulatedFile { disk: self.clone(), name: name.to_owned(), inode })
     }
 }
 
@@ -370,22 +381,23 @@ impl DiskState {
 impl Storage for SimulatedDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
         let inode = self.0.state.lock().find_file(name)?;
-        Ok(self.open_inode(inode))
+        Ok(self.open_inode(name, inode))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
+        self.notify_observer(name);
         let mut state = self.0.state.lock();
         state.check_failure(DiskOperation::Create)?;
         if let Ok(inode) = state.find_file(name) {
             drop(state);
-            let file = self.open_inode(inode);
+            let file = self.open_inode(name, inode);
             file.set_len(0)?;
             return Ok(file);
         }
         let inode = Inode::new(&[], self.0.file_bytes_max, BTreeSet::new());
         state.changes.push(DirectoryChange::Create(name.to_owned(), Arc::clone(&inode)));
         state.names.insert(name.to_owned(), Arc::clone(&inode));
-        Ok(self.open_inode(inode))
+        Ok(self.open_inode(name, inode))
     }
 
     fn file_names(&self) -> io::Result<Vec<String>> {
@@ -399,6 +411,8 @@ impl Storage for SimulatedDisk {
         state.names.remove(from);
         state.names.insert(to.to_owned(), inode);
         state.changes.push(DirectoryChange::Rename(from.to_owned(), to.to_owned()));
+        drop(state);
+        self.notify_observer(to);
         Ok(())
     }
 
@@ -408,6 +422,8 @@ impl Storage for SimulatedDisk {
         state.names.remove(name);
         state.used_pages -= inode.content.lock().pages.len() as u64;
         state.changes.push(DirectoryChange::Remove(name.to_owned()));
+        drop(state);
+        self.notify_observer(name);
         Ok(())
     }
 
@@ -431,6 +447,8 @@ impl Storage for SimulatedDisk {
 
 struct SimulatedFile {
     disk: SimulatedDisk,
+    /// The name with which the file was opened.
+    name: String,
     inode: Arc<Inode>,
 }
 
@@ -440,6 +458,7 @@ impl StorageFile for SimulatedFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        self.disk.notify_observer(&self.name);
         let len = len as usize;
         let mut state = self.disk.0.state.lock();
         let mut content = self.inode.content.lock();
@@ -463,6 +482,7 @@ impl StorageFile for SimulatedFile {
     }
 
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()> {
+        self.disk.notify_observer(&self.name);
         let range = at as usize..at as usize + bytes.len();
         let mut state = self.disk.0.state.lock();
         state.check_failure(DiskOperation::Write)?;
@@ -505,6 +525,7 @@ impl StorageFile for SimulatedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.disk.notify_observer(&self.name);
         let (outcome, delay, mut rng) = {
             let mut state = self.disk.0.state.lock();
             state.sync_count += 1;
@@ -528,6 +549,7 @@ impl StorageFile for SimulatedFile {
     }
 
     fn punch_hole(&self, range: Range<u64>) -> io::Result<()> {
+        self.disk.notify_observer(&self.name);
         let mut state = self.disk.0.state.lock();
         let mut content = self.inode.content.lock();
         let range = range.start as usize..range.end as usize;

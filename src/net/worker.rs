@@ -68,6 +68,19 @@ pub struct WorkerShared {
     pub spare_ends: Vec<usize>,
 }
 
+impl WorkerShared {
+    pub fn new(executor: Executor) -> WorkerShared {
+        WorkerShared {
+            executor,
+            read_buffer: new_read_buffer(),
+            output: Vec::with_capacity(READ_BUFFER_BYTES),
+            messages: MessageBuffer::default(),
+            spare_arguments: Vec::with_capacity(256),
+            spare_ends: Vec::with_capacity(64),
+        }
+    }
+}
+
 pub fn new_read_buffer() -> Box<[u8]> {
     vec![0; READ_BUFFER_BYTES].into_boxed_slice()
 }
@@ -96,14 +109,8 @@ pub fn start(
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),
             };
-            let shared = Rc::new(RefCell::new(WorkerShared {
-                executor: Executor::new(Worker::new(engine.clone(), index), lookup.clone()),
-                read_buffer: new_read_buffer(),
-                output: Vec::with_capacity(READ_BUFFER_BYTES),
-                messages: MessageBuffer::default(),
-                spare_arguments: Vec::with_capacity(256),
-                spare_ends: Vec::with_capacity(64),
-            }));
+            let executor = Executor::new(Worker::new(engine.clone(), index), lookup.clone());
+            let shared = Rc::new(RefCell::new(WorkerShared::new(executor)));
             // This fails only if the start of the server has failed. Then the process ends.
             let _ = ready.send(Ok(()));
             // The first worker sets these hooks for all workers.

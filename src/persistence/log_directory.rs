@@ -47,7 +47,10 @@ impl LockedDirectory {
             let disk = Disk::open(path).map_err(|error| with_path(path, error))?;
             let lock = DirectoryLock::lock_exclusive(path).map_err(|error| with_path(path, error))?;
             if disk.is_at(path) && lock.is_at(path) {
-                return Ok(LockedDirectory { path: path.to_path_buf(), storage: Arc::new(disk), lock: Arc::new(lock) });
+                let storage: Arc<dyn Storage> = Arc::new(disk);
+                #[cfg(test)]
+                let storage = super::simulation::host::disk_at(path).map_or(storage, |disk| Arc::new(disk));
+                return Ok(LockedDirectory { path: path.to_path_buf(), storage, lock: Arc::new(lock) });
             }
         }
         Err(with_path(path, "other processes keep replacing it"))

@@ -29,7 +29,7 @@ pub mod restore;
 pub mod rewind;
 pub mod service;
 #[cfg(test)]
-mod simulation;
+pub(crate) mod simulation;
 pub mod slot_copy_loader;
 mod slot_copy_writer;
 mod slot_history;

@@ -121,13 +121,16 @@ pub fn fsync_policy(config: &Config) -> FsyncPolicy {
 }
 
 fn log_options(engine: &Engine, config: &Config) -> LogOptions {
+    let sizes = LogSizes::default();
+    #[cfg(test)]
+    let sizes = super::simulation::host::log_sizes().unwrap_or(sizes);
     LogOptions {
         lanes: engine.background_lane() + 1,
         fsync_policy: fsync_policy(config),
         last_fsync_round: engine.effect_sink().map_or(0, |sink| sink.ticket()),
         loader_threads: std::thread::available_parallelism().map_or(1, usize::from),
         refuse_truncated: !config.aof_load_truncated,
-        sizes: LogSizes::default(),
+        sizes,
     }
 }
 
@@ -241,6 +244,11 @@ impl PersistenceService {
     pub fn save_discarded_writes(&self, shared_offset: Option<u64>, primary_id: &str) {
         let log = self.log.lock().clone();
         discarded_writes::save(&self.engine, log.as_deref(), &self.directory, shared_offset, primary_id);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn current_log(&self) -> Option<Arc<LogStore>> {
+        self.log.lock().clone()
     }
 
     /// Starts the persistence thread.

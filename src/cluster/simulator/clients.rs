@@ -4,14 +4,10 @@
 //! [`ClusterState::acknowledged_offset`](crate::cluster::ClusterState::acknowledged_offset). A read waits only for the
 //! writes that this primary has made since its start or promotion. A request without a reply has an unknown result.
 
-use std::collections::BTreeMap;
-
-use todc_utils::specifications::register::{RegisterOperation, RegisterSpecification};
-use todc_utils::{Action, History, WGLChecker};
-
 use super::world::{Event, MachineId, World};
 use super::writes::WriteId;
 use crate::base::key_slot::SlotId;
+use crate::base::register_history::{self, RegisterRequest};
 
 /// `replica-acks-timeout`
 const TIMEOUT_MS: u64 = 1000;
@@ -64,42 +60,12 @@ impl Clients {
         (0..self.slots.len()).all(|key| self.is_served_since(key, time_ms))
     }
 
-    /// Returns the requests of a key that the checker needs, each with a reply. All written values differ. So a write
-    /// without a reply ends no later than the first read of its value. If no client has read the value, the write is
-    /// left out.
-    fn complete_requests(&self, key: usize) -> Vec<Request> {
-        let requests = || self.requests.iter().filter(|request| request.key == key);
-        let mut first_reads = BTreeMap::new();
-        for (value, reply) in requests().filter(|it| !it.is_write).filter_map(|it| Some((it.value, it.reply?))) {
-            first_reads.entry(value).and_modify(|first| *first = reply.min(*first)).or_insert(reply);
-        }
-        let complete = |request: &Request| {
-            let reply = request.reply.or(first_reads.get(&request.value).copied().filter(|_| request.is_write))?;
-            Some(Request { reply: Some(reply), ..*request })
-        };
-        requests().filter_map(complete).collect()
-    }
-
     pub fn assert_linearizable(&self) {
         for key in 0..self.slots.len() {
-            let requests = self.complete_requests(key);
-            let mut actions = Vec::new();
-            // The checker allows one request at a time for each process. So each request is a process.
-            for (process, Request { is_write, value, call, reply, .. }) in requests.iter().copied().enumerate() {
-                let operation =
-                    if is_write { RegisterOperation::Write(value) } else { RegisterOperation::Read(Some(value)) };
-                actions.extend([
-                    (Some(call), process, Action::Call(operation)),
-                    (reply, process, Action::Response(operation)),
-                ]);
-            }
-            actions.sort_by_key(|(number, process, action)| (*number, matches!(action, Action::Response(_)), *process));
-            let history =
-                History::from_actions(actions.into_iter().map(|(_, process, action)| (process, action)).collect());
-            if !WGLChecker::<RegisterSpecification<Value>>::is_linearizable(history) {
-                requests.iter().for_each(|request| tracing::info!("{request:?}"));
-                panic!("the history of the key {key} is not linearizable");
-            }
+            let requests = self.requests.iter().filter(|request| request.key == key);
+            let convert =
+                |&Request { is_write, value, call, reply, .. }| RegisterRequest { is_write, value, call, reply };
+            register_history::assert_linearizable(key, &requests.map(convert).collect::<Vec<_>>());
         }
     }
 }

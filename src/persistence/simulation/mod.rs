@@ -15,13 +15,19 @@
 //!   the recorded changes.
 //! - Only damage makes the server refuse a slot or fail to start.
 //!
-//! `CAIRN_SIM_SEEDS=1000` runs 1,000 seeds. `CAIRN_SIM_SECONDS=60` stops after 60 seconds. `CAIRN_SIM_SEED=7` runs only
-//! seed 7. A seed determines all random choices, but not the timing of threads. So it can take several runs to repeat a
-//! failure.
+//! `seeds.rs` has the variables that select seeds. A seed determines all random choices, but not the timing of threads.
+//! So it can take several runs to repeat a failure.
+//!
+//! The simulation of replication (`simulation/`) uses some of these parts, and `host.rs`.
 
 mod change_history;
 mod clients;
 mod commands;
+pub(crate) mod host;
 mod scenario;
+pub(crate) mod seeds;
 mod server;
 mod server_run;
+
+pub(crate) use self::change_history::slot_digest;
+pub(crate) use super::full_sync::run_full_sync;

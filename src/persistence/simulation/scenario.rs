@@ -1,18 +1,15 @@
 //! Runs several servers for each seed, one after another on the same disk.
 
 use std::fs;
-use std::panic::{self, AssertUnwindSafe};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 
 use parking_lot::Mutex;
 
 use super::change_history::{ChangeHistory, ReplayOracle, SlotPositions};
+use super::seeds::run_seeds;
 use super::server::{FILE_BYTES, SimulatedServer, engine};
 use super::server_run::ServerRun;
-use crate::base::clock;
 use crate::base::random::Rng;
 use crate::log::manifest;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
@@ -165,44 +162,7 @@ fn run_seed(seed: u64, directory: &Path) {
     started.server.check_progress();
 }
 
-fn env_number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
-}
-
 #[test]
 fn no_durable_change_is_lost() {
-    let root = std::env::temp_dir().join(format!("cairn-simulation-{}", std::process::id()));
-    let seeds = match env_number("CAIRN_SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..env_number("CAIRN_SIM_SEEDS").unwrap_or(SEEDS),
-    };
-    let (began, seconds_max) = (clock::ticks(), env_number("CAIRN_SIM_SECONDS").unwrap_or(u64::MAX));
-    let is_over = || clock::ticks().nanos_since(began) / 1_000_000_000 >= seconds_max;
-    let next = AtomicU64::new(seeds.start);
-    let (done, failed) = (AtomicU64::new(0), AtomicU64::new(0));
-    // The runs mostly wait, so several of them run in parallel.
-    let threads = 2 * thread::available_parallelism().map_or(2, usize::from);
-    thread::scope(|scope| {
-        for thread in 0..threads {
-            let directory = root.join(thread.to_string());
-            fs::create_dir_all(&directory).expect("a directory");
-            let (next, done, failed, seeds) = (&next, &done, &failed, &seeds);
-            scope.spawn(move || {
-                while failed.load(Ordering::Relaxed) == 0 && !is_over() {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
-                    done.fetch_add(1, Ordering::Relaxed);
-                    if panic::catch_unwind(AssertUnwindSafe(|| run_seed(seed, &directory))).is_err() {
-                        failed.fetch_add(1, Ordering::Relaxed);
-                        eprintln!("seed {seed} failed: CAIRN_SIM_SEED={seed} runs it alone");
-                    }
-                }
-            });
-        }
-    });
-    fs::remove_dir_all(&root).expect("a directory");
-    println!("{} seeds", done.into_inner());
-    assert_eq!(failed.into_inner(), 0, "see the seeds above");
+    run_seeds("simulation", SEEDS, run_seed);
 }

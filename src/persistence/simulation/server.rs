@@ -31,7 +31,7 @@ use crate::persistence::log_store::{LogOptions, LogSizes, LogStore};
 pub const WORKERS: usize = 2;
 /// Maximum file size of the simulated disk. Tablespace files have at most `FILE_UNITS` units.
 pub const FILE_BYTES: usize = FILE_UNITS as usize * 4096;
-const FILE_UNITS: u32 = 160;
+pub const FILE_UNITS: u32 = 160;
 const CHECKPOINT_BYTES: u64 = 4096;
 /// Time limit for everything that the tests wait for.
 pub const TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,0 +1,178 @@
+//! What the servers must do. This file sees only their keys, their files and their replies.
+
+use std::fs;
+use std::path::Path;
+
+use super::network::MachineId;
+use super::versions::{Version, Versions, digest_of};
+use super::writes::{self, WriteId};
+use crate::engine::Engine;
+use crate::replication::history::History;
+
+/// After this many failed rewinds, a server takes a full sync.
+const FAILED_REWINDS_MAX: u64 = 3;
+/// Number of starts and promotions that a replica can miss.
+const MISSED_IDS_MAX: u64 = 8;
+
+/// What the next start of a machine may find.
+#[derive(Clone, Copy, Debug)]
+enum Recovery {
+    /// The process has ended while it changed its data set from the first version to the second.
+    Between(Version, Version),
+    /// Each slot may have lost its last changes.
+    Partial,
+}
+
+/// The events that can cause a full sync. Healing resets them.
+#[derive(Debug, Default)]
+pub struct SyncReasons {
+    /// A machine is new, or has loaded a full sync. So it lacks earlier ids and bytes of the stream.
+    pub has_short_history: bool,
+    pub has_lost_power: bool,
+    /// A server has crashed while a rewind replaced its stream. So it may have lost its position.
+    pub has_interrupted_rewind: bool,
+    pub has_changed_whole_database: bool,
+    pub failed_rewinds: u64,
+    /// Number of starts and promotions of primaries.
+    pub new_ids: u64,
+}
+
+impl SyncReasons {
+    fn may_lack_common_id(&self) -> bool {
+        self.has_short_history || self.has_lost_power || self.has_interrupted_rewind || self.new_ids > MISSED_IDS_MAX
+    }
+
+    /// Checks that a machine with this history needs a full sync.
+    pub fn check_full_sync(&self, machine: MachineId, history: &History) {
+        // This is how an operator forces a full sync: with REPLICAOF NO ONE, and then REPLICAOF.
+        let has_unused_id = history.earlier.last().is_some_and(|point| point.offset == history.end.offset);
+        let has_reason = self.may_lack_common_id()
+            || self.has_changed_whole_database
+            || has_unused_id
+            || self.failed_rewinds >= FAILED_REWINDS_MAX;
+        assert!(has_reason, "machine {machine} takes a full sync without a reason");
+    }
+}
+
+pub struct Checks {
+    versions: Versions,
+    /// The data set of each machine when it last ran.
+    current: Vec<Version>,
+    recoveries: Vec<Recovery>,
+    /// Acknowledged writes that the primary must have.
+    promised: Vec<Version>,
+    pub sync_reasons: SyncReasons,
+    /// Number of files of discarded writes that were checked.
+    pub discard_count: u64,
+}
+
+impl Checks {
+    pub fn new(machines: usize) -> Checks {
+        Checks {
+            versions: Versions::new(),
+            current: vec![Versions::EMPTY; machines],
+            recoveries: vec![Recovery::Between(Versions::EMPTY, Versions::EMPTY); machines],
+            promised: Vec::new(),
+            sync_reasons: SyncReasons { has_short_history: true, ..SyncReasons::default() },
+            discard_count: 0,
+        }
+    }
+
+    pub fn version(&self, machine: MachineId) -> Version {
+        self.current[machine]
+    }
+
+    /// Adds the data set that a write with these marks has made. Returns `None` if the write has not run.
+    pub fn add_write(&mut self, machine: MachineId, engine: &Engine, marks: Vec<WriteId>) -> Option<Version> {
+        let (digest, before) = (digest_of(engine), self.current[machine]);
+        (self.versions.find(digest) != Some(before)).then(|| self.versions.add(digest, Some(before), marks))
+    }
+
+    fn find(&self, machine: MachineId, engine: &Engine) -> Version {
+        let found = self.versions.find(digest_of(engine));
+        found.unwrap_or_else(|| panic!("machine {machine} has a data set that no sequence of writes has made"))
+    }
+
+    /// Checks the data set of a server that waits for input. `directory` is its data directory.
+    pub fn check_data_set(&mut self, machine: MachineId, engine: &Engine, directory: &Path) {
+        let version = self.find(machine, engine);
+        self.move_to(machine, version, directory);
+    }
+
+    fn move_to(&mut self, machine: MachineId, version: Version, directory: &Path) {
+        let before = std::mem::replace(&mut self.current[machine], version);
+        if version == before {
+            return;
+        }
+        tracing::info!("Machine {machine} has {version:?}");
+        let lost = self.versions.lost_marks(before, version);
+        if lost.is_empty() {
+            return;
+        }
+        let saved = take_discarded_writes(directory);
+        if !self.sync_reasons.may_lack_common_id() {
+            assert_eq!(saved, lost, "machine {machine}: the file of discarded writes is not exact");
+            self.discard_count += 1;
+        }
+    }
+
+    /// Notes that the process of a machine ends. `engine` may have run a little longer than its disk.
+    pub fn note_end(&mut self, machine: MachineId, engine: &Engine) {
+        self.recoveries[machine] = match self.recoveries[machine] {
+            Recovery::Between(..) => Recovery::Between(self.current[machine], self.find(machine, engine)),
+            Recovery::Partial => Recovery::Partial,
+        };
+    }
+
+    /// Notes that a machine has lost the data that was not synced.
+    pub fn note_lost_cache(&mut self, machine: MachineId) {
+        self.recoveries[machine] = Recovery::Partial;
+        self.sync_reasons.has_lost_power = true;
+    }
+
+    /// Checks the data set of a server that has just started.
+    pub fn check_start(&mut self, machine: MachineId, engine: &Engine, directory: &Path) {
+        match self.recoveries[machine] {
+            Recovery::Between(old, new) => {
+                let version = self.find(machine, engine);
+                let has_shared = self.versions.common(old, new).is_some_and(|it| self.versions.contains(version, it));
+                assert!(
+                    version == old || version == new || has_shared && self.versions.contains(new, version),
+                    "machine {machine} has lost data without a power failure: {version:?} instead of {old:?} or {new:?}"
+                );
+                self.move_to(machine, version, directory);
+            }
+            Recovery::Partial => {
+                let digest = digest_of(engine);
+                let found = self.versions.find(digest);
+                self.current[machine] = found.unwrap_or_else(|| self.versions.add(digest, None, Vec::new()));
+            }
+        }
+        self.recoveries[machine] = Recovery::Between(self.current[machine], self.current[machine]);
+    }
+
+    pub fn promise(&mut self, version: Version) {
+        self.promised.push(version);
+    }
+
+    /// Allows the loss of the acknowledged writes that this machine lacks.
+    pub fn accept_loss(&mut self, machine: MachineId) {
+        self.promised.retain(|write| self.versions.contains(self.current[machine], *write));
+    }
+
+    /// Checks that a machine has all acknowledged writes. `role` describes it.
+    pub fn check_promised(&self, machine: MachineId, role: &str) {
+        let lost = self.promised.iter().find(|write| !self.versions.contains(self.current[machine], **write));
+        assert_eq!(lost, None, "machine {machine}, {role}, lacks an acknowledged write");
+    }
+}
+
+/// Removes the files of discarded writes. Returns the marks in the newest file. An older file is left by an attempt that
+/// has failed.
+fn take_discarded_writes(directory: &Path) -> Vec<WriteId> {
+    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
+    let newest = files.iter().max().map(|path| fs::read(path).expect("a file"));
+    files.iter().for_each(|path| fs::remove_file(path).expect("a file"));
+    writes::marks_in(&newest.unwrap_or_default())
+}

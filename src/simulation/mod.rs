@@ -1,0 +1,35 @@
+//! Tests of replication with two or three real servers on one thread. The simulation owns their disks and their network.
+//!
+//! ```text
+//! client --> Connection --> Engine --> log, stored stream --> SimulatedDisk
+//!                             |
+//!                             +--> Connection --> Link: bytes on their way --> Connection of the replica --> Engine ...
+//! ```
+//! A step lets a client write or read, delivers some bytes, breaks a link, stops or crashes a server, starts it, or
+//! changes its role. A crash is a kill or a power failure. It can happen at each change of a file, and before each
+//! poll of a connection.
+//!
+//! | check | when |
+//! |---|---|
+//! | each data set is the result of some writes, in their order and with whole transactions | after each step |
+//! | a kill or a stop loses no change of this server | at each start |
+//! | a replica with a healthy link gets all acknowledged writes | at each kill or stop of a primary |
+//! | the primary has all acknowledged writes. Without `replica-acks`, only planned steps count | after each step |
+//! | the file of discarded writes has exactly the writes that a server has lost | after each rewind and full sync |
+//! | a full sync has one of the reasons in `docs/replication.md` | at each full sync |
+//! | all servers get the same keys, and a write succeeds | after healing |
+//! | with `replica-acks`, reads and writes are linearizable | at the end |
+//!
+//! A run that fails prints its steps and the server logs. `persistence/simulation/seeds.rs` has the variables that select
+//! seeds. A seed determines all steps. Only the threads that prepare journal files can change what a power failure
+//! loses.
+
+mod checks;
+mod clients;
+mod network;
+mod primary_link;
+mod scenarios;
+mod server;
+mod versions;
+mod world;
+mod writes;

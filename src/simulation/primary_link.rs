@@ -1,0 +1,253 @@
+//! The input and output of a replica's attempt to sync. It takes the place of `net/links/primary.rs`, which has TCP
+//! sockets, blocking reads and timeouts. All decisions are calls of the real code.
+
+use std::io::Write;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+
+use super::network::Endpoint;
+use super::server::ServerState;
+use crate::engine::clients::flag;
+use crate::engine::replicas::full_sync::unlinked_file;
+use crate::log::storage::UNLIMITED_BYTES;
+use crate::net::connection::Connection;
+use crate::persistence::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
+use crate::persistence::service::SyncOffer;
+use crate::replication::history::{History, StreamPoint};
+use crate::replication::incoming_sync::IncomingSync;
+use crate::replication::link_error::LinkError;
+use crate::replication::psync::Exactness;
+use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
+use crate::replication::rewind::{Rewind, RewindPlan, RewindStep};
+use crate::replication::slot_copy::{CopyDecoder, Frame};
+
+type Socket = BufReader<UnixStream>;
+
+/// What the attempts of a server have done since the simulation last looked.
+#[derive(Default)]
+pub struct LinkReport {
+    /// Sockets that wait for their primary to accept them, each with its port.
+    pub new_connections: Vec<(u16, Endpoint)>,
+    /// The history of this server when the primary has offered a full sync.
+    pub offered_full_sync: Option<History>,
+    pub has_loaded_full_sync: bool,
+    pub rewinds: u64,
+    pub failed_rewinds: u64,
+}
+
+struct Attempt<'s> {
+    server: &'s Rc<ServerState>,
+    port: u16,
+    generation: u64,
+}
+
+/// Runs one attempt, until the server has a link or a new role, or until the attempt fails.
+pub async fn attempt(server: &Rc<ServerState>) {
+    let (engine, role) = (&server.engine, &server.engine.replication.role);
+    let target = role.link_target();
+    let Some(primary) = target.primary else { return };
+    let attempt = Attempt { server, port: primary.port, generation: target.generation };
+    let outdated = async {
+        while role.is_current(target.generation) {
+            role.wait_for_change().await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = outdated => {}
+        linked = attempt.run() => if let Err(error) = linked {
+            assert!(!matches!(error, LinkError::Load(_)), "a valid full sync is refused: {error}");
+            tracing::warn!("{}", engine.fail_attempt(target.generation, &error, UNLIMITED_BYTES));
+        }
+    }
+}
+
+async fn send(socket: &mut Socket, bytes: &[u8]) -> Result<(), LinkError> {
+    socket.write_all(bytes).await.map_err(LinkError::Send)
+}
+
+async fn read_line(socket: &mut Socket) -> Result<Vec<u8>, LinkError> {
+    let mut line = Vec::new();
+    socket.read_until(b'\n', &mut line).await.map_err(LinkError::Read)?;
+    Ok(line.strip_suffix(b"\n").ok_or(LinkError::BrokenLine)?.trim_ascii_end().to_vec())
+}
+
+async fn read_exactly(socket: &mut Socket, count: u64) -> Result<Vec<u8>, LinkError> {
+    let mut bytes = vec![0; count as usize];
+    socket.read_exact(&mut bytes).await.map_err(LinkError::Read)?;
+    Ok(bytes)
+}
+
+async fn read_sync_header(socket: &mut Socket) -> Result<IncomingSync, LinkError> {
+    loop {
+        if let Some(incoming) = IncomingSync::parse_header(&read_line(socket).await?)? {
+            return Ok(incoming);
+        }
+    }
+}
+
+async fn read_copy(socket: &mut Socket, rewind: &Rewind) -> Result<Vec<u8>, LinkError> {
+    read_sync_header(socket).await?;
+    let (mut decoder, mut bytes) = (CopyDecoder::default(), Vec::new());
+    while let Some(count) = decoder.needed_bytes() {
+        let piece = read_exactly(socket, count).await?;
+        bytes.extend_from_slice(&piece);
+        if let Some(Frame::Start(start)) = decoder.decode(piece).expect("the network changes no bytes") {
+            rewind.check_copy_start(&start)?;
+        }
+    }
+    Ok(bytes)
+}
+
+impl Attempt<'_> {
+    fn connect(&self) -> Socket {
+        let (endpoint, socket) = self.server.new_socket();
+        self.server.link_report.borrow_mut().new_connections.push((self.port, endpoint));
+        BufReader::new(UnixStream::from_std(socket).expect("a socket"))
+    }
+
+    async fn run(&self) -> Result<(), LinkError> {
+        let ServerState { engine, service, link_report, .. } = &**self.server;
+        engine.replication.role.begin_attempt(self.generation);
+        let mut socket = self.connect();
+        let (mut handshake, mut commands) = engine.begin_handshake(self.generation);
+        loop {
+            send(&mut socket, &commands).await?;
+            let line = read_line(&mut socket).await?;
+            commands = match engine.handle_handshake_line(self.generation, &mut handshake, &line)? {
+                HandshakeAction::Send(more) => more,
+                HandshakeAction::Diverged(branch) => handshake.request_sync(service.plan_rewind(*branch)),
+                HandshakeAction::PartialSync { .. } => break,
+                HandshakeAction::FullSync { replication_id: id, offset, shared_offset, exactness } => {
+                    link_report.borrow_mut().offered_full_sync = Some(engine.stream_history());
+                    engine.replication.role.begin_sync(self.generation);
+                    service.save_discarded_writes(shared_offset, &id);
+                    break self.full_sync(&mut socket, &id, offset, exactness).await?;
+                }
+                HandshakeAction::Rewind { plan, replication_id: id } => {
+                    let outcome = self.rewind(&mut socket, Rewind::start(*plan, &id)).await;
+                    let mut report = link_report.borrow_mut();
+                    *(if outcome.is_ok() { &mut report.rewinds } else { &mut report.failed_rewinds }) += 1;
+                    break outcome?;
+                }
+            };
+        }
+        self.hand_to_worker(socket);
+        Ok(())
+    }
+
+    fn hand_to_worker(&self, socket: Socket) {
+        let first_bytes = socket.buffer().to_vec();
+        let socket = socket.into_inner().into_std().expect("a socket");
+        let handle = self.server.new_handle(&socket);
+        handle.set_flag(flag::PRIMARY, true);
+        if self.server.engine.attach_link(self.generation, &handle) {
+            let new = |socket, handle, worker: &_| Connection::for_primary(socket, handle, worker, first_bytes);
+            self.server.serve(socket, handle, new);
+            self.server.acknowledge();
+        }
+    }
+
+    /// Receives all bytes before it loads them, because the loader would block the thread. If the connection breaks, the
+    /// loader gets the bytes up to this point.
+    async fn full_sync(
+        &self,
+        socket: &mut Socket,
+        id: &str,
+        offset: u64,
+        exactness: Exactness,
+    ) -> Result<(), LinkError> {
+        let ServerState { engine, service, .. } = &**self.server;
+        let (mut incoming, mut bytes) = (read_sync_header(socket).await?, Vec::new());
+        while incoming.readable_bytes(1) > 0
+            && let Ok(received @ [_, ..]) = socket.fill_buf().await
+        {
+            let count = incoming.readable_bytes(received.len());
+            incoming.consume(&received[..count]);
+            bytes.extend_from_slice(&received[..count]);
+            socket.consume(count);
+        }
+        let offer = SyncOffer { generation: self.generation, replication_id: id, total_bytes: incoming.total_bytes };
+        if incoming.readable_bytes(1) > 0 {
+            let loaded = service.load_full_sync(&offer, &mut std::io::Read::chain(&bytes[..], BrokenConnection));
+            assert!(loaded.is_err(), "an incomplete full sync is loaded");
+            return Err(LinkError::SyncClosed);
+        }
+        let selected_db = service.load_full_sync(&offer, &mut &bytes[..]).map_err(LinkError::Load)?;
+        self.server.link_report.borrow_mut().has_loaded_full_sync = true;
+        engine.replication.role.selected_db.store(selected_db, Ordering::Relaxed);
+        engine.begin_relay(self.generation, id, offset, exactness).then_some(()).ok_or(LinkError::Outdated)
+    }
+
+    async fn rewind(&self, socket: &mut Socket, rewind: Rewind) -> Result<(), LinkError> {
+        let engine = &self.server.engine;
+        let outcome = self.run_rewind(socket, rewind).await;
+        outcome.inspect_err(|error| engine.replication.rewind.lock().on_link_error(error))?;
+        engine.forget_reported_loss();
+        engine.continue_relay(self.generation, None).then_some(()).ok_or(LinkError::Outdated)
+    }
+
+    async fn run_rewind(&self, socket: &mut Socket, mut rewind: Rewind) -> Result<(), LinkError> {
+        let ServerState { host, engine, service, .. } = &**self.server;
+        let [missed, copy] = [(); 2].map(|()| unlinked_file(&host.path().join("temp-rewind")).expect("a file"));
+        let (mut files, mut copy_socket) = (RewindFiles { missed, copy }, None);
+        loop {
+            match rewind.step() {
+                RewindStep::Complete => return Ok(()),
+                RewindStep::CutStream => cut_stream(engine, self.generation, &rewind)?,
+                RewindStep::RequestCopy => {
+                    engine.replication.role.begin_sync(self.generation);
+                    let (socket, history, position) = self.request_copy(rewind.plan()).await?;
+                    rewind.on_copy_offer(position, &history, &engine.stream_history())?;
+                    copy_socket = Some(socket);
+                    continue;
+                }
+                RewindStep::ReceiveMissed { bytes } => {
+                    files.missed.write_all(&read_exactly(socket, bytes).await?).expect("a file");
+                }
+                RewindStep::CheckMissed => check_missed(engine, rewind.plan(), &mut files.missed)?,
+                RewindStep::ReceiveCopy => {
+                    let bytes = read_copy(&mut copy_socket.take().expect("the copy is requested"), &rewind).await?;
+                    files.copy.write_all(&bytes).expect("a file");
+                }
+                RewindStep::CheckCopy => check_copy(engine, rewind.plan(), &mut files.copy)?,
+                RewindStep::SaveDiscarded { shared_offset } => {
+                    service.save_discarded_writes(shared_offset, &rewind.history().end.id);
+                }
+                RewindStep::ChangeSlots => service.rewind(self.generation, &rewind, &mut files)?,
+            }
+            rewind.finish_step();
+        }
+    }
+
+    /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
+    async fn request_copy(&self, plan: &RewindPlan) -> Result<(Socket, History, StreamPoint), LinkError> {
+        let mut socket = self.connect();
+        let info = ReplicaInfo { copy_slots: Some(Box::new(plan.copied.clone())), ..self.server.engine.replica_info() };
+        let (mut handshake, mut commands) = Handshake::start(info);
+        loop {
+            send(&mut socket, &commands).await?;
+            match (handshake.handle_line(&read_line(&mut socket).await?)?, handshake.primary_history()) {
+                (HandshakeAction::Send(more), _) => commands = more,
+                (
+                    HandshakeAction::FullSync { replication_id: id, offset, exactness: Exactness::Exact, .. },
+                    Some(history),
+                ) => {
+                    return Ok((socket, history.clone(), StreamPoint { id, offset }));
+                }
+                _ => return Err(LinkError::NoCopy),
+            }
+        }
+    }
+}
+
+struct BrokenConnection;
+
+impl std::io::Read for BrokenConnection {
+    fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
+        Err(std::io::ErrorKind::ConnectionReset.into())
+    }
+}

@@ -1,0 +1,202 @@
+//! The tests: one script with a crash at each event, and random steps.
+
+use std::io::{self, Write};
+use std::panic::{self, AssertUnwindSafe};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
+
+use super::network::MachineId;
+use super::world::{Durability, Step, World};
+use super::writes::{REGISTERS, WriteKind};
+use crate::base::memory;
+use crate::base::random::Rng;
+use crate::persistence::simulation::host::Crash;
+use crate::persistence::simulation::seeds::{run_seeds, selected_seed};
+
+/// Numbers of seeds in a normal test run.
+const SCRIPT_SEEDS: u64 = 4;
+const RANDOM_SEEDS: u64 = 4;
+/// Number of combinations of a machine, a kind of crash and a durability.
+const CASES: u64 = 8;
+/// Distance between two crashes of one case, in events. It is a prime number that exceeds the number of events. So the
+/// first seeds reach all parts of the script, and later seeds reach each event.
+const EVENT_STRIDE: u64 = 10_007;
+const RANDOM_STEPS: usize = 120;
+const DURABILITIES: [Durability; 2] = [Durability::Default, Durability::ReplicaAcks];
+const CRASHES: [Crash; 2] = [Crash::Kill, Crash::PowerFailure];
+
+/// A full sync, a partial sync, a failover with a rewind, a restart of each side, and a handover.
+const SCRIPT: &[Step] = {
+    use Step::{Checkpoint, Connect, Cut, Deliver, DeliverAll, Follow, HandOver, Heal, Promote, Read, Stop, Write};
+    use WriteKind::{Bulk, Move, Register, Several, Single};
+    &[
+        Write(0, Several),
+        Write(0, Register(0)),
+        Connect(1),
+        Deliver,
+        Deliver,
+        Write(0, Single),
+        Heal,
+        Write(0, Register(0)),
+        Read(0, 0),
+        Write(0, Several),
+        Deliver,
+        Write(0, Bulk),
+        Write(0, Bulk),
+        Write(0, Bulk),
+        Cut(1),
+        Write(0, Move),
+        Connect(1),
+        DeliverAll,
+        Checkpoint(1),
+        Write(0, Register(1)),
+        Deliver,
+        Write(0, Register(0)),
+        Read(0, 0),
+        Promote(1),
+        Write(0, Several),
+        Write(1, Register(1)),
+        Read(1, 0),
+        Write(1, Several),
+        Follow(0, 1),
+        Connect(0),
+        DeliverAll,
+        Read(1, 1),
+        Write(1, Single),
+        Stop(0),
+        Write(1, Register(0)),
+        Stop(1),
+        Heal,
+        HandOver(0),
+        Read(0, 0),
+        Write(0, Several),
+        Heal,
+    ]
+};
+
+/// The steps and the server logs of a run. They are printed if the run fails, or if it is the only one.
+#[derive(Clone, Default)]
+struct RunLog(Arc<Mutex<Vec<u8>>>);
+
+impl Write for RunLog {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+fn with_log<R>(run: impl FnOnce() -> R) -> R {
+    let log = RunLog::default();
+    let writer = log.clone();
+    let subscriber = tracing_subscriber::fmt().without_time().with_target(false).with_writer(move || writer.clone());
+    // A job frees old data sets itself. No lazyfree thread runs in the tests.
+    let job = || tracing::subscriber::with_default(subscriber.finish(), || memory::run_job(run));
+    let outcome = panic::catch_unwind(AssertUnwindSafe(job));
+    if outcome.is_err() || selected_seed().is_some() {
+        eprint!("{}", String::from_utf8_lossy(&log.0.lock()));
+    }
+    outcome.unwrap_or_else(|panic| panic::resume_unwind(panic))
+}
+
+/// Runs the script. After a crash, all servers start again before the next step.
+fn run_script(directory: &Path, durability: Durability, crash: Option<(MachineId, Crash, u64)>) -> World {
+    let mut world = World::new(0, directory, 2, durability);
+    if let Some((machine, crash, events)) = crash {
+        world.step(Step::Crash(machine, crash, events));
+    }
+    world.start_all();
+    for step in SCRIPT {
+        let crashes = world.coverage.crashes;
+        world.step(*step);
+        if world.coverage.crashes > crashes {
+            world.start_all();
+        }
+    }
+    world.finish();
+    world
+}
+
+/// Runs the script without a crash. Returns the number of events of each machine.
+fn count_events(directory: &Path, durability: Durability) -> [u64; 2] {
+    let world = run_script(directory, durability, None);
+    let (coverage, counts) = (world.coverage, [0, 1].map(|machine| world.host(machine).event_count()));
+    assert_eq!((coverage.full_syncs, coverage.rewinds, coverage.handovers, world.checks.discard_count), (1, 1, 1, 1));
+    // With `replica-acks`, a request for an acknowledgement follows each write, and ends the parallel run.
+    assert!(coverage.parallel_writes > 0 || durability == Durability::ReplicaAcks);
+    assert!(counts.iter().all(|count| *count < EVENT_STRIDE));
+    counts
+}
+
+#[test]
+fn a_crash_of_either_side_at_each_event() {
+    let event_counts = [OnceLock::new(), OnceLock::new()];
+    run_seeds("replication-script", SCRIPT_SEEDS, |seed, directory| {
+        let (case, round) = (seed % CASES, seed / CASES);
+        let [machine, crash, mode] =
+            [case & 1, case >> 1 & 1, u64::from(case.count_ones() & 1)].map(|bit| bit as usize);
+        let count =
+            event_counts[mode].get_or_init(|| with_log(|| count_events(directory, DURABILITIES[mode])))[machine];
+        if round < count {
+            let event = (round * EVENT_STRIDE + count * (2 + case) / 7) % count;
+            with_log(|| run_script(directory, DURABILITIES[mode], Some((machine, CRASHES[crash], event))));
+        }
+    });
+}
+
+fn random_step(rng: &mut Rng, machine_count: usize, primary: MachineId, crashes: &[Crash]) -> Step {
+    let [any, other] = [0; 2].map(|_| rng.below(machine_count as u64) as usize);
+    let mostly_primary = if rng.below(4) == 0 { any } else { primary };
+    let register = rng.below(REGISTERS as u64) as usize;
+    let events_max = 1 << rng.below(8);
+    let events = rng.below(events_max);
+    match rng.below(200) {
+        0..=14 => Step::Write(mostly_primary, WriteKind::Single),
+        15..=24 => Step::Write(mostly_primary, WriteKind::Several),
+        25..=39 => Step::Write(mostly_primary, WriteKind::Register(register)),
+        40 => Step::Write(mostly_primary, WriteKind::Large),
+        41 | 42 => Step::Write(mostly_primary, WriteKind::Bulk),
+        43..=45 => Step::Write(mostly_primary, WriteKind::Move),
+        46 if rng.below(3) == 0 => Step::Write(mostly_primary, WriteKind::WholeDatabase),
+        47..=59 => Step::Read(mostly_primary, register),
+        60..=84 => Step::Connect(any),
+        85..=94 => Step::DeliverAll,
+        95..=97 => Step::Cut(any),
+        98..=101 => Step::Tick(any),
+        102 | 103 => Step::SyncLog(any),
+        104 => Step::Checkpoint(any),
+        105 => Step::Stop(any),
+        106..=109 => Step::Crash(any, crashes[rng.below(crashes.len() as u64) as usize], events),
+        110..=124 => Step::Start(any),
+        125..=130 => Step::Promote(any),
+        131..=133 => Step::HandOver(any),
+        134..=143 => Step::Follow(any, primary),
+        144..=146 => Step::Follow(any, other),
+        147..=149 => Step::Heal,
+        _ => Step::Deliver,
+    }
+}
+
+#[test]
+fn random_steps_of_two_or_three_servers() {
+    run_seeds("replication-random", RANDOM_SEEDS, |seed, directory| {
+        let (mut rng, machine_count) = (Rng::from_seed(seed), 2 + (seed >> 1 & 1) as usize);
+        // After a power failure, some checks must wait for the next healing. So half of the runs have none.
+        let crashes = &CRASHES[..1 + rng.below(2) as usize];
+        with_log(|| {
+            let mut world = World::new(rng.next_u64(), directory, machine_count, DURABILITIES[(seed & 1) as usize]);
+            world.step(Step::Heal);
+            for _ in 0..RANDOM_STEPS {
+                let step = random_step(&mut rng, machine_count, world.primary(), crashes);
+                let count = if matches!(step, Step::Write(_, WriteKind::Bulk)) { 1 + rng.below(3) } else { 1 };
+                (0..count).for_each(|_| world.step(step));
+            }
+            world.step(Step::Heal);
+            world.finish();
+        });
+    });
+}

@@ -1,0 +1,229 @@
+//! One process of a server: the real engine, log and connections, without listeners and without worker threads.
+//!
+//! All workers share one runtime, which runs only in [`Server::run`]. Each poll of a task is an event of the host. After
+//! a crash, no task runs, and the bytes that the last poll has sent are lost.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::future::{Future, poll_fn};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::panic::{self, AssertUnwindSafe};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
+
+use tokio::runtime::{Builder, LocalRuntime};
+
+use super::network::{Endpoint, HOST};
+use super::primary_link::{self, LinkReport};
+use crate::base::clock;
+use crate::base::hash::KeyHasher;
+use crate::config::{Config, LiveConfig};
+use crate::engine::clients::{ClientHandle, Peer};
+use crate::engine::mailbox::Message;
+use crate::engine::shutdown::ShutdownKind;
+use crate::engine::{Engine, Worker};
+use crate::execution::{CommandLookup, Executor, registry};
+use crate::log::checkpoint::{JournalSource, NoPacer};
+use crate::net::connection::{Connection, ConnectionTask};
+use crate::net::socket::{AcceptedSocket, ClientSocket};
+use crate::net::worker::WorkerShared;
+use crate::persistence::PersistenceService;
+use crate::persistence::simulation::host::Host;
+use crate::persistence::simulation::run_full_sync;
+
+const WORKERS: usize = 2;
+/// The runtime is idle after this many turns without a poll. In the first turn, it can learn of new input.
+const IDLE_TURNS: usize = 2;
+
+pub struct Server {
+    runtime: LocalRuntime,
+    pub state: Rc<ServerState>,
+}
+
+/// The parts of a server that its tasks use.
+pub struct ServerState {
+    pub host: Rc<Host>,
+    pub engine: Arc<Engine>,
+    pub service: Arc<PersistenceService>,
+    pub link_report: RefCell<LinkReport>,
+    /// True while the server runs an attempt to sync.
+    is_connecting: Cell<bool>,
+    workers: Vec<Rc<RefCell<WorkerShared>>>,
+    endpoints: RefCell<Vec<Endpoint>>,
+    poll_count: Cell<u64>,
+    /// The panic of a task. The runtime would hide it.
+    panic: Cell<Option<Box<dyn Any + Send>>>,
+}
+
+impl Server {
+    /// Starts a server with the data directory of `host`.
+    pub fn start(host: &Rc<Host>, config: Config) -> Server {
+        let primary = config.replicaof.clone();
+        let hasher = KeyHasher::from_seed(u64::from(config.port), 2);
+        let engine = Arc::new(Engine::new(LiveConfig::new(config, None), WORKERS, registry::count(), hasher));
+        if let Some(primary) = primary {
+            let _exclusive_guard = engine.global_lock.lock_exclusive();
+            engine.become_replica_of(primary.into());
+        }
+        engine.persistence.begin_loading(0);
+        let loaded = host.enter(|| PersistenceService::load(&engine, host.path()));
+        let service = loaded.unwrap_or_else(|reason| panic!("the start is refused: {reason}"));
+        let lookup = Arc::new(CommandLookup::with_default_names());
+        let executor = |index| Executor::new(Worker::new(engine.clone(), index), lookup.clone());
+        let state = ServerState {
+            host: host.clone(),
+            workers: (0..WORKERS).map(|index| Rc::new(RefCell::new(WorkerShared::new(executor(index))))).collect(),
+            engine,
+            service,
+            link_report: RefCell::default(),
+            is_connecting: Cell::new(false),
+            endpoints: RefCell::default(),
+            poll_count: Cell::new(0),
+            panic: Cell::new(None),
+        };
+        let runtime = Builder::new_current_thread().enable_io().enable_time().build_local(Default::default());
+        Server { runtime: runtime.expect("a runtime"), state: Rc::new(state) }
+    }
+
+    pub fn engine(&self) -> &Engine {
+        &self.state.engine
+    }
+
+    /// Runs the tasks and writes the full syncs, until all of them wait for input.
+    pub fn run(&self) {
+        let ServerState { host, engine, poll_count, panic, .. } = &*self.state;
+        let work = async {
+            let mut idle_turns = 0;
+            while idle_turns < IDLE_TURNS && host.last_crash().is_none() {
+                let before = poll_count.get();
+                tokio::task::yield_now().await;
+                idle_turns = if poll_count.get() == before { idle_turns + 1 } else { 0 };
+                while let Some(full_sync) = engine.replication.replicas.full_syncs.take_due(clock::steady_ms()) {
+                    run_full_sync(engine, &full_sync, &mut NoPacer);
+                    idle_turns = 0;
+                }
+            }
+        };
+        host.enter(|| self.runtime.block_on(work));
+        if let Some(panic) = panic.take() {
+            panic::resume_unwind(panic);
+        }
+        self.state.collect_output();
+    }
+
+    /// Accepts a connection. Returns its other end and its client id.
+    pub fn accept(&self) -> (Endpoint, u64) {
+        let (state, _entered) = (&self.state, self.runtime.enter());
+        let (endpoint, socket) = state.new_socket();
+        let handle = state.new_handle(&socket);
+        let id = handle.id;
+        state.serve(socket, handle, |socket, handle, worker| {
+            Connection::new(socket, handle, worker, &state.engine.users)
+        });
+        (endpoint, id)
+    }
+
+    /// Begins an attempt to sync, if this server is a replica without a link.
+    pub fn connect(&self) {
+        let (state, _entered) = (self.state.clone(), self.runtime.enter());
+        if state.engine.is_replica() && !self.has_link() && !state.is_connecting.replace(true) {
+            self.state.spawn(async move {
+                primary_link::attempt(&state).await;
+                state.is_connecting.set(false);
+            });
+        }
+    }
+
+    pub fn has_link(&self) -> bool {
+        self.engine().replication.role.link().is_some()
+    }
+
+    /// Moves the journal to the slot logs.
+    pub fn checkpoint(&self, compact_all: bool) {
+        let log = self.state.service.current_log().expect("a log");
+        let outcome = self.state.host.enter(|| log.checkpoint(compact_all, u64::MAX, &mut NoPacer));
+        assert_eq!(outcome.expect("the disk has no faults").problems, []);
+    }
+
+    pub fn sync_log(&self) {
+        self.state.service.current_log().expect("a log").journal.sync().expect("the disk has no faults");
+    }
+
+    /// Closes the log, as SHUTDOWN NOSAVE NOW does.
+    pub fn shut_down(&self) {
+        let closed = self.state.host.enter(|| self.state.service.shut_down(ShutdownKind::NoSave));
+        closed.expect("the disk has no faults");
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.state.endpoints.borrow().iter().for_each(Endpoint::end);
+    }
+}
+
+impl ServerState {
+    pub fn new_socket(&self) -> (Endpoint, UnixStream) {
+        let (endpoint, socket) = Endpoint::new();
+        self.endpoints.borrow_mut().push(endpoint.clone());
+        (endpoint, socket)
+    }
+
+    /// Creates the handle of a new client. The workers take turns.
+    pub fn new_handle(&self, socket: &UnixStream) -> Arc<ClientHandle> {
+        let (id, address) = (self.engine.clients.next_id(), format!("{HOST}:1").parse().expect("an address"));
+        let peer = Peer::Tcp { peer: address, local: address };
+        Arc::new(ClientHandle::new(id, peer, socket.as_raw_fd(), id as usize % WORKERS, clock::steady_ms()))
+    }
+
+    /// Starts the task of a connection.
+    pub fn serve(
+        self: &Rc<Self>,
+        socket: UnixStream,
+        handle: Arc<ClientHandle>,
+        new: impl FnOnce(ClientSocket, Arc<ClientHandle>, &Rc<RefCell<WorkerShared>>) -> Connection,
+    ) {
+        let socket = AcceptedSocket::Unix(socket).into_client_socket().expect("a socket");
+        let (engine, connection) = (self.engine.clone(), new(socket, handle.clone(), &self.workers[handle.worker]));
+        engine.clients.add(handle.clone());
+        self.spawn(async move {
+            ConnectionTask(Rc::new(RefCell::new(connection))).await;
+            engine.clients.remove(&handle);
+        });
+    }
+
+    /// Sends the periodic acknowledgement, if this server has a link to a primary.
+    pub fn acknowledge(&self) {
+        if let Some(link) = self.engine.replication.role.link() {
+            link.send(&Message::raw(self.engine.replconf_ack_command()));
+        }
+    }
+
+    fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
+        let (state, mut task) = (self.clone(), Box::pin(task));
+        tokio::task::spawn_local(poll_fn(move |cx| {
+            state.host.count_event();
+            if state.host.last_crash().is_some() {
+                return Poll::Pending;
+            }
+            state.poll_count.set(state.poll_count.get() + 1);
+            let polled = panic::catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(cx)));
+            state.collect_output();
+            polled.unwrap_or_else(|panic| {
+                state.panic.set(Some(panic));
+                Poll::Ready(())
+            })
+        }));
+    }
+
+    fn collect_output(&self) {
+        if self.host.last_crash().is_none() {
+            self.endpoints.borrow_mut().retain(|endpoint| {
+                endpoint.collect();
+                !endpoint.has_ended()
+            });
+        }
+    }
+}

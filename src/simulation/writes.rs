@@ -1,0 +1,116 @@
+//! The writes of the clients. Each write puts its own *mark* into a value, for example `<17>`. So it makes a data set that
+//! has never existed before, and a file of commands shows which writes it has.
+
+use crate::base::key_slot::SlotId;
+use crate::base::random::Rng;
+use crate::resp::write_command;
+
+/// The number in the mark of a write.
+pub type WriteId = u64;
+
+/// The hash tags of all keys.
+const TAGS: [&str; 5] = ["a", "b", "c", "d", "e"];
+pub const DATABASES: u32 = 3;
+/// Number of keys whose history must be linearizable. They are in database 0.
+pub const REGISTERS: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteKind {
+    /// A command with one key.
+    Single,
+    /// A value that fills much of a block of the stored stream.
+    Large,
+    /// A long transaction in one slot. A replica that lags by three of them applies two on several threads.
+    Bulk,
+    /// MSET, or a transaction with several slots and databases.
+    Several,
+    /// RENAME or COPY between two slots.
+    Move,
+    /// FLUSHDB or SWAPDB. A rewind cannot undo or repeat them.
+    WholeDatabase,
+    Register(usize),
+}
+
+pub fn slots() -> impl Iterator<Item = SlotId> {
+    TAGS.iter().map(|tag| SlotId::of_key(tag.as_bytes()))
+}
+
+pub fn register_key(register: usize) -> String {
+    format!("{{{}}}register", TAGS[register])
+}
+
+/// Returns the marks in these bytes, in their order.
+pub fn marks_in(bytes: &[u8]) -> Vec<WriteId> {
+    let text = String::from_utf8_lossy(bytes);
+    text.split('<').skip(1).filter_map(|rest| rest.split_once('>')?.0.parse().ok()).collect()
+}
+
+/// Encodes command lines whose words have no spaces.
+pub fn encode(lines: &[String]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    lines.iter().for_each(|line| write_command(&mut bytes, &line.split(' ').collect::<Vec<_>>()));
+    bytes
+}
+
+fn key(rng: &mut Rng, name: &str) -> String {
+    format!("{{{}}}{name}", TAGS[rng.below(TAGS.len() as u64) as usize])
+}
+
+fn select(rng: &mut Rng) -> String {
+    format!("SELECT {}", rng.below(2) * rng.below(u64::from(DATABASES)))
+}
+
+fn single(rng: &mut Rng, mark: &str) -> String {
+    match rng.below(8) {
+        0 => format!("SET {} {mark}", key(rng, "string")),
+        1 => format!("SET {} {mark} EX 100000", key(rng, "string")),
+        2 | 3 => format!("APPEND {} {mark}", key(rng, "text")),
+        4 => format!("RPUSH {} {mark}", key(rng, "list")),
+        5 => format!("HSET {} {mark} value", key(rng, "hash")),
+        6 => format!("SADD {} {mark}", key(rng, "set")),
+        _ => format!("ZINCRBY {} 1 {mark}", key(rng, "zset")),
+    }
+}
+
+/// Returns a command that may change nothing, or restore an earlier data set.
+fn unmarked(rng: &mut Rng) -> String {
+    match rng.below(5) {
+        0 => format!("INCR {}", key(rng, "counter")),
+        1 => format!("DEL {} {}", key(rng, "string"), key(rng, "hash")),
+        2 => format!("UNLINK {}", key(rng, "set")),
+        3 => format!("LPOP {}", key(rng, "list")),
+        _ => select(rng),
+    }
+}
+
+/// Returns the command lines of a write. They change the data set in one step.
+pub fn lines(rng: &mut Rng, kind: WriteKind, id: WriteId) -> Vec<String> {
+    let mark = format!("<{id}>");
+    let commands = match kind {
+        WriteKind::Register(register) => return vec![format!("SET {} {mark}", register_key(register))],
+        WriteKind::Single => vec![single(rng, &mark)],
+        WriteKind::Large => vec![format!("SET {{a}}large {mark}{}", "x".repeat(rng.below(50_000) as usize))],
+        WriteKind::Bulk => {
+            let (text, string) = (key(rng, "text"), format!("{mark}{}", "x".repeat(270)));
+            [vec![format!("SET {text}:bulk {string}"); 130], vec![format!("APPEND {text} {mark}")]].concat()
+        }
+        WriteKind::Several if rng.below(3) == 0 => {
+            vec![format!("MSET {} {mark} {} {mark}", key(rng, "string"), key(rng, "other"))]
+        }
+        WriteKind::Several => vec![single(rng, &mark), unmarked(rng), unmarked(rng), single(rng, &mark)],
+        WriteKind::Move => {
+            let (from, to) = (key(rng, "text"), key(rng, "other"));
+            let moved =
+                if rng.below(2) == 0 { format!("RENAME {from} {to}") } else { format!("COPY {from} {to} REPLACE") };
+            vec![format!("APPEND {from} {mark}"), moved]
+        }
+        // Database 0 keeps its registers.
+        WriteKind::WholeDatabase => {
+            vec!["SELECT 1".into(), ["FLUSHDB", "SWAPDB 1 2"][rng.below(2) as usize].into(), single(rng, &mark)]
+        }
+    };
+    match commands.len() {
+        1 => [vec![select(rng)], commands].concat(),
+        _ => [vec![select(rng), "MULTI".into()], commands, vec!["EXEC".into()]].concat(),
+    }
+}
