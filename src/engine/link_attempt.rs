@@ -9,6 +9,7 @@ use crate::base::clock;
 use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::LinkToPrimary;
 use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
+use crate::replication::rewind::RewindPlan;
 
 impl Engine {
     /// Returns true if a new attempt may begin: the log has space, no failed command stops replication, and the pause
@@ -25,7 +26,7 @@ impl Engine {
     }
 
     /// Returns the data that this server sends in a handshake.
-    pub fn replica_info(&self) -> ReplicaInfo {
+    fn replica_info(&self) -> ReplicaInfo {
         let config = self.config.load();
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         ReplicaInfo {
@@ -72,6 +73,20 @@ impl Engine {
             }
         }
         Ok(action?)
+    }
+
+    /// Starts the handshake on the second connection of a rewind. Also returns the first command to send.
+    pub fn begin_copy_handshake(&self, plan: &RewindPlan) -> (Handshake, Vec<u8>) {
+        let copy_slots = Some(Box::new(plan.copied.clone()));
+        Handshake::start(ReplicaInfo { copy_slots, node_id: None, ..self.replica_info() })
+    }
+
+    /// Ends a rewind. After a success, the stream continues. An error decides if the next attempt may rewind again.
+    pub fn end_rewind(&self, generation: u64, outcome: Result<(), LinkError>) -> Result<(), LinkError> {
+        outcome.inspect_err(|error| self.replication.rewind.lock().on_link_error(error))?;
+        tracing::info!("The rewind is complete at the offset {}.", self.feeds.replication_stream.end());
+        self.forget_reported_loss();
+        if self.continue_relay(generation, None) { Ok(()) } else { Err(LinkError::Outdated) }
     }
 
     /// Ends an attempt that has failed. Returns the text for the server log.

@@ -18,7 +18,7 @@
 use std::collections::VecDeque;
 
 use super::history::{History, StreamPoint};
-use super::link_error::ReplyFault;
+use super::link_error::{LinkError, ReplyFault};
 use super::psync::{Exactness, PsyncReply};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
@@ -84,6 +84,15 @@ pub enum HandshakeAction {
     Diverged(Box<Branch>),
     /// The stream continues at the branch of the plan.
     Rewind { plan: Box<RewindPlan>, replication_id: String },
+}
+
+/// The next step on the second connection of a rewind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyAction {
+    /// Send these bytes, if there are any. Then read the next line.
+    Send(Vec<u8>),
+    /// Receive the copy. It has the slots as they are at `position`.
+    Receive { primary_history: History, position: StreamPoint },
 }
 
 /// The handshake of a replica, up to the reply to PSYNC.
@@ -220,8 +229,17 @@ impl Handshake {
         command
     }
 
-    pub fn primary_history(&self) -> Option<&History> {
-        self.primary_history.as_ref()
+    /// Like [`Handshake::handle_line`], for the second connection of a rewind. Fails unless the primary tells its
+    /// history and offers an exact copy.
+    pub fn handle_copy_line(&mut self, line: &[u8]) -> Result<CopyAction, LinkError> {
+        match self.handle_line(line)? {
+            HandshakeAction::Send(more) => Ok(CopyAction::Send(more)),
+            HandshakeAction::FullSync { replication_id: id, offset, exactness: Exactness::Exact, .. } => {
+                let primary_history = self.primary_history.clone().ok_or(LinkError::NoCopy)?;
+                Ok(CopyAction::Receive { primary_history, position: StreamPoint { id, offset } })
+            }
+            _ => Err(LinkError::NoCopy),
+        }
     }
 
     fn branch(&self) -> Option<Branch> {

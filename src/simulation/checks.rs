@@ -1,4 +1,4 @@
-//! What the servers must do. This file sees only their keys, their files and their replies.
+//! The checks of the simulation. They use only the keys, the files and the replies of the servers.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ const FAILED_REWINDS_MAX: u64 = 3;
 /// Number of starts and promotions that a replica can miss.
 const MISSED_IDS_MAX: u64 = 8;
 
-/// What the next start of a machine may find.
+/// The data sets that the next start of a machine may find.
 #[derive(Clone, Copy, Debug)]
 enum Recovery {
     /// The process has ended while it changed its data set from the first version to the second.

@@ -11,7 +11,7 @@ use std::rc::Rc;
 pub type MachineId = usize;
 
 const FIRST_PORT: u16 = 7000;
-/// The host name of all machines. No real socket has this address.
+/// The host name of all machines. The simulation never connects to this address.
 pub const HOST: &str = "127.0.0.1";
 
 pub fn port_of(machine: MachineId) -> u16 {

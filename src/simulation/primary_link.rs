@@ -20,13 +20,13 @@ use crate::replication::history::{History, StreamPoint};
 use crate::replication::incoming_sync::IncomingSync;
 use crate::replication::link_error::LinkError;
 use crate::replication::psync::Exactness;
-use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
+use crate::replication::replica::{CopyAction, HandshakeAction};
 use crate::replication::rewind::{Rewind, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame};
 
 type Socket = BufReader<UnixStream>;
 
-/// What the attempts of a server have done since the simulation last looked.
+/// The events in the attempts of a server since the simulation took the previous report.
 #[derive(Default)]
 pub struct LinkReport {
     /// Sockets that wait for their primary to accept them, each with its port.
@@ -128,7 +128,8 @@ impl Attempt<'_> {
                     break self.full_sync(&mut socket, &id, offset, exactness).await?;
                 }
                 HandshakeAction::Rewind { plan, replication_id: id } => {
-                    let outcome = self.rewind(&mut socket, Rewind::start(*plan, &id)).await;
+                    let outcome = self.run_rewind(&mut socket, Rewind::start(*plan, &id)).await;
+                    let outcome = engine.end_rewind(self.generation, outcome);
                     let mut report = link_report.borrow_mut();
                     *(if outcome.is_ok() { &mut report.rewinds } else { &mut report.failed_rewinds }) += 1;
                     break outcome?;
@@ -182,14 +183,6 @@ impl Attempt<'_> {
         engine.begin_relay(self.generation, id, offset, exactness).then_some(()).ok_or(LinkError::Outdated)
     }
 
-    async fn rewind(&self, socket: &mut Socket, rewind: Rewind) -> Result<(), LinkError> {
-        let engine = &self.server.engine;
-        let outcome = self.run_rewind(socket, rewind).await;
-        outcome.inspect_err(|error| engine.replication.rewind.lock().on_link_error(error))?;
-        engine.forget_reported_loss();
-        engine.continue_relay(self.generation, None).then_some(()).ok_or(LinkError::Outdated)
-    }
-
     async fn run_rewind(&self, socket: &mut Socket, mut rewind: Rewind) -> Result<(), LinkError> {
         let ServerState { host, engine, service, .. } = &**self.server;
         let [missed, copy] = [(); 2].map(|()| unlinked_file(&host.path().join("temp-rewind")).expect("a file"));
@@ -226,19 +219,12 @@ impl Attempt<'_> {
     /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
     async fn request_copy(&self, plan: &RewindPlan) -> Result<(Socket, History, StreamPoint), LinkError> {
         let mut socket = self.connect();
-        let info = ReplicaInfo { copy_slots: Some(Box::new(plan.copied.clone())), ..self.server.engine.replica_info() };
-        let (mut handshake, mut commands) = Handshake::start(info);
+        let (mut handshake, mut commands) = self.server.engine.begin_copy_handshake(plan);
         loop {
             send(&mut socket, &commands).await?;
-            match (handshake.handle_line(&read_line(&mut socket).await?)?, handshake.primary_history()) {
-                (HandshakeAction::Send(more), _) => commands = more,
-                (
-                    HandshakeAction::FullSync { replication_id: id, offset, exactness: Exactness::Exact, .. },
-                    Some(history),
-                ) => {
-                    return Ok((socket, history.clone(), StreamPoint { id, offset }));
-                }
-                _ => return Err(LinkError::NoCopy),
+            match handshake.handle_copy_line(&read_line(&mut socket).await?)? {
+                CopyAction::Send(more) => commands = more,
+                CopyAction::Receive { primary_history, position } => return Ok((socket, primary_history, position)),
             }
         }
     }

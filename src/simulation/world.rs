@@ -1,6 +1,6 @@
 //! The machines, their links and their operator. The operator decides which machine is the primary, as Sentinel does.
 //!
-//! Each step can run in each state. If it makes no sense, it does nothing. With `replica-acks`, a write waits for all
+//! Each step can run in each state. A step that does not apply does nothing. With `replica-acks`, a write waits for all
 //! other machines, and the operator chooses no machine that has lost data in a power failure.
 
 use std::path::Path;
@@ -70,7 +70,7 @@ struct Machine {
     online_replicas: Vec<u64>,
 }
 
-/// How often the rare paths have run.
+/// The number of times that each rare path has run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Coverage {
     pub full_syncs: u64,

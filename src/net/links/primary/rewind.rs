@@ -14,8 +14,7 @@ use crate::engine::replicas::full_sync::unlinked_file;
 use crate::persistence::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::link_error::LinkError;
-use crate::replication::psync::Exactness;
-use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo, ack_command};
+use crate::replication::replica::{CopyAction, ack_command};
 use crate::replication::rewind::{Rewind, RewindError, RewindPlan, RewindStep};
 use crate::replication::slot_copy::{CopyDecoder, Frame};
 
@@ -42,10 +41,7 @@ impl ConnectAttempt<'_> {
         // The primary expects acknowledgements since PSYNC, which has already acknowledged this offset.
         let _keepalive = Keepalive::start(socket.get_ref(), ack_command(offset, 0)).map_err(LinkError::Socket)?;
         let outcome = self.run_rewind(socket, Rewind::start(plan.clone(), id)).await;
-        outcome.inspect_err(|error| engine.replication.rewind.lock().on_link_error(error))?;
-        tracing::info!("The rewind is complete at the offset {}.", engine.feeds.replication_stream.end());
-        engine.forget_reported_loss();
-        if engine.continue_relay(self.generation, None) { Ok(()) } else { Err(LinkError::Outdated) }
+        engine.end_rewind(self.generation, outcome)
     }
 
     async fn run_rewind(&self, socket: &mut PrimarySocket, mut rewind: Rewind) -> Result<(), LinkError> {
@@ -85,23 +81,12 @@ impl ConnectAttempt<'_> {
     /// Opens the second connection. Returns its socket, the history of the primary, and the position of the copy.
     async fn request_copy(&self, plan: &RewindPlan) -> Result<(PrimarySocket, History, StreamPoint), LinkError> {
         let mut socket = self.connect().await?;
-        let info = ReplicaInfo {
-            copy_slots: Some(Box::new(plan.copied.clone())),
-            node_id: None,
-            ..self.link.engine.replica_info()
-        };
-        let (mut handshake, mut commands) = Handshake::start(info);
+        let (mut handshake, mut commands) = self.link.engine.begin_copy_handshake(plan);
         loop {
             self.send(&mut socket, &commands).await?;
-            match (handshake.handle_line(&self.read_line(&mut socket).await?)?, handshake.primary_history()) {
-                (HandshakeAction::Send(more), _) => commands = more,
-                (
-                    HandshakeAction::FullSync { replication_id: id, offset, exactness: Exactness::Exact, .. },
-                    Some(history),
-                ) => {
-                    return Ok((socket, history.clone(), StreamPoint { id, offset }));
-                }
-                _ => return Err(LinkError::NoCopy),
+            match handshake.handle_copy_line(&self.read_line(&mut socket).await?)? {
+                CopyAction::Send(more) => commands = more,
+                CopyAction::Receive { primary_history, position } => return Ok((socket, primary_history, position)),
             }
         }
     }
