@@ -197,6 +197,9 @@ impl<'e> BatchRunner<'e> {
         for (index, resolved) in resolved.iter().enumerate() {
             let args = batch.args(index);
             if args.is_empty() {
+                if let Some(replica) = &session.replica {
+                    replica.update_progress(|progress| progress.on_empty_line(clock::steady_ms()));
+                }
                 self.relay_from_primary(session, batch.raw_bytes(index));
                 continue;
             }

@@ -42,7 +42,7 @@ pub struct ReplicaProgress {
     acked_offset: Option<u64>,
     /// Offset up to which the replica has the stream on its disk.
     durable_offset: u64,
-    /// Time of the last acknowledgement or change of state.
+    /// Time of the last acknowledgement, empty line or change of state.
     last_change_ms: u64,
 }
 
@@ -67,6 +67,11 @@ impl ReplicaProgress {
     pub fn on_ack(&mut self, offset: u64, durable_offset: Option<u64>, now_ms: u64) {
         self.acked_offset = self.acked_offset.max(Some(offset));
         self.durable_offset = self.durable_offset.max(durable_offset.unwrap_or(0));
+        self.last_change_ms = now_ms;
+    }
+
+    /// Delays the timeout. A replica sends empty lines while it loads a full sync.
+    pub fn on_empty_line(&mut self, now_ms: u64) {
         self.last_change_ms = now_ms;
     }
 

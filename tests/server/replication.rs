@@ -295,6 +295,21 @@ fn a_slow_replica_is_disconnected() {
     assert_eq!(client.info("stats", "sync_partial_err"), "1");
 }
 
+/// A replica sends no acknowledgement while it loads a full sync. Its empty lines must prevent the timeout.
+#[test]
+fn empty_lines_of_a_replica_reset_its_lag() {
+    let server = Server::start();
+    let (mut client, mut replica) = (server.client(), server.client());
+    replica.send_line("PSYNC ? -1");
+    let mut has_no_lag = || client.run("INFO replication").text().contains("state=online,offset=0,lag=0");
+    wait_until("the replica is online", || server.client().run("INFO replication").text().contains("state=online"));
+    wait_until("the lag grows", || !has_no_lag());
+    wait_until("the lag is 0 again", || {
+        replica.send(b"\n");
+        has_no_lag()
+    });
+}
+
 /// The commands of a replica run, but neither a reply nor a message gets into its replication stream.
 #[test]
 fn a_replica_gets_no_replies() {
