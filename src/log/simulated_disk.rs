@@ -41,6 +41,15 @@ pub(crate) enum DiskOperation {
     SyncDirectory,
 }
 
+/// What a power failure loses of the data that was not synced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CacheLoss {
+    /// Random sectors of all files.
+    Sectors,
+    /// All changes of some files. So each file is valid, but the files do not fit together.
+    Files,
+}
+
 /// Planned failures of one kind of operation.
 struct PlannedFailure {
     operation: DiskOperation,
@@ -246,6 +255,11 @@ impl SimulatedDisk {
     /// Returns the disk as it would be after a power failure now. If another thread stores into a mapping during the
     /// call, the result may or may not include these bytes.
     pub(crate) fn after_crash(&self, seed: u64) -> SimulatedDisk {
+        self.after_crash_with(seed, CacheLoss::Sectors)
+    }
+
+    /// Like [`SimulatedDisk::after_crash`], but `loss` selects what is lost together.
+    pub(crate) fn after_crash_with(&self, seed: u64, loss: CacheLoss) -> SimulatedDisk {
         let mut rng = Rng::from_seed(seed);
         let state = self.0.state.lock();
         let mut names = state.durable_names.clone();
@@ -268,6 +282,10 @@ impl SimulatedDisk {
         // This share is random, so that some crashes lose nearly all unsynced sectors and others nearly none.
         let kept_of_eight = rng.below(9);
         let after = |inode: &Inode, rng: &mut Rng| {
+            let kept_of_eight = match loss {
+                CacheLoss::Sectors => kept_of_eight,
+                CacheLoss::Files => 8 * rng.below(2),
+            };
             let mut content = inode.content.lock();
             let mut bytes = content.durable.clone();
             inode.for_each_dirty_sector(&mut content, |_, range, sector| {

@@ -16,7 +16,7 @@ use super::server::FILE_UNITS;
 use crate::base::random::Rng;
 use crate::base::{clock, process};
 use crate::log::segment;
-use crate::log::simulated_disk::SimulatedDisk;
+use crate::log::simulated_disk::{CacheLoss, SimulatedDisk};
 use crate::log::storage::Storage;
 use crate::persistence::log_store::LogSizes;
 
@@ -160,7 +160,8 @@ impl Host {
                 (None, _) => image.files.push((name, fs::read(&path).expect("a file"))),
                 (Some(disk), Crash::Kill) => image.directories.push((name, disk.after_kill())),
                 (Some(disk), Crash::PowerFailure) => {
-                    image.directories.push((name, disk.after_crash(state.rng.next_u64())));
+                    let loss = if state.rng.below(3) == 0 { CacheLoss::Sectors } else { CacheLoss::Files };
+                    image.directories.push((name, disk.after_crash_with(state.rng.next_u64(), loss)));
                 }
             }
         }
