@@ -141,9 +141,6 @@ impl<'a> AtomicChange<'a> {
         let (engine, tablespace) = (self.engine, &self.log.tablespace);
         drop(tablespace.continue_batch(take(&mut self.batch)));
         let libraries = engine.scripting.libraries.update(|set| Ok(replace(set, (*self.old_libraries).clone())));
-        if libraries.as_ref().is_ok_and(|changed| changed.digest() != self.old_libraries.digest()) {
-            engine.feeds.replication_stream.store_libraries(|| self.old_libraries.digest());
-        }
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));
         let (no_journal, threads) = (SlotIndex::build(&[], &mut || ()), engine.statistics.workers.len());
         let loaded = slot_loader::load_slots(engine, &tablespace.current(), &no_journal, &|_| None, threads);

@@ -183,6 +183,8 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
     check(&mut old.client(), "INCR {a}1\nCONFIG SET key-load-delay 60000000");
+    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
+    assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
     check(&mut new.client(), "INCR b");
     let old_digest = old.client().run("DEBUG DIGEST");
     check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", new.port()));
@@ -198,9 +200,17 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     old.kill();
     old = Server::start_on(&directory, OPTIONS);
     assert_eq!(old.client().run("DEBUG DIGEST"), old_digest);
+    assert_eq!(old.client().run("FUNCTION LIST"), Reply::Array(Vec::new()));
     follow(&old, &new);
     assert_equal(&new, &old);
     assert_eq!((discarded_files(&old).len(), full_syncs(&new)), (1, 0));
+
+    // The position after the rewind has the new library.
+    old.kill();
+    old = Server::start_on(&directory, OPTIONS);
+    follow(&old, &new);
+    assert_equal(&new, &old);
+    assert_eq!((old.client().run("FUNCTION LIST"), full_syncs(&new)), (new.client().run("FUNCTION LIST"), 0));
 }
 
 #[test]
