@@ -4,6 +4,9 @@
 //! The keyspace stores a lower bound of its expiry times. If this bound is in the future, the cycle ends at once. Each
 //! database of each slot has such a bound too, so the cycle skips most slots. It scans the other slots in short steps,
 //! and unlocks the slot between steps. After the scan, the earliest remaining expiry is the new bound.
+//!
+//! The server can become a replica or pause its writes between two steps. So each step checks [`may_expire`] after it
+//! has taken the global lock.
 
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -42,12 +45,13 @@ impl ExpiryCycle {
     pub const NO_LIMIT_US: u64 = u64::MAX / 1000;
 
     /// Removes the expired keys and fields of all slots. Stops after `budget_us` microseconds. Then the next call
-    /// continues with the next slot.
+    /// continues with the next slot. Does nothing on a replica, or while writes are paused.
     pub fn run(&mut self, engine: &Engine, budget_us: u64) {
         let started = clock::ticks();
         let mut now_ms = clock::unix_ms();
         let sink = engine.effect_sink();
-        if sink.as_ref().is_some_and(|sink| !sink.is_running()) || !engine.keyspace.begin_expiry_scan(now_ms) {
+        let must_stop = || sink.as_ref().is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
+        if must_stop() || !engine.keyspace.begin_expiry_scan(now_ms) {
             return;
         }
         let (mut events, mut time_slice) = (BackgroundEvents::new(engine), TimeSlice::start());
@@ -62,9 +66,9 @@ impl ExpiryCycle {
             let slot_earliest_ms = expire_slot(engine, sink.as_deref(), &mut events, &mut time_slice, id, now_ms);
             time_slice.yield_if_due();
             earliest_ms = earliest_ms.min(slot_earliest_ms);
-            if sink.as_ref().is_some_and(|sink| !sink.is_running()) {
+            if must_stop() {
                 self.next_slot = number;
-                earliest_ms = now_ms;
+                earliest_ms = 0;
                 break;
             }
             if step % SLOTS_PER_CLOCK_READ == 0 && clock::ticks().nanos_since(started) > budget_us * 1000 {
@@ -107,6 +111,12 @@ pub fn expire_local_keys(engine: &Engine) {
         delete_key(engine, propagator, &mut slot, id, index, &key, now_ms);
         engine.statistics.totals.actively_expired_keys.add(1);
     }
+}
+
+/// Returns true if the cycle may remove data. A removal on a replica would be missing in the stream, and the primary
+/// may have changed the expiry. During a pause, the data set must not change, so that a replica can catch up.
+fn may_expire(engine: &Engine) -> bool {
+    !engine.is_replica() && engine.pause.current().is_none()
 }
 
 /// Locks a slot. First locks the global lock shared, because a thread that has the global lock exclusively may use all
@@ -168,7 +178,7 @@ fn expire_slot(
             }
             let bytes: usize = expired.iter().map(|key| del_effect_bytes(key)).sum();
             let propagator = current_propagator(engine, sink);
-            if propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
+            if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
                 guards.1.db_mut(index).set_earliest_expiry_ms(0);
                 return 0;
             }
@@ -181,15 +191,15 @@ fn expire_slot(
             for key in &with_fields {
                 loop {
                     let propagator = current_propagator(engine, sink);
+                    if !may_expire(engine) || propagator.is_some_and(|propagator| !propagator.is_running()) {
+                        guards.1.db_mut(index).set_earliest_expiry_ms(0);
+                        return 0;
+                    }
                     let hash = ExpiringHash { engine, propagator, id, index, key, now_ms };
                     let left_ms = hash.expire_fields(&mut guards.1, events);
                     if left_ms.is_none_or(|left_ms| left_ms >= now_ms) {
                         earliest_ms = earliest_ms.min(left_ms.unwrap_or(NO_EXPIRY_MS));
                         break;
-                    }
-                    if propagator.is_some_and(|propagator| !propagator.is_running()) {
-                        guards.1.db_mut(index).set_earliest_expiry_ms(0);
-                        return 0;
                     }
                     drop(guards);
                     time_slice.yield_if_due();
@@ -287,4 +297,83 @@ pub(super) fn delete_key(
         propagator.propagate_own_removal(slot, id, index, now_ms, &[b"DEL", key]);
     }
     background_bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::engine::persistence_state::restriction;
+    use crate::execution::testing::TestServer;
+    use crate::store::keyspace::SlotObserver;
+
+    #[derive(Clone, Copy, Debug)]
+    enum Interruption {
+        BecomesReplica,
+        PausesForFailover,
+    }
+
+    /// Interrupts the cycle during its first step. So the next step finds the new state when it takes the lock.
+    struct Interrupter(Arc<Engine>, Interruption);
+
+    impl SlotObserver for Interrupter {
+        fn before_change(&self, _: SlotId, _: &mut SlotGuard<'_>, _: &Change) {
+            match self.1 {
+                Interruption::BecomesReplica => self.0.persistence.set_restriction(restriction::IS_REPLICA, true),
+                Interruption::PausesForFailover => self.0.pause.set_failover(Some(u64::MAX)),
+            }
+        }
+    }
+
+    /// `fill` adds `total` keys or fields that expire at once. One step removes at most `step_max` of them.
+    #[track_caller]
+    fn expect_one_step(total: usize, step_max: usize, fill: impl Fn(&mut TestServer)) {
+        for interruption in [Interruption::BecomesReplica, Interruption::PausesForFailover] {
+            let mut server = TestServer::new();
+            fill(&mut server);
+            let engine = server.engine.clone();
+            engine.keyspace.update_earliest_expiry(1);
+            let (totals, mut cycle) = (&engine.statistics.totals, ExpiryCycle::default());
+            let mut count_after_cycle = || {
+                cycle.run(&engine, ExpiryCycle::NO_LIMIT_US);
+                (totals.actively_expired_keys.get() + totals.actively_expired_fields.get()) as usize
+            };
+            let interrupter = Arc::new(Interrupter(engine.clone(), interruption));
+            let registration = engine.change_feeds(|feeds| feeds.add_observer(interrupter));
+            let removed = count_after_cycle();
+            assert!((1..=step_max).contains(&removed), "{interruption:?}: {removed} of {total}");
+            assert_eq!(count_after_cycle(), removed, "{interruption:?}");
+
+            drop(registration);
+            engine.persistence.set_restriction(restriction::IS_REPLICA, false);
+            engine.pause.set_failover(None);
+            assert_eq!(count_after_cycle(), total, "{interruption:?}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_cycle_leaves_the_other_slots() {
+        expect_one_step(3, 1, |server| ["a", "b", "c"].iter().for_each(|key| server.insert_expired(0, key)));
+    }
+
+    #[test]
+    fn an_interrupted_cycle_leaves_the_rest_of_a_slot() {
+        let total = 4 * ENTRIES_PER_LOCK;
+        expect_one_step(total, total / 2, |server| {
+            (0..total).for_each(|number| server.insert_expired(0, &format!("{{tag}}{number}")));
+        });
+    }
+
+    #[test]
+    fn an_interrupted_cycle_leaves_the_rest_of_a_hash() {
+        let total = 2 * FIELDS_PER_LOCK;
+        expect_one_step(total, FIELDS_PER_LOCK, |server| {
+            let names: String = (0..total).map(|number| format!(" f{number}")).collect();
+            let pairs: String = (0..total).map(|number| format!(" f{number} v")).collect();
+            server.run(&format!("HSET hash{pairs}"));
+            server.run(&format!("HPEXPIRE hash 1 FIELDS {total}{names}"));
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        });
+    }
 }

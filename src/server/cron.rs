@@ -31,13 +31,11 @@ pub fn run(engine: &Arc<Engine>) {
         std::thread::sleep(Duration::from_millis(period_ms));
         // Load the configuration again, because it can change during the sleep.
         let config = engine.config.load();
-        let is_paused = engine.pause.current().is_some();
-        let expires = engine.debug.active_expiry.load(Ordering::Relaxed) && !engine.is_replica();
         // Expiry and eviction stop while a data set is loaded.
         if let Some(_background) = engine.background_lock.try_lock()
             && !engine.persistence.is_loading()
         {
-            if expires && !is_paused {
+            if engine.debug.active_expiry.load(Ordering::Relaxed) {
                 let percent = (EXPIRY_PERCENT + 2 * (u64::from(config.active_expire_effort) - 1)).min(90);
                 cycle.run(engine, period_ms * 10 * percent);
             }
