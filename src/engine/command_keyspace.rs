@@ -72,7 +72,8 @@ pub struct CommandKeyspace<'a> {
     pub changes: u64,
     /// The effect that the current command propagates if it changes data.
     pub effect: Effect,
-    /// True while clients are paused, and on a replica. Then expired keys are hidden from commands, but not removed.
+    /// True for reads during a pause or on a replica. Then expired keys and fields are hidden, but not removed. It must
+    /// be false for a write: otherwise the log and the replicas would apply the write to the expired value.
     pub keeps_expired: bool,
     /// On a writable replica, the keys whose expiry was set by its own clients. The primary does not know about these
     /// expiries.

@@ -262,6 +262,7 @@ pub fn with_locked_slots<R>(
     let mut keyspace =
         CommandKeyspace::new(&worker.engine.keyspace, &worker.stats, 0, now_ms, access_clock, true, propagator);
     keyspace.notifications.enabled_events = worker.enabled_events();
+    keyspace.keeps_expired = worker.engine.is_replica();
     let mut lock_timeout = LockTimeout::for_slots(worker.engine.scripting.busy.busy_flag());
     keyspace.slots.lock_several(slots, || lock_timeout.keep_waiting())?;
     let handle = Arc::new(ClientHandle::placeholder());

@@ -176,7 +176,7 @@ pub fn begin_local_write(cx: &mut Cx<'_>) {
     let engine = cx.engine();
     if engine.is_replica() && !cx.session.must_obey() && cx.keyspace.local_expiries.is_none() {
         engine.note_inexact_copy("a client writes to this replica");
-        cx.keyspace.keeps_expired = engine.pause.current().is_some();
+        cx.keyspace.keeps_expired = false;
         cx.keyspace.local_expiries = Some(&engine.replication.role.local_expiries);
     }
 }

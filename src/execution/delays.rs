@@ -55,6 +55,13 @@ impl BatchRunner<'_> {
         self.delay_by_restriction(session, request)
     }
 
+    /// Returns true if the request only reads, during a pause. A write that was admitted just before the pause began
+    /// must run as usual.
+    #[inline]
+    pub fn reads_during_pause(self, session: &Session, request: Request<'_>) -> bool {
+        self.engine.pause.current().is_some() && !self.is_paused(PauseKind::Write, session, request)
+    }
+
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.
     #[cold]
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {

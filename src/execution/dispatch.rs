@@ -126,10 +126,16 @@ impl Executor {
     }
 
     /// Serves the clients blocked on these keys. Used if the thread that changed the keys could not do this itself. If
-    /// a long command holds a needed slot, stores the keys in [`Worker::unserved_keys`].
+    /// a long command holds a needed slot, or writes are paused, stores the keys in [`Worker::unserved_keys`].
     pub fn serve_blocked_clients(&mut self, keys: Vec<ReadyKey>) {
         let engine = self.worker.engine.clone();
         match self.lock_shared(&engine) {
+            Some(_) if engine.pause.current().is_some() => {
+                let mut unserved_keys = self.worker.unserved_keys.borrow_mut();
+                // Reads continue during the pause, so they must not queue behind these clients.
+                unserved_keys.slot_reservation = None;
+                unserved_keys.add(keys);
+            }
             Some(_shared_guard) => blocking::serve_after_unlock(&self.worker, &self.lookup, keys),
             None => self.worker.unserved_keys.borrow_mut().add(keys),
         }
@@ -474,7 +480,7 @@ impl<'e> BatchRunner<'e> {
             };
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
-            cx.keyspace.keeps_expired = self.engine.pause.current().is_some();
+            cx.keyspace.keeps_expired = self.reads_during_pause(cx.session, request);
             if self.engine.is_replica() || cx.session.is_loading_file {
                 set_replica_expiry(&mut cx);
             }

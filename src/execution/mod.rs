@@ -31,6 +31,8 @@ mod relay;
 pub mod replay;
 mod request;
 pub mod required_slots;
+#[cfg(test)]
+mod role_tests;
 pub mod scripts;
 mod slot_locks;
 pub mod spec;

@@ -5,10 +5,11 @@ use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::registry::{self, CommandId};
-use super::spec::ADMIN;
+use super::spec::{ADMIN, WRITE};
 use super::{copy_check, effects, statistics};
 use crate::base::clock;
 use crate::engine::effect::Effect;
+use crate::engine::feeds::Propagator;
 use crate::engine::session::Transaction;
 use crate::resp::ReplyError;
 
@@ -57,6 +58,16 @@ fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     cx.session.watched_key_changed()
 }
 
+/// Lets the rest of a transaction run in the role that a queued command, such as REPLICAOF, has given this server.
+#[cold]
+fn adopt_role(cx: &mut Cx<'_>) {
+    let worker = cx.worker;
+    (cx.keyspace.keeps_expired, cx.keyspace.local_expiries) = (worker.engine.is_replica(), None);
+    // A replica without a log has no receivers of effects. After its promotion, it has the replication stream.
+    let propagator = Propagator::for_engine(&worker.engine, worker.effect_sink(), worker.index, false);
+    cx.keyspace.pending_effects.ensure_propagator(propagator);
+}
+
 fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
     let (exec, changes_before) = (cx.command, cx.keyspace.changes);
     cx.in_exec = true;
@@ -73,8 +84,14 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
             continue;
         }
         delay_bus_if_needed(cx);
-        let started = clock::raw_ticks();
+        if cx.command.has(WRITE) {
+            copy_check::begin_local_write(cx);
+        }
+        let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
         let failed = run_handler(cx, &args);
+        if cx.engine().is_replica() != was_replica {
+            adopt_role(cx);
+        }
         let took_ns = clock::raw_ticks().nanos_since(started);
         statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
     }

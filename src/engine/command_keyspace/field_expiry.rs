@@ -10,11 +10,14 @@ use crate::store::lazyfree;
 
 impl CommandKeyspace<'_> {
     /// Removes expired fields of a hash. This is a separate change, before the changes of the command. Removes the key
-    /// if the hash is empty afterwards.
+    /// if the hash is empty afterwards. Does nothing if `keeps_expired` is set.
     #[cold]
     pub fn expire_fields<N: AsRef<[u8]>>(&mut self, key: &[u8], names: &[N]) {
         let (location, Some(at)) = self.find(key) else { return };
-        if names.is_empty() || !self.pending_effects.can_delete_expired(hdel_effect_bytes(key, names)) {
+        if names.is_empty()
+            || self.keeps_expired
+            || !self.pending_effects.can_delete_expired(hdel_effect_bytes(key, names))
+        {
             return;
         }
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());

@@ -40,6 +40,11 @@ impl<'a> PendingEffects<'a> {
         self.propagator
     }
 
+    /// Sets the receivers of effects, if there were none when the command began.
+    pub fn ensure_propagator(&mut self, propagator: Option<Propagator<'a>>) {
+        self.propagator = self.propagator.or(propagator);
+    }
+
     /// Returns true if effects are needed, because there is a log or a replica.
     #[inline]
     pub fn are_needed(&self) -> bool {
