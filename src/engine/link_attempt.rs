@@ -37,6 +37,7 @@ impl Engine {
             node_id: self.cluster.read(|state| state.myself().id.to_string()),
             primary_node_id: self.cluster.read(|state| Some(state.node(state.my_primary()?).id.to_string())).flatten(),
             history: self.stream_history(),
+            was_primary: self.replication.unshared_writes.since_ms().is_some(),
             must_promote_target: self.replication.failover.is_handing_over(),
             copy_slots: None,
         }
@@ -70,6 +71,9 @@ impl Engine {
             tracing::info!("Successful partial resynchronization with primary.");
             if !self.continue_relay(generation, replication_id.as_deref()) {
                 return Err(LinkError::Outdated);
+            }
+            if let Some(history) = handshake.primary_history() {
+                self.change_replication_ids(|ids| ids.learn(history));
             }
         }
         Ok(action?)

@@ -2,7 +2,8 @@
 //! the same offsets.
 //!
 //! Only one process ever adds bytes under an id. So a primary takes a new id at each start and each promotion. Its
-//! earlier ids stay valid up to the offsets where they ended.
+//! earlier ids stay valid up to the offsets where they ended. A replica learns these offsets from its primary, so they
+//! can be after the end of its own stream.
 
 use std::ops::RangeInclusive;
 
@@ -72,6 +73,8 @@ impl ReplicationIds {
         if self.earlier.len() == EARLIER_IDS_MAX {
             self.earlier.remove(0);
         }
+        // The bytes after `offset` may now differ from those of all earlier ids.
+        self.earlier.iter_mut().for_each(|(_, until)| *until = offset.min(*until));
         self.earlier.push((std::mem::replace(&mut self.current, id), offset));
         self.is_provisional = is_provisional;
     }
@@ -79,6 +82,19 @@ impl ReplicationIds {
     /// Takes the new id of the primary, from `offset` on.
     pub fn follow(&mut self, id: &str, offset: u64) {
         self.replace(id.to_owned(), offset, false);
+    }
+
+    /// Adds the earlier ids of the primary, if it has the same current id. A replica that lags has missed some ids, or
+    /// the last bytes of an id. Without them, it would later find a branch too early, and discard writes that it has.
+    pub fn learn(&mut self, primary: &History) {
+        if primary.end.id != self.current {
+            return;
+        }
+        for StreamPoint { id, offset } in &primary.earlier {
+            let known = self.earlier.iter().rposition(|(known, _)| known == id).map(|at| self.earlier.remove(at).1);
+            self.earlier.push((id.clone(), known.unwrap_or(0).max(*offset)));
+        }
+        self.earlier.drain(..self.earlier.len().saturating_sub(EARLIER_IDS_MAX));
     }
 
     /// Takes a new random id, from `offset` on.
@@ -168,6 +184,22 @@ mod tests {
             assert_eq!(resume_offset(&ids, id, offset), continues.then_some(offset), "{id} {offset}");
         }
         assert_ne!(ReplicationIds::default().current, ReplicationIds::default().current);
+    }
+
+    #[test]
+    fn a_replica_learns_the_ids_that_it_has_missed() {
+        let (mut primary, mut replica) = (ReplicationIds::of_primary("abc"), ReplicationIds::of_primary("abc"));
+        primary.follow("def", 14);
+        primary.follow("ghi", 18);
+        replica.learn(&primary.history(20));
+        assert_eq!(replica, ReplicationIds::of_primary("abc"), "the current ids differ");
+        replica.follow("ghi", 12);
+        replica.learn(&primary.history(20));
+        assert_eq!(replica, primary);
+
+        replica.branch(16);
+        let ends = ["abc", "def", "ghi"].map(|id| replica.end_of(id.as_bytes()));
+        assert_eq!(ends, [14, 16, 16].map(Some), "a promotion ends all ids");
     }
 
     #[test]

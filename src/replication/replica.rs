@@ -47,6 +47,8 @@ pub struct ReplicaInfo {
     pub primary_node_id: Option<String>,
     /// The replication ids that the replica knows, and the offset up to which it has the stream.
     pub history: History,
+    /// True if this server has been a primary since its last sync.
+    pub was_primary: bool,
     /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
     pub must_promote_target: bool,
     /// Set if this connection is only for a copy of these slots.
@@ -139,6 +141,11 @@ impl Handshake {
     /// server is no node of a cluster. The caller must then check the id on the cluster bus before a full sync.
     pub fn is_primary_identified(&self) -> bool {
         self.is_primary_identified
+    }
+
+    /// Returns the history that the primary had before PSYNC, if it has told one.
+    pub fn primary_history(&self) -> Option<&History> {
+        self.primary_history.as_ref()
     }
 
     /// Processes a line from the primary, without its line end. After an error the connection must be closed.
@@ -244,9 +251,10 @@ impl Handshake {
 
     fn branch(&self) -> Option<Branch> {
         let (own, primary_history) = (&self.info.history, self.primary_history.clone()?);
-        // A node that was elected and has written nothing differs only in its id. Outside a cluster, operators use
-        // REPLICAOF NO ONE in this way to get a full sync.
-        let has_other_id = |point: &StreamPoint| self.info.node_id.is_some() && point.id != own.end.id;
+        // A server can differ only in its id, for example if it was promoted and has written nothing. Outside a
+        // cluster, operators use REPLICAOF NO ONE in this way to get a full sync.
+        let wants_full_sync = self.info.was_primary && self.info.node_id.is_none();
+        let has_other_id = |point: &StreamPoint| !wants_full_sync && point.id != own.end.id;
         let point =
             own.branch_point(&primary_history).filter(|point| point.offset < own.end.offset || has_other_id(point))?;
         Some(Branch { point, primary_history, has_slot_copies: self.primary_info.is_empty() })
