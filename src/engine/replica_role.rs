@@ -295,6 +295,8 @@ impl Engine {
     /// Gives up the position of the old data set, because it is replaced or lost. The replicas need a full sync.
     pub fn forget_old_data_set(&self) {
         self.replication.role.with_link(Link::on_data_lost);
+        // The primary decides when the keys of the next data set expire, also those with the same names.
+        self.replication.role.local_expiries.take_all();
         self.require_full_sync();
     }
 
@@ -421,7 +423,9 @@ mod tests {
                 && engine.persistence.is_loading()
         );
         assert_eq!(engine.replication.ids.lock().current(), first_id);
+        engine.replication.role.local_expiries.add(0, b"key");
         engine.forget_old_data_set();
+        assert!(engine.replication.role.local_expiries.take_all().is_empty());
         assert_ne!(engine.replication.ids.lock().current(), first_id);
         engine.end_sync_load();
         assert!(engine.begin_relay(target.generation, "abc", 100, Exactness::Exact));
