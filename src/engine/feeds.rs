@@ -18,7 +18,6 @@ use parking_lot::Mutex;
 
 use super::effect::EffectSink;
 use super::replicas::replication_stream::{ReplicationCursor, ReplicationStream};
-use super::replicas::unshared_writes::OwnRemovals;
 use super::script::library::LibrarySet;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
@@ -146,7 +145,7 @@ pub struct Propagator<'a> {
     pub sink: Option<&'a dyn EffectSink>,
     /// The replication stream, which may be off.
     pub replication_stream: &'a ReplicationStream,
-    own_removals: &'a OwnRemovals,
+    engine: &'a Engine,
     /// The lane of this thread: the part of the journal to which it appends.
     pub lane: usize,
     /// True for write commands, which reserve space in the log before they start. Other commands reserve it when they
@@ -168,7 +167,7 @@ impl<'a> Propagator<'a> {
         (sink.is_some() || replication_stream.accepts_effects()).then_some(Propagator {
             sink,
             replication_stream,
-            own_removals: &engine.replication.unshared_writes.own_removals,
+            engine,
             lane,
             may_write,
         })
@@ -190,9 +189,14 @@ impl<'a> Propagator<'a> {
     }
 
     /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.
+    ///
+    /// The stream of a replica lacks such a removal. So the replica gives up its position, whatever the cause is.
     pub(super) fn note_own_removal(&self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
-        if self.replication_stream.accepts_effects() {
-            self.own_removals.add(self.replication_stream.end(), id, database, arguments);
+        let (engine, stream) = (self.engine, self.replication_stream);
+        if stream.accepts_effects() {
+            engine.replication.unshared_writes.own_removals.add(stream.end(), id, database, arguments);
+        } else if engine.is_replica() {
+            engine.note_inexact_copy("this replica has removed data that its primary may have");
         }
     }
 
@@ -305,6 +309,17 @@ mod tests {
                 ExpiryCycle::default().run(&server.engine, ExpiryCycle::NO_LIMIT_US);
             });
         }
+    }
+
+    #[test]
+    fn a_replica_that_removes_a_key_itself_is_no_exact_copy() {
+        let mut server = TestServer::new();
+        server.run("REPLICAOF 127.0.0.1 1");
+        server.insert_expired(0, "old");
+        server.engine.replication.role.local_expiries.add(0, b"old");
+        assert!(!server.engine.is_inexact_copy());
+        crate::engine::expiry::expire_local_keys(&server.engine);
+        assert!(server.data_set().is_empty() && server.engine.is_inexact_copy());
     }
 
     #[test]
