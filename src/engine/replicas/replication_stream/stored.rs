@@ -76,8 +76,8 @@ impl ReplicationStream {
         state.backlog_bytes = backlog_bytes;
         state.restart_at(start);
         state.write_to_memory(&stream.last_bytes[(start - stream.start) as usize..]);
+        // Add no mark before the stream is stored again: this would remove the marks of the bytes in the ring.
         (state.database, state.marks) = (stream.database, stream.marks.iter().copied().collect());
-        state.add_mark_if_due();
         let is_replica = state.source == ReplicationSource::Primary;
         self.set_source(&mut state, if is_replica { ReplicationSource::Primary } else { ReplicationSource::Effects });
     }

@@ -239,3 +239,21 @@ fn threads_write_while_a_cursor_reads() {
         }
     }
 }
+
+/// The writes in the queues can put the end of the stream more than a block after its last mark.
+#[test]
+fn a_start_keeps_the_marks_of_the_ring() {
+    let marks = [0, 1].map(|block| StreamMark { offset: block * BLOCK_BYTES as u64 + 10, database: 0 });
+    let resumed = ResumedStream {
+        ids: ReplicationIds::default(),
+        first_offset: 0,
+        start: 2 * BLOCK_BYTES as u64,
+        last_bytes: vec![0; 100],
+        database: 0,
+        marks: marks.to_vec(),
+        changes_ring: false,
+    };
+    let stream = ReplicationStream::new(LANES);
+    stream.resume(&resumed, 1 << 20);
+    assert_eq!(stream.state.lock().marks, marks);
+}
