@@ -62,6 +62,11 @@ impl BatchRunner<'_> {
         self.engine.pause.current().is_some() && !self.is_paused(PauseKind::Write, session, request)
     }
 
+    /// Returns true if the request may write, during a pause.
+    pub fn writes_during_pause(self, session: &Session, request: Request<'_>) -> bool {
+        self.engine.pause.current().is_some() && self.is_paused(PauseKind::Write, session, request)
+    }
+
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.
     #[cold]
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {

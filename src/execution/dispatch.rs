@@ -500,7 +500,7 @@ impl<'e> BatchRunner<'e> {
                     self.lock_slots(&mut cx, slots, &mut lock_timeout)
                 }
                 RequiredSlots::Serial(slots) => self.lock_serial(&mut cx, args, slots, &mut lock_timeout),
-                RequiredSlots::All => self.lock_all_slots(&mut cx, shared_guard, &mut exclusive_guard),
+                RequiredSlots::All => self.lock_all_slots(&mut cx, request, shared_guard, &mut exclusive_guard),
             };
             if !locked && !busy.load(Ordering::Acquire) {
                 if let Some(location) = key_location.filter(|_| shared_guard.is_some()) {

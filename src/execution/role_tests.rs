@@ -149,3 +149,16 @@ fn a_write_that_began_before_a_pause_removes_its_expired_key() {
     assert!(engine.pause.current().is_some());
     assert_eq!(server.effects().iter().filter(|effect| *effect == "DEL old").count(), 1);
 }
+
+/// Such a command releases the global lock before it takes it exclusively. So the pause does not wait for it.
+#[test]
+fn a_write_to_all_slots_waits_for_a_pause_that_began_after_its_admission() {
+    let mut server = TestServer::new();
+    server.run("SET key value");
+    let engine = server.engine.clone();
+    let log = Arc::new(PausingLog(engine.clone(), engine.effect_sink().unwrap()));
+    engine.change_feeds(|feeds| feeds.set_log(Some(log)));
+    let (progress, _) = server.run_batch(0, &[b"FLUSHALL"], &[1]);
+    assert!(engine.pause.current().is_some());
+    assert_eq!((progress.completed, server.data_set().len()), (0, 1));
+}

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::context::Cx;
 use super::dispatch::{BatchRunner, NotRun};
 use super::registry::{self, Command, CommandId};
+use super::request::Request;
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use super::{keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
@@ -97,13 +98,14 @@ impl<'e> BatchRunner<'e> {
     pub fn lock_all_slots(
         self,
         cx: &mut Cx<'_>,
+        request: Request<'_>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         exclusive_guard: &mut Option<ExclusiveGuard<'e>>,
     ) -> bool {
         let engine = self.engine;
         let conditions = || {
             let feeds = (engine.effect_sink_generation(), engine.feeds.replication_stream.accepts_effects());
-            (engine.is_replica(), engine.pause.is_by_server(), feeds)
+            (engine.is_replica(), feeds)
         };
         let admitted_conditions = conditions();
         *shared_guard = None;
@@ -118,9 +120,10 @@ impl<'e> BatchRunner<'e> {
                 Some(true) => LockTimeout::never(busy),
             };
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
-        if conditions() != admitted_conditions && !cx.session.waits_for_locks {
-            // The role, a pause or the receivers of effects changed while this thread held no lock. The request must
-            // start again.
+        let is_outdated = conditions() != admitted_conditions || self.writes_during_pause(cx.session, request);
+        if is_outdated && !cx.session.waits_for_locks {
+            // The role or the receivers of effects have changed since the admission, or a pause has begun. The request
+            // must start again.
             *exclusive_guard = None;
         } else if exclusive_guard.is_some() {
             cx.keyspace.slots.lock_all();
