@@ -14,6 +14,10 @@ const ORPHANED_MS: u64 = 5000;
 
 impl ClusterState {
     pub(super) fn consider_replica_migration(&mut self) {
+        // A node that is elected again later must wait the whole time again.
+        for node in self.nodes.values_mut().filter(|node| !node.is_primary() || node.is_failed()) {
+            node.orphaned_since_ms = 0;
+        }
         let Some(my_primary) = self.my_primary().filter(|_| self.is_ok && self.settings.allow_replica_migration) else {
             return;
         };

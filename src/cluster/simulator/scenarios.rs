@@ -277,6 +277,21 @@ fn a_spare_replica_moves_to_a_primary_without_replicas_if_the_directives_allow_i
 }
 
 #[test]
+fn a_primary_that_has_failed_waits_the_whole_time_for_a_spare_replica() {
+    let mut world = World::new(1, 9, &settings(2000));
+    world.create_cluster(3, 2);
+    let first = world.id_of(0);
+    let has_waited = |world: &World| {
+        world.running().any(|(_, state)| state.find(&first).is_some_and(|key| state.node(key).orphaned_since_ms > 0))
+    };
+    world.kill(3);
+    world.kill(6);
+    world.run_until(10_000, has_waited);
+    world.kill(0);
+    world.run_until(10_000, |world| !has_waited(world));
+}
+
+#[test]
 fn primaries_keep_their_slots_if_a_broken_network_returns_step_by_step() {
     for seed in 0..10 {
         let mut world = small_cluster(seed, &settings(15_000));
