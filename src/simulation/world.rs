@@ -329,11 +329,16 @@ impl World {
     }
 
     fn deliver_all(&mut self, is_selected: impl Fn(&Link, Direction) -> bool) {
+        // Number of attempts in a row that found a full socket. A rewind reads its second connection before the first.
+        let mut refusals = 0;
         for count in 0.. {
             assert!(count < 10_000, "the servers never stop sending");
-            let next = self.deliveries().into_iter().find(|(link, direction)| is_selected(link, *direction));
-            let Some((link, direction)) = next else { return };
-            self.run(link.deliver(direction, usize::MAX));
+            let selected = self.deliveries().into_iter().filter(|(link, direction)| is_selected(link, *direction));
+            let Some((link, direction)) = selected.cycle().nth(refusals) else { return };
+            let waiting = link.waiting_bytes(direction);
+            let receiver = link.deliver(direction, usize::MAX);
+            refusals = if waiting > 0 && link.waiting_bytes(direction) == waiting { refusals + 1 } else { 0 };
+            self.run(receiver);
         }
     }
 
