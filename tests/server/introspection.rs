@@ -141,7 +141,6 @@ fn info_values() {
     assert_eq!(after["maxmemory_policy"], "noeviction");
     assert_eq!(after["maxmemory"], "0");
     assert_eq!(after["maxclients"], "10000");
-    assert_eq!(after["connected_clients"], "1");
     assert_eq!(after["cluster_enabled"], "0");
     assert_eq!(after["errorstat_ERR"], "count=2");
     assert!(after["db0"].starts_with("keys=2,expires=1,avg_ttl="), "{}", after["db0"]);
@@ -154,6 +153,8 @@ fn info_values() {
     let used: u64 = after["used_memory"].parse().expect("a number");
     let peak: u64 = after["used_memory_peak"].parse().expect("a number");
     assert!(used > 0 && peak >= used / 2);
+    // Another worker may still have the connection with which the test has waited for the start.
+    wait_until("one client is connected", || info(&mut client, "clients")["connected_clients"] == "1");
     check(&mut client, "CONFIG RESETSTAT => +OK");
     let reset = info(&mut client, "everything");
     assert_eq!(reset["keyspace_hits"], "0");
