@@ -65,8 +65,8 @@ pub struct ReplicationStream {
     lanes: usize,
     /// The queues for a stream that is not stored.
     memory_queues: OnceLock<WriteQueues>,
-    /// Copy of the result of `BacklogState::bytes_over_backlog`.
-    bytes_over_backlog: AtomicU64,
+    /// The same value as `BacklogState::bytes_over_backlog`.
+    bytes_over_backlog: Arc<AtomicU64>,
     /// True if `BacklogState::writer` is set.
     is_stored: AtomicBool,
     /// True if `BacklogState::staged_lane` is set.
@@ -87,8 +87,8 @@ struct BacklogState {
     start: u64,
     /// Offset after the last byte in the blocks. Later writes are in the queues.
     end: u64,
-    /// An empty block, kept to reuse its memory.
-    spare_block: Option<Vec<u8>>,
+    /// The memory of the blocks beyond the backlog. `maxmemory` does not include it.
+    bytes_over_backlog: Arc<AtomicU64>,
     backlog_bytes: u64,
     /// Offsets of the last commands in a row that change no data.
     controls: Range<u64>,
@@ -139,7 +139,9 @@ impl BacklogState {
 
     #[cold]
     fn add_block(&mut self) {
-        self.blocks.push_back(self.spare_block.take().unwrap_or_else(|| Vec::with_capacity(BLOCK_BYTES)));
+        // Count the block before it is allocated. Otherwise another worker could evict keys because of it.
+        self.count_blocks(self.blocks.len() + 1);
+        self.blocks.push_back(Vec::with_capacity(BLOCK_BYTES));
     }
 
     /// Drops all bytes and continues at an offset. Cursors with another offset become invalid.
@@ -149,7 +151,7 @@ impl BacklogState {
             let _ = writer.file().clear();
         }
         self.blocks.clear();
-        (self.spare_block, self.queue_file) = (None, None);
+        self.queue_file = None;
         (self.start, self.end, self.controls) = (offset, offset, offset..offset);
         self.marks = VecDeque::from([self.mark_at_end()]);
         self.cursors.retain(|place| place.offset == offset);
@@ -165,8 +167,12 @@ impl BacklogState {
         self.unlogged_starts.first().copied().unwrap_or(self.end)
     }
 
-    fn bytes_over_backlog(&self) -> u64 {
-        ((self.blocks.len() * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64)
+    /// Updates `bytes_over_backlog` for this number of blocks.
+    fn count_blocks(&self, count: usize) {
+        let bytes = ((count * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64);
+        if self.bytes_over_backlog.load(Ordering::Relaxed) != bytes {
+            self.bytes_over_backlog.store(bytes, Ordering::SeqCst);
+        }
     }
 
     /// Returns the start of the backlog in memory.
@@ -205,8 +211,7 @@ impl BacklogState {
         let ring_end = self.writer.as_ref().map_or(u64::MAX, |writer| writer.ring_offsets().end);
         let needed = self.kept_start().min(ring_end);
         while self.blocks.len() > 1 && self.start + BLOCK_BYTES as u64 <= needed {
-            self.spare_block = self.blocks.pop_front();
-            self.spare_block.iter_mut().for_each(Vec::clear);
+            self.blocks.pop_front();
             self.start += BLOCK_BYTES as u64;
         }
     }
@@ -231,16 +236,17 @@ impl Default for ReplicationStream {
 impl ReplicationStream {
     /// Returns a stream that is off. `lanes` is the number of threads that can write at the same time.
     pub fn new(lanes: usize) -> ReplicationStream {
+        let state = BacklogState::default();
         ReplicationStream {
             accepts_effects: AtomicBool::new(false),
             reservations: Reservations::default(),
             lanes,
             memory_queues: OnceLock::new(),
-            bytes_over_backlog: AtomicU64::new(0),
+            bytes_over_backlog: state.bytes_over_backlog.clone(),
             is_stored: AtomicBool::new(false),
             has_staged: AtomicBool::new(false),
             has_waiter: AtomicBool::new(false),
-            state: Mutex::default(),
+            state: Mutex::new(state),
             progress: Condvar::new(),
             acks: Acks::new(lanes),
         }
@@ -261,9 +267,7 @@ impl ReplicationStream {
         if state.writer.is_none() && self.is_stored() {
             self.is_stored.store(false, Ordering::Relaxed);
         }
-        if self.bytes_over_backlog() != state.bytes_over_backlog() {
-            self.bytes_over_backlog.store(state.bytes_over_backlog(), Ordering::Relaxed);
-        }
+        state.count_blocks(state.blocks.len());
     }
 
     /// Returns true if effects must be appended. The value does not change while the caller holds the global lock.
