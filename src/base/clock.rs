@@ -51,6 +51,10 @@ impl RawTicks {
 thread_local! {
     /// True while this thread runs a simulated machine.
     pub(crate) static STOPS_RAW_TICKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+    /// The value of [`steady_ms`] while this thread runs a simulation.
+    pub(crate) static SIMULATED_MS: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+    /// The time by which [`unix_ms`] of the running machine is ahead of [`SIMULATED_MS`].
+    pub(crate) static SIMULATED_SKEW_MS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 #[inline]
@@ -64,6 +68,10 @@ pub fn raw_ticks() -> RawTicks {
 
 /// Returns Unix time in microseconds.
 pub fn unix_us() -> u64 {
+    #[cfg(test)]
+    if let Some(now_ms) = SIMULATED_MS.get() {
+        return (now_ms + SIMULATED_SKEW_MS.get()) * 1000;
+    }
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |elapsed| elapsed.as_micros() as u64)
 }
 
@@ -81,6 +89,10 @@ pub fn unix_ms() -> u64 {
 /// Returns a Unix time in milliseconds that never decreases: the time of the first call plus the time since then.
 /// Changes of the system clock have no effect. Time in which the machine is suspended counts, so a lease ends in time.
 pub fn steady_ms() -> u64 {
+    #[cfg(test)]
+    if let Some(now_ms) = SIMULATED_MS.get() {
+        return now_ms;
+    }
     static START: LazyLock<(u64, u64)> = LazyLock::new(|| (unix_us(), kernel_ns(libc::CLOCK_BOOTTIME)));
     let (start_us, start_ns) = *START;
     (start_us + kernel_ns(libc::CLOCK_BOOTTIME).saturating_sub(start_ns) / 1000) / 1000

@@ -8,6 +8,8 @@ pub mod directory;
 pub mod double;
 pub mod glob;
 pub mod hash;
+#[cfg(test)]
+pub(crate) mod interruption;
 pub mod key_slot;
 pub mod lock_order;
 pub mod long_double;

@@ -54,6 +54,12 @@ thread_local! {
     static LOCAL: Cell<u64> = Cell::new(entropy_u64());
 }
 
+/// Makes the results of [`below`] on this thread repeatable.
+#[cfg(test)]
+pub(crate) fn seed_this_thread(seed: u64) {
+    LOCAL.set(seed);
+}
+
 /// Returns a number in `0..bound` from this thread's generator. `bound` must not be zero.
 pub fn below(bound: u64) -> u64 {
     LOCAL.with(|state| {

@@ -61,6 +61,8 @@ impl GlobalLock {
     /// Locks shared. Waits while another thread has the exclusive lock.
     #[inline]
     pub fn lock_shared(&self, worker: usize) -> SharedGuard<'_> {
+        #[cfg(test)]
+        crate::base::interruption::allow();
         lock_order::check(LockRank::GlobalLock, 0);
         let counter = &self.worker_counters[worker].0;
         // Shared and exclusive locking both use `SeqCst`. So either a thread that locks exclusively sees this counter,
@@ -88,6 +90,8 @@ impl GlobalLock {
     /// lock.
     #[inline]
     pub fn lock_shared_unless(&self, worker: usize, give_up: &AtomicBool) -> Option<SharedGuard<'_>> {
+        #[cfg(test)]
+        crate::base::interruption::allow();
         lock_order::check(LockRank::GlobalLock, 0);
         let counter = &self.worker_counters[worker].0;
         let locked_value = counter.fetch_add(1, Ordering::SeqCst) + 1;
@@ -117,6 +121,8 @@ impl GlobalLock {
     /// returns false, returns `None` and lets all workers continue. The caller must not hold a [`SharedGuard`] or a
     /// slot.
     pub fn try_lock_exclusive(&self, mut keep_waiting: impl FnMut() -> bool) -> Option<ExclusiveGuard<'_>> {
+        #[cfg(test)]
+        crate::base::interruption::allow();
         lock_order::check(LockRank::GlobalLock, lock_order::EXCLUSIVE);
         let mutex_guard = self.wait_for_mutex(&mut keep_waiting)?;
         self.is_exclusive.store(true, Ordering::SeqCst);

@@ -16,6 +16,7 @@ mod output_buffer;
 mod read;
 mod replica_sender;
 mod run;
+mod timer;
 mod write;
 
 use std::cell::RefCell;
@@ -26,14 +27,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use tokio::time::Sleep;
-
-use self::blocked_client::wake_at;
 use self::catch_up::CatchUp;
 use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
 use self::replica_sender::ReplicaSender;
+use self::timer::{Timer, wake_at};
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
 use crate::acl::Users;
@@ -78,7 +77,7 @@ pub struct Connection {
     /// Log position that must be on disk before the replies in `unsent` are sent. Only set with `appendfsync always`.
     awaited_ticket: Option<u64>,
     /// Wakes the task at the deadline of a blocked command.
-    wait_timer: Option<Pin<Box<Sleep>>>,
+    wait_timer: Option<Timer>,
     is_waker_set: bool,
     /// If the client is a replica: sends the full sync and the replication stream.
     replica_sender: Option<ReplicaSender>,

@@ -1,12 +1,15 @@
-//! The checks of the simulation. They use only the keys, the files and the replies of the servers.
+//! The checks of the simulation. They use only the keys, the files and the replies of the servers. `stream_checks.rs`
+//! has the checks that use positions.
 
 use std::fs;
 use std::path::Path;
 
 use super::network::MachineId;
-use super::versions::{Version, Versions, digest_of};
+use super::observation::Observation;
+use super::stream_checks::StreamChecks;
+use super::versions::{Version, Versions};
 use super::writes::{self, WriteId};
-use crate::engine::Engine;
+use crate::base::digest::Digest;
 use crate::replication::history::History;
 
 /// After this many failed rewinds, a server takes a full sync.
@@ -31,6 +34,8 @@ pub struct SyncReasons {
     pub has_lost_power: bool,
     /// A server has crashed while a rewind replaced its stream. So it may have lost its position.
     pub has_interrupted_rewind: bool,
+    /// A transaction with REPLICAOF may have changed data that no stream has.
+    pub has_left_stream: bool,
     pub has_changed_whole_database: bool,
     pub failed_rewinds: u64,
     /// Number of starts and promotions of primaries.
@@ -39,7 +44,11 @@ pub struct SyncReasons {
 
 impl SyncReasons {
     fn may_lack_common_id(&self) -> bool {
-        self.has_short_history || self.has_lost_power || self.has_interrupted_rewind || self.new_ids > MISSED_IDS_MAX
+        self.has_short_history
+            || self.has_lost_power
+            || self.has_interrupted_rewind
+            || self.has_left_stream
+            || self.new_ids > MISSED_IDS_MAX
     }
 
     /// Checks that a machine with this history needs a full sync.
@@ -59,8 +68,11 @@ pub struct Checks {
     /// The data set of each machine when it last ran.
     current: Vec<Version>,
     recoveries: Vec<Recovery>,
+    /// The marks of the write that each machine has received, but has not run yet.
+    pending: Vec<Vec<WriteId>>,
     /// Acknowledged writes that the primary must have.
     promised: Vec<Version>,
+    pub stream: StreamChecks,
     pub sync_reasons: SyncReasons,
     /// Number of files of discarded writes that were checked.
     pub discard_count: u64,
@@ -72,7 +84,9 @@ impl Checks {
             versions: Versions::new(),
             current: vec![Versions::EMPTY; machines],
             recoveries: vec![Recovery::Between(Versions::EMPTY, Versions::EMPTY); machines],
+            pending: vec![Vec::new(); machines],
             promised: Vec::new(),
+            stream: StreamChecks::new(machines),
             sync_reasons: SyncReasons { has_short_history: true, ..SyncReasons::default() },
             discard_count: 0,
         }
@@ -82,20 +96,43 @@ impl Checks {
         self.current[machine]
     }
 
-    /// Adds the data set that a write with these marks has made. Returns `None` if the write has not run.
-    pub fn add_write(&mut self, machine: MachineId, engine: &Engine, marks: Vec<WriteId>) -> Option<Version> {
-        let (digest, before) = (digest_of(engine), self.current[machine]);
-        (self.versions.find(digest) != Some(before)).then(|| self.versions.add(digest, Some(before), marks))
+    /// Notes that a machine receives a write with these marks. It must have no other pending write.
+    pub fn begin_write(&mut self, machine: MachineId, marks: Vec<WriteId>) {
+        assert_eq!(self.pending_write(machine), None);
+        self.pending[machine] = marks;
     }
 
-    fn find(&self, machine: MachineId, engine: &Engine) -> Version {
-        let found = self.versions.find(digest_of(engine));
+    pub fn pending_write(&self, machine: MachineId) -> Option<WriteId> {
+        self.pending[machine].first().copied()
+    }
+
+    /// Adds the data set of a machine if its pending write has made it.
+    pub fn add_write(&mut self, machine: MachineId, seen: &Observation) {
+        if self.pending_write(machine).is_some() && self.versions.find(seen.marked_keys).is_none() {
+            let marks = std::mem::take(&mut self.pending[machine]);
+            self.versions.add(seen.marked_keys, Some(self.current[machine]), marks);
+        }
+    }
+
+    /// Notes that a write has been refused, or that its connection has ended.
+    pub fn cancel_write(&mut self, machine: MachineId) {
+        self.pending[machine].clear();
+    }
+
+    /// Returns the data set after a write, or `None` if the write has not run.
+    pub fn version_after(&self, write: WriteId) -> Option<Version> {
+        self.versions.made_by(write)
+    }
+
+    fn find(&self, machine: MachineId, digest: Digest) -> Version {
+        let found = self.versions.find(digest);
         found.unwrap_or_else(|| panic!("machine {machine} has a data set that no sequence of writes has made"))
     }
 
     /// Checks the data set of a server that waits for input. `directory` is its data directory.
-    pub fn check_data_set(&mut self, machine: MachineId, engine: &Engine, directory: &Path) {
-        let version = self.find(machine, engine);
+    pub fn check_data_set(&mut self, machine: MachineId, seen: &Observation, directory: &Path) {
+        self.stream.check(machine, seen);
+        let version = self.find(machine, seen.marked_keys);
         self.move_to(machine, version, directory);
     }
 
@@ -116,10 +153,11 @@ impl Checks {
         }
     }
 
-    /// Notes that the process of a machine ends. `engine` may have run a little longer than its disk.
-    pub fn note_end(&mut self, machine: MachineId, engine: &Engine) {
+    /// Notes that the process of a machine ends. The server may have run a little longer than its disk.
+    pub fn note_end(&mut self, machine: MachineId, seen: &Observation) {
+        self.cancel_write(machine);
         self.recoveries[machine] = match self.recoveries[machine] {
-            Recovery::Between(..) => Recovery::Between(self.current[machine], self.find(machine, engine)),
+            Recovery::Between(..) => Recovery::Between(self.current[machine], self.find(machine, seen.marked_keys)),
             Recovery::Partial => Recovery::Partial,
         };
     }
@@ -131,10 +169,11 @@ impl Checks {
     }
 
     /// Checks the data set of a server that has just started.
-    pub fn check_start(&mut self, machine: MachineId, engine: &Engine, directory: &Path) {
+    pub fn check_start(&mut self, machine: MachineId, seen: &Observation, directory: &Path) {
+        self.stream.check(machine, seen);
         match self.recoveries[machine] {
             Recovery::Between(old, new) => {
-                let version = self.find(machine, engine);
+                let version = self.find(machine, seen.marked_keys);
                 let has_shared = self.versions.common(old, new).is_some_and(|it| self.versions.contains(version, it));
                 assert!(
                     version == old || version == new || has_shared && self.versions.contains(new, version),
@@ -143,7 +182,7 @@ impl Checks {
                 self.move_to(machine, version, directory);
             }
             Recovery::Partial => {
-                let digest = digest_of(engine);
+                let digest = seen.marked_keys;
                 let found = self.versions.find(digest);
                 self.current[machine] = found.unwrap_or_else(|| self.versions.add(digest, None, Vec::new()));
             }
@@ -151,8 +190,8 @@ impl Checks {
         self.recoveries[machine] = Recovery::Between(self.current[machine], self.current[machine]);
     }
 
-    pub fn promise(&mut self, version: Version) {
-        self.promised.push(version);
+    pub fn promise(&mut self, write: WriteId) {
+        self.promised.push(self.version_after(write).expect("an acknowledged write has run"));
     }
 
     /// Allows the loss of the acknowledged writes that this machine lacks.

@@ -3,7 +3,6 @@
 
 use super::network::{Endpoint, MachineId};
 use super::server::Server;
-use super::versions::Version;
 use super::writes::{self, REGISTERS, WriteId};
 use crate::base::register_history::{self, RegisterRequest};
 
@@ -31,8 +30,8 @@ pub fn has_error(replies: &[u8]) -> bool {
 pub struct Request {
     pub machine: MachineId,
     pub endpoint: Endpoint,
-    /// The data set after a write. `None` for a read.
-    pub version: Option<Version>,
+    /// `None` unless the request is a write with a mark.
+    pub write: Option<WriteId>,
     /// The register that the request uses, and the index in its history.
     pub register: Option<(usize, usize)>,
 }
@@ -60,14 +59,14 @@ impl Clients {
     }
 
     /// Reads the new replies. Returns the writes that they acknowledge, each with its machine.
-    pub fn take_acknowledged(&mut self) -> Vec<(MachineId, Version)> {
+    pub fn take_acknowledged(&mut self) -> Vec<(MachineId, WriteId)> {
         let mut acknowledged = Vec::new();
         let has_ended = |request: &mut Request| request.endpoint.has_ended() || replies(&request.endpoint).is_some();
         for request in self.waiting.extract_if(.., has_ended) {
             let replies = replies(&request.endpoint).filter(|replies| !has_error(replies));
             request.endpoint.close();
             let Some(replies) = replies else { continue };
-            acknowledged.extend(request.version.map(|version| (request.machine, version)));
+            acknowledged.extend(request.write.map(|write| (request.machine, write)));
             if let Some((register, index)) = request.register {
                 let entry = &mut self.histories[register][index];
                 self.clock += 1;
@@ -78,8 +77,12 @@ impl Clients {
         acknowledged
     }
 
-    pub fn are_all_answered(&self, machine: MachineId) -> bool {
-        self.waiting.iter().all(|request| request.machine != machine)
+    pub fn waits_for(&self, write: WriteId) -> bool {
+        self.waiting.iter().any(|request| request.write == Some(write))
+    }
+
+    pub fn are_all_answered(&self) -> bool {
+        self.waiting.is_empty()
     }
 
     pub fn assert_linearizable(&self) {

@@ -5,19 +5,24 @@
 //!                             |
 //!                             +--> Connection --> Link: bytes on their way --> Connection of the replica --> Engine ...
 //! ```
-//! A step lets a client write or read, delivers some bytes, breaks a link, stops or crashes a server, starts it, or
-//! changes its role. A crash is a kill or a power failure. It can happen at each change of a file, and before each
-//! poll of a connection.
+//! A step lets a client write, read or block, delivers some bytes, breaks a link, stops or crashes a server, starts it,
+//! pauses it, or changes its role. A crash is a kill or a power failure. It can happen at each change of a file, and
+//! before each poll of a connection. A pause or a new role can also begin in the middle of a request or an expiry cycle.
+//!
+//! Time passes only in a step, and the clocks of the machines differ. Keys and hash fields expire by these clocks.
 //!
 //! | check | when |
 //! |---|---|
-//! | each data set is the result of some writes, in their order and with whole transactions | after each step |
+//! | the keys with marks are the result of some writes, in their order and with whole transactions | after each step |
+//! | servers at the same position have the same stored keys, including expired keys | after each step |
+//! | a replica gives up its position only if a client has written to it | after each step |
+//! | the keys and the written offset of a primary stay the same during a pause | after each step |
 //! | a kill or a stop loses no change of this server | at each start |
 //! | a replica with a healthy link gets all acknowledged writes | at each kill or stop of a primary |
 //! | the primary has all acknowledged writes. Without `replica-acks`, only planned steps count | after each step |
 //! | the file of discarded writes has exactly the writes that a server has lost | after each rewind and full sync |
 //! | a full sync has one of the reasons in `docs/replication.md` | at each full sync |
-//! | all servers get the same keys, and a write succeeds | after healing |
+//! | all servers get the same keys, a write succeeds, and only blocked clients wait | after healing |
 //! | with `replica-acks`, reads and writes are linearizable | at the end |
 //!
 //! A run that fails prints its steps and the server logs. `persistence/simulation/seeds.rs` has the variables that select
@@ -27,9 +32,12 @@
 mod checks;
 mod clients;
 mod network;
+mod observation;
 mod primary_link;
 mod scenarios;
 mod server;
+mod stream_checks;
 mod versions;
+mod volatile;
 mod world;
 mod writes;

@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use super::network::MachineId;
-use super::world::{Durability, Step, World};
+use super::volatile::{LIFETIME_MS_MAX, RequestKind};
+use super::world::{Durability, Form, Interruption, Step, Work, World};
 use super::writes::{REGISTERS, WriteKind};
 use crate::base::memory;
 use crate::base::random::Rng;
@@ -24,6 +25,8 @@ const CASES: u64 = 8;
 /// first seeds reach all parts of the script, and later seeds reach each event.
 const EVENT_STRIDE: u64 = 10_007;
 const RANDOM_STEPS: usize = 120;
+/// The share of the steps from `random_timed_step`. The seeds take turns.
+const TIMED_PERCENTS: [u64; 3] = [80, 40, 0];
 const DURABILITIES: [Durability; 2] = [Durability::Default, Durability::ReplicaAcks];
 const CRASHES: [Crash; 2] = [Crash::Kill, Crash::PowerFailure];
 
@@ -55,12 +58,12 @@ const SCRIPT: &[Step] = {
         Deliver,
         Write(0, Register(0)),
         Read(0, 0),
-        Promote(1),
+        Promote(1, Form::Command),
         Write(0, Several),
         Write(1, Register(1)),
         Read(1, 0),
         Write(1, Several),
-        Follow(0, 1),
+        Follow(0, 1, Form::Command),
         Connect(0),
         DeliverAll,
         Read(1, 1),
@@ -172,12 +175,42 @@ fn random_step(rng: &mut Rng, machine_count: usize, primary: MachineId, crashes:
         105 => Step::Stop(any),
         106..=109 => Step::Crash(any, crashes[rng.below(crashes.len() as u64) as usize], events),
         110..=124 => Step::Start(any),
-        125..=130 => Step::Promote(any),
+        125..=130 => Step::Promote(any, Form::Command),
         131..=133 => Step::HandOver(any),
-        134..=143 => Step::Follow(any, primary),
-        144..=146 => Step::Follow(any, other),
+        134..=143 => Step::Follow(any, primary, Form::Command),
+        144..=146 => Step::Follow(any, other, Form::Command),
         147..=149 => Step::Heal,
         _ => Step::Deliver,
+    }
+}
+
+/// Returns a step with volatile keys, time or pauses.
+fn random_timed_step(rng: &mut Rng, machine_count: usize, primary: MachineId) -> Step {
+    let any = rng.below(machine_count as u64) as usize;
+    let other = (primary + 1 + rng.below(machine_count as u64 - 1) as usize) % machine_count;
+    let mostly_primary = if rng.below(4) == 0 { any } else { primary };
+    let interruptions = [Interruption::Pause, Interruption::Failover(other), Interruption::Replacement(other)];
+    let interruption = interruptions[rng.below(3) as usize];
+    match rng.below(200) {
+        0..=49 => Step::Request(mostly_primary, RequestKind::Change),
+        50..=79 => Step::Request(any, RequestKind::Read),
+        80..=94 => Step::Request(any, RequestKind::Wait),
+        95 => Step::Request(mostly_primary, RequestKind::Flush),
+        96 if rng.below(2) == 0 => Step::Write(mostly_primary, WriteKind::AllDatabases),
+        96..=124 => Step::PassTime(1 + rng.below(LIFETIME_MS_MAX)),
+        125..=128 => Step::Expire(any),
+        129..=131 => Step::Interrupt(Work::Expiry, interruption),
+        132 => Step::Interrupt(Work::Request(RequestKind::Flush), interruption),
+        133 if rng.below(2) == 0 => Step::Interrupt(Work::Write(WriteKind::AllDatabases), interruption),
+        133..=135 => Step::Pause(mostly_primary),
+        136..=139 => Step::Unpause(mostly_primary),
+        140..=143 => Step::Failover(other),
+        144..=146 => Step::AbortFailover(mostly_primary),
+        147..=164 => Step::Tick(any),
+        165..=167 => Step::Promote(other, Form::Transaction),
+        168..=175 => Step::Follow(other, primary, Form::Transaction),
+        176..=187 => Step::Connect(any),
+        _ => Step::DeliverAll,
     }
 }
 
@@ -187,11 +220,15 @@ fn random_steps_of_two_or_three_servers() {
         let (mut rng, machine_count) = (Rng::from_seed(seed), 2 + (seed >> 1 & 1) as usize);
         // After a power failure, some checks must wait for the next healing. So half of the runs have none.
         let crashes = &CRASHES[..1 + rng.below(2) as usize];
+        let timed_percent = TIMED_PERCENTS[seed as usize % TIMED_PERCENTS.len()];
         with_log(|| {
             let mut world = World::new(rng.next_u64(), directory, machine_count, DURABILITIES[(seed & 1) as usize]);
             world.step(Step::Heal);
             for _ in 0..RANDOM_STEPS {
-                let step = random_step(&mut rng, machine_count, world.primary(), crashes);
+                let step = match rng.below(100) < timed_percent {
+                    true => random_timed_step(&mut rng, machine_count, world.primary()),
+                    false => random_step(&mut rng, machine_count, world.primary(), crashes),
+                };
                 let count = if matches!(step, Step::Write(_, WriteKind::Bulk)) { 1 + rng.below(3) } else { 1 };
                 (0..count).for_each(|_| world.step(step));
             }

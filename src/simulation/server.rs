@@ -16,15 +16,17 @@ use std::task::Poll;
 use tokio::runtime::{Builder, LocalRuntime};
 
 use super::network::{Endpoint, HOST};
+use super::observation::Observation;
 use super::primary_link::{self, LinkReport};
-use crate::base::clock;
 use crate::base::hash::KeyHasher;
+use crate::base::{clock, interruption};
 use crate::config::{Config, LiveConfig};
 use crate::engine::clients::{ClientHandle, Peer};
+use crate::engine::expiry::{self, ExpiryCycle};
 use crate::engine::mailbox::Message;
 use crate::engine::shutdown::ShutdownKind;
-use crate::engine::{Engine, Worker};
-use crate::execution::{CommandLookup, Executor, registry};
+use crate::engine::{Engine, Session, Worker};
+use crate::execution::{CommandLookup, Executor, RequestBatch, registry};
 use crate::log::checkpoint::{JournalSource, NoPacer};
 use crate::net::connection::{Connection, ConnectionTask};
 use crate::net::socket::{AcceptedSocket, ClientSocket};
@@ -48,6 +50,9 @@ pub struct ServerState {
     pub engine: Arc<Engine>,
     pub service: Arc<PersistenceService>,
     pub link_report: RefCell<LinkReport>,
+    /// The states of the server directly after its interruptions. The simulation takes them.
+    pub interruptions: RefCell<Vec<Observation>>,
+    lookup: Arc<CommandLookup>,
     /// True while the server runs an attempt to sync.
     is_connecting: Cell<bool>,
     workers: Vec<Rc<RefCell<WorkerShared>>>,
@@ -78,6 +83,8 @@ impl Server {
             engine,
             service,
             link_report: RefCell::default(),
+            interruptions: RefCell::default(),
+            lookup,
             is_connecting: Cell::new(false),
             endpoints: RefCell::default(),
             poll_count: Cell::new(0),
@@ -107,6 +114,7 @@ impl Server {
             }
         };
         host.enter(|| self.runtime.block_on(work));
+        interruption::cancel();
         if let Some(panic) = panic.take() {
             panic::resume_unwind(panic);
         }
@@ -138,6 +146,56 @@ impl Server {
 
     pub fn has_link(&self) -> bool {
         self.engine().replication.role.link().is_some()
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.engine().pause.current().is_some()
+    }
+
+    pub fn is_failing_over(&self) -> bool {
+        !self.engine().replication.failover.is_idle()
+    }
+
+    /// Does the periodic work of replication: a replica acknowledges, and a primary sends PING or continues a FAILOVER.
+    pub fn tick(&self) {
+        let engine = self.engine();
+        if engine.is_replica() {
+            self.state.acknowledge();
+        } else if self.is_paused() {
+            engine.advance_failover();
+        } else {
+            engine.feeds.replication_stream.append_control(&[b"PING"]);
+        }
+    }
+
+    /// Does the work that waits for a timer.
+    pub fn notice_time(&self) {
+        let ServerState { host, engine, workers, .. } = &*self.state;
+        host.enter(|| workers.iter().for_each(|worker| worker.borrow_mut().executor.retry_unserved_keys()));
+        engine.clients.for_each(|client| client.wake());
+    }
+
+    /// Removes expired keys, as the background thread does.
+    pub fn expire(&self) {
+        self.state.host.enter(|| {
+            ExpiryCycle::default().run(self.engine(), ExpiryCycle::NO_LIMIT_US);
+            expiry::expire_local_keys(self.engine());
+        });
+    }
+
+    /// Runs a command as if on another thread, when the server has taken the global lock `locks` times and is about to
+    /// take it again. Does nothing if [`Server::run`] returns first.
+    pub fn plan_interruption(&self, locks: u64, line: String) {
+        let state = self.state.clone();
+        interruption::plan(locks, move || {
+            let mut executor = Executor::new(Worker::new(state.engine.clone(), 0), state.lookup.clone());
+            let arguments: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            let batch = RequestBatch { arguments: &arguments, request_ends: &[arguments.len()], raw: None };
+            let (mut session, mut reply) = (Session::trusted(Arc::new(ClientHandle::placeholder())), Vec::new());
+            assert_eq!(executor.run(&mut session, &batch, &mut reply).completed, 1, "{line}");
+            tracing::info!("{line} interrupts after {locks} locks: {}", reply.escape_ascii());
+            state.interruptions.borrow_mut().push(Observation::of(&state.engine));
+        });
     }
 
     /// Moves the journal to the slot logs.

@@ -1,10 +1,9 @@
 //! All data sets that the writes of a run have made. They form trees: a write makes a child of the data set on which it
 //! ran, and two primaries make two branches. A power failure can leave a data set that no write has made: a new root.
+//! The keys of `volatile.rs` do not count.
 
-use super::writes::{self, WriteId};
+use super::writes::WriteId;
 use crate::base::digest::Digest;
-use crate::engine::Engine;
-use crate::persistence::simulation::slot_digest;
 
 /// Index of a data set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,13 +18,6 @@ struct Node {
 
 pub struct Versions(Vec<Node>);
 
-/// Returns the digest of all keys of a server.
-pub fn digest_of(engine: &Engine) -> Digest {
-    let mut whole = Digest::default();
-    writes::slots().for_each(|slot| whole.combine(slot_digest(engine, slot)));
-    whole
-}
-
 impl Versions {
     /// The data set without keys.
     pub const EMPTY: Version = Version(0);
@@ -36,6 +28,11 @@ impl Versions {
 
     pub fn find(&self, digest: Digest) -> Option<Version> {
         self.0.iter().position(|node| node.digest == digest).map(Version)
+    }
+
+    /// Returns the data set that a write has made.
+    pub fn made_by(&self, write: WriteId) -> Option<Version> {
+        self.0.iter().position(|node| node.marks.contains(&write)).map(Version)
     }
 
     pub fn add(&mut self, digest: Digest, parent: Option<Version>, marks: Vec<WriteId>) -> Version {

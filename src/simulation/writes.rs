@@ -9,7 +9,8 @@ use crate::resp::write_command;
 pub type WriteId = u64;
 
 /// The hash tags of all keys.
-const TAGS: [&str; 5] = ["a", "b", "c", "d", "e"];
+pub const TAGS: [&str; 5] = ["a", "b", "c", "d", "e"];
+/// Number of databases that the writes use.
 pub const DATABASES: u32 = 3;
 /// Number of keys whose history must be linearizable. They are in database 0.
 pub const REGISTERS: usize = 2;
@@ -28,6 +29,8 @@ pub enum WriteKind {
     Move,
     /// FLUSHDB or SWAPDB. A rewind cannot undo or repeat them.
     WholeDatabase,
+    /// FLUSHALL. It also removes the registers.
+    AllDatabases,
     Register(usize),
 }
 
@@ -108,6 +111,7 @@ pub fn lines(rng: &mut Rng, kind: WriteKind, id: WriteId) -> Vec<String> {
         WriteKind::WholeDatabase => {
             vec!["SELECT 1".into(), ["FLUSHDB", "SWAPDB 1 2"][rng.below(2) as usize].into(), single(rng, &mark)]
         }
+        WriteKind::AllDatabases => vec!["FLUSHALL".into(), single(rng, &mark)],
     };
     match commands.len() {
         1 => [vec![select(rng)], commands].concat(),

@@ -1,15 +1,11 @@
 //! Connections of blocked clients. The last command of such a client waits for keys, replicas, the disk or a background
 //! job. When the wait ends, the client gets the reply, and its next request can run.
 
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
-
-use tokio::time::Sleep;
 
 use super::delay::RequestDelay;
-use super::{Connection, ConnectionEnd, HeldReplies};
+use super::{Connection, ConnectionEnd, HeldReplies, wake_at};
 use crate::base::clock;
 use crate::engine::Worker;
 use crate::engine::blocking::UnblockReason;
@@ -24,8 +20,6 @@ use crate::store::blocked_clients::ReadyKey;
 
 /// Space that is reserved for the input of a blocked client.
 const READ_AHEAD_BYTES: usize = 1024;
-/// Minimum time between two checks of a deadline.
-const TIMER_STEP: Duration = Duration::from_millis(1);
 
 const UNBLOCKED_ERROR: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 const ROLE_CHANGED_ERROR: &str =
@@ -233,21 +227,4 @@ fn reply_unblock_error(worker: &Worker, command: u16, text: &'static str, reply:
     worker.engine.statistics.count_error(error.code());
     worker.stats.commands[usize::from(command)].failed_calls.add(1);
     reply.error(&error);
-}
-
-/// Wakes the task at `deadline_ms`, a value of the same clock as `now_ms`. `None` means no deadline.
-pub(super) fn wake_at(
-    timer: &mut Option<Pin<Box<Sleep>>>,
-    cx: &mut Context<'_>,
-    deadline_ms: Option<u64>,
-    now_ms: u64,
-) {
-    let Some(deadline_ms) = deadline_ms else { return };
-    let remaining = Duration::from_millis(deadline_ms.saturating_sub(now_ms));
-    let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(remaining)));
-    if timer.as_mut().poll(cx).is_ready() {
-        // The clock of the timer can be slightly ahead of that clock.
-        timer.as_mut().reset(tokio::time::Instant::now() + remaining.max(TIMER_STEP));
-        cx.waker().wake_by_ref();
-    }
 }

@@ -1,22 +1,19 @@
 //! Delays: reasons why the next request of a client must wait.
 
-use std::pin::Pin;
 use std::task::Context;
 
-use tokio::time::Sleep;
-
-use super::Connection;
+use super::{Connection, Timer};
 use crate::engine::clients::flag;
 use crate::net::worker::WorkerShared;
 
 /// Why requests must wait.
 pub(super) enum RequestDelay {
     /// Writes are slowed down until this time, because checkpoints take too long.
-    Throttle(Pin<Box<Sleep>>),
+    Throttle(Timer),
     /// A long command uses a slot. Try again after this time. `None`: wait until it is the client's turn.
-    Slots(Option<Pin<Box<Sleep>>>),
+    Slots(Option<Timer>),
     /// CLIENT PAUSE, until this time or until CLIENT UNPAUSE.
-    Pause(Pin<Box<Sleep>>),
+    Pause(Timer),
     /// MIGRATE is sending keys that the request needs. Holds the migration generation at the start of the wait. The
     /// request is retried when the generation changes.
     Migration(u64),
@@ -29,9 +26,9 @@ impl Connection {
         let worker = &mut shared.executor.worker;
         worker.refresh();
         let over = match delay {
-            RequestDelay::Throttle(timer) | RequestDelay::Slots(Some(timer)) => timer.as_mut().poll(cx).is_ready(),
+            RequestDelay::Throttle(timer) | RequestDelay::Slots(Some(timer)) => timer.is_over(cx),
             RequestDelay::Slots(None) => self.session.slot_reservation.as_mut().is_none_or(|own| own.can_run()),
-            RequestDelay::Pause(timer) => timer.as_mut().poll(cx).is_ready() || worker.engine.pause.current().is_none(),
+            RequestDelay::Pause(timer) => timer.is_over(cx) || worker.engine.pause.current().is_none(),
             RequestDelay::Migration(generation) => worker.engine.slots.is_migration_over(*generation),
         };
         if over {

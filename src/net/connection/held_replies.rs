@@ -7,12 +7,9 @@
 //!
 //! Meanwhile, the client runs no further request, and its new output is also held back.
 
-use std::pin::Pin;
 use std::task::Context;
 
-use tokio::time::Sleep;
-
-use super::{Connection, wake_at};
+use super::{Connection, Timer, wake_at};
 use crate::base::clock;
 use crate::engine::Worker;
 use crate::engine::session::DependentReply;
@@ -32,7 +29,7 @@ pub(super) struct HeldReplies {
     /// Value of `clock::steady_ms` at which the wait for acknowledgements ends. `None` means no limit.
     deadline_ms: Option<u64>,
     has_yielded: bool,
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Option<Timer>,
 }
 
 impl HeldReplies {

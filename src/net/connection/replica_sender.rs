@@ -1,13 +1,10 @@
 //! Sends the bytes of a [`ReplicaFeed`] to a replica. The connection runs the commands of the replica like those of
 //! other clients, but never replies.
 
-use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::Context;
 
-use tokio::time::Sleep;
-
-use super::{Connection, wake_at};
+use super::{Connection, Timer, wake_at};
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::engine::clients::flag;
@@ -22,7 +19,7 @@ pub(super) struct ReplicaSender {
     feed: ReplicaFeed,
     /// The chunk to send next. The buffer is reused.
     chunk: Vec<u8>,
-    timer: Option<Pin<Box<Sleep>>>,
+    timer: Option<Timer>,
 }
 
 impl ReplicaSender {

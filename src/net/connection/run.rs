@@ -1,10 +1,9 @@
 //! Parses and runs requests in batches.
 
 use std::task::Context;
-use std::time::Duration;
 
 use super::write::SEND_BYTES;
-use super::{Connection, RequestDelay};
+use super::{Connection, RequestDelay, Timer};
 use crate::base::clock;
 use crate::engine::Session;
 use crate::engine::clients::flag;
@@ -74,13 +73,14 @@ impl Connection {
         self.needed = result.needed;
         self.argument_at = result.argument_at;
         self.must_yield = result.delay_reason == Some(DelayReason::Yield);
-        let timer = |wait_ms| Box::pin(tokio::time::sleep(Duration::from_millis(wait_ms)));
         self.delay = match result.delay_reason {
             Some(DelayReason::Pause { deadline_ms: until_ms }) => {
-                Some(RequestDelay::Pause(timer(until_ms.saturating_sub(clock::steady_ms()).max(1))))
+                Some(RequestDelay::Pause(Timer::after(until_ms.saturating_sub(clock::steady_ms()).max(1))))
             }
-            Some(DelayReason::Throttle { delay_ms }) => Some(RequestDelay::Throttle(timer(delay_ms))),
-            Some(DelayReason::SlotsBusy { retry_ms: delay_ms }) => Some(RequestDelay::Slots(delay_ms.map(timer))),
+            Some(DelayReason::Throttle { delay_ms }) => Some(RequestDelay::Throttle(Timer::after(delay_ms))),
+            Some(DelayReason::SlotsBusy { retry_ms: delay_ms }) => {
+                Some(RequestDelay::Slots(delay_ms.map(Timer::after)))
+            }
             Some(DelayReason::Migration { generation }) => Some(RequestDelay::Migration(generation)),
             Some(DelayReason::Blocked | DelayReason::Yield) | None => None,
         };

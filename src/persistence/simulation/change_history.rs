@@ -132,15 +132,20 @@ impl ChangeHistory {
 /// Returns the digest of all keys of a slot.
 pub fn slot_digest(engine: &Engine, slot: SlotId) -> Digest {
     let mut whole = Digest::default();
+    visit_digests(engine, slot, |_, digest| whole.combine(digest));
+    whole
+}
+
+/// Calls `visit` with the database and the digest of each stored key of a slot, even if the key has expired.
+pub fn visit_digests(engine: &Engine, slot: SlotId, mut visit: impl FnMut(DbIndex, Digest)) {
     for (db, database) in engine.keyspace.lock(slot).dbs() {
         let mut cursor = 0;
         while !database.is_empty() && cursor < CURSOR_END {
             cursor = database
                 .table()
-                .scan(cursor as u32, engine.keyspace.hasher(), |entry| whole.combine(digest::of_entry(db, entry)));
+                .scan(cursor as u32, engine.keyspace.hasher(), |entry| visit(db, digest::of_entry(db, entry)));
         }
     }
-    whole
 }
 
 /// Replays recorded changes from the start.

@@ -38,6 +38,8 @@ pub(crate) enum Crash {
 
 pub(crate) struct Host {
     path: PathBuf,
+    /// The time by which the clock of this machine is ahead of the simulated time.
+    skew_ms: u64,
     state: RefCell<HostState>,
 }
 
@@ -85,7 +87,7 @@ pub(in crate::persistence) fn log_sizes() -> Option<LogSizes> {
 
 impl Host {
     /// Creates a host with an empty data directory at `path`.
-    pub(crate) fn new(path: PathBuf, seed: u64) -> Rc<Host> {
+    pub(crate) fn new(path: PathBuf, seed: u64, skew_ms: u64) -> Rc<Host> {
         empty_directory(&path);
         let state = HostState {
             rng: Rng::from_seed(seed),
@@ -95,20 +97,22 @@ impl Host {
             plan: None,
             image: None,
         };
-        Rc::new(Host { path, state: RefCell::new(state) })
+        Rc::new(Host { path, skew_ms, state: RefCell::new(state) })
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Runs `work` with the disks and the boot id of this host. No time slice ends meanwhile, so the events are the
-    /// same in each run.
+    /// Runs `work` with the disks, the clock and the boot id of this host. No time slice ends meanwhile, so the events
+    /// are the same in each run.
     pub(crate) fn enter<R>(self: &Rc<Host>, work: impl FnOnce() -> R) -> R {
         ENTERED.set(Some(self.clone()));
         process::SIMULATED_BOOT.set(Some(self.state.borrow().boot));
         clock::STOPS_RAW_TICKS.set(true);
+        clock::SIMULATED_SKEW_MS.set(self.skew_ms);
         let result = work();
+        clock::SIMULATED_SKEW_MS.set(0);
         clock::STOPS_RAW_TICKS.set(false);
         process::SIMULATED_BOOT.set(None);
         ENTERED.set(None);

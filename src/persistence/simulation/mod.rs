@@ -29,5 +29,5 @@ pub(crate) mod seeds;
 mod server;
 mod server_run;
 
-pub(crate) use self::change_history::slot_digest;
+pub(crate) use self::change_history::visit_digests;
 pub(crate) use super::full_sync::run_full_sync;

@@ -1,0 +1,66 @@
+//! Repairs everything, and checks that the servers make progress.
+
+use super::roles::Form;
+use super::{Durability, World};
+use crate::simulation::checks::SyncReasons;
+use crate::simulation::server::Server;
+use crate::simulation::writes::WriteKind;
+
+/// Healing must succeed within this many attempts of each replica.
+const ROUNDS_MAX: usize = 12;
+/// Within this time, a delayed request notices that a failover has ended.
+const RETRY_MS: u64 = 20;
+
+impl World {
+    pub fn start_all(&mut self) {
+        while let Some(id) = self.ids().find(|id| self.server(*id).is_none()) {
+            self.start(id);
+        }
+    }
+
+    pub(super) fn heal(&mut self) {
+        loop {
+            let crashes = self.coverage.crashes;
+            self.end_pauses();
+            let is_connected = (0..ROUNDS_MAX).any(|_| self.try_to_connect_all());
+            assert!(is_connected, "a replica never gets a link");
+            let version = self.write(self.primary, WriteKind::Single);
+            self.deliver_all(|_, _| true);
+            if self.coverage.crashes > crashes {
+                continue;
+            }
+            assert!(self.clients.are_all_answered(), "a server holds a reply back after healing");
+            let position = |id| self.server(id).map(|server| server.engine().stream_history().end);
+            for id in self.ids() {
+                assert_eq!(Some(self.checks.version(id)), version, "machine {id} has other keys than the primary");
+                assert_eq!(position(id), position(self.primary), "machine {id} has another position than the primary");
+            }
+            self.checks.sync_reasons = SyncReasons::default();
+            return;
+        }
+    }
+
+    fn end_pauses(&mut self) {
+        for id in self.ids() {
+            self.abort_failover(id);
+            if self.server(id).is_some_and(Server::is_paused) {
+                self.command(id, "CLIENT UNPAUSE");
+            }
+        }
+        self.pass_time(RETRY_MS);
+    }
+
+    /// Returns true if each replica gets the stream of the primary.
+    fn try_to_connect_all(&mut self) -> bool {
+        self.start_all();
+        for id in self.ids() {
+            let hops_max = if self.durability == Durability::Default { self.machines.len() } else { 1 };
+            if self.chain(id).take(1 + hops_max).all(|other| other != self.primary) {
+                self.follow(id, self.primary, Form::Command);
+            }
+            self.act(id, Server::connect);
+        }
+        self.deliver_all(|_, _| true);
+        self.ids().all(|id| self.server(id).is_some_and(|server| id == self.primary || server.has_link()))
+    }
+}
