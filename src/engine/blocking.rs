@@ -45,6 +45,26 @@ const DISCONNECTED: u8 = 6;
 const ROLE_CHANGED: u8 = 7;
 const REDIRECTED: u8 = 8;
 
+/// The number of blocked commands that need several slots. A command counts until its [`BlockedCall`] is dropped.
+#[derive(Default)]
+pub struct MultiSlotWaits(Arc<()>);
+
+/// One of the [`MultiSlotWaits`].
+pub struct MultiSlotWait {
+    _count: Arc<()>,
+}
+
+impl MultiSlotWaits {
+    /// Counts a command until the result is dropped. The caller holds the global lock.
+    pub fn add(&self) -> MultiSlotWait {
+        MultiSlotWait { _count: self.0.clone() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+}
+
 /// A blocked command, and the data that is needed to run the command again.
 pub struct BlockedCall {
     pub client: Arc<ClientHandle>,
@@ -56,6 +76,8 @@ pub struct BlockedCall {
     pub keys: Vec<Vec<u8>>,
     /// The slots that the command needs, in ascending order. They include the slots of `keys`.
     pub slots: SmallVec<[SlotId; 4]>,
+    /// Set if there are several slots.
+    pub multi_slot_wait: Option<MultiSlotWait>,
     /// The command runs again only if one of its keys has this type.
     pub value_type: ValueType,
     /// The command also runs again if one of its keys is deleted or gets another type.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::blocking::MultiSlotWaits;
 use super::clients::{Clients, flag};
 use super::cluster::Cluster;
 use super::eviction::{self, OverLimitTimer, SharedKeyCounts};
@@ -73,6 +74,7 @@ pub struct Engine {
     pub registration_cleanup: RegistrationCleanup,
     /// The last ticket that was given to a blocked client.
     last_wait_ticket: AtomicU64,
+    pub multi_slot_waits: MultiSlotWaits,
     /// Sends the keys of MIGRATE. The first worker sets this.
     pub migrate_transport: OnceLock<Box<dyn MigrateTransport>>,
 
@@ -164,6 +166,7 @@ impl Engine {
             slot_reservations: SlotReservations::default(),
             registration_cleanup: RegistrationCleanup::default(),
             last_wait_ticket: AtomicU64::new(0),
+            multi_slot_waits: MultiSlotWaits::default(),
             migrate_transport: OnceLock::new(),
             statistics,
             memory: MemoryUsage {

@@ -114,6 +114,7 @@ impl Cx<'_> {
             command: self.command.id.0,
             arguments: to_vecs(request.retry_args),
             keys: to_vecs(request.keys),
+            multi_slot_wait: (slots.len() > 1).then(|| self.engine().multi_slot_waits.add()),
             slots: slots.into_iter().collect(),
             value_type: request.value_type,
             unblock_on_nokey: request.unblock_on_nokey,

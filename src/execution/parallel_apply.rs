@@ -19,7 +19,6 @@ mod threads;
 
 use std::sync::Arc;
 
-use self::part_runner::PartResult;
 use self::threads::{ApplyThreads, SharedRun};
 use super::spec::{BLOCKING, MIGRATES, RUNS_SCRIPT, SCANS_SLOTS, TOUCHES_ARBITRARY_KEYS, WRITE};
 use super::{CommandLookup, Executor, copy_check, effects, keys, relay};
@@ -32,13 +31,9 @@ use crate::engine::persistence_state::restriction;
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::{Session, Worker};
 use crate::log::transaction::TransactionBuffer;
-use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, RequestKind, StreamState};
+use crate::replication::parallel_run::{KeySlots, ParallelRun, Plan, Planner, RequestKind, RunConditions, StreamState};
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
-
-/// Free disk space that runs need. A run reserves more space than its requests would reserve one by one, and a
-/// reservation that fails stops the log.
-const FREE_DISK_BYTES_MIN: u64 = 32 << 20;
 
 /// Result of [`ParallelApplier::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +66,7 @@ impl ParallelApplier {
         assert!(session.relay_buffer.is_some(), "only the stream of a primary has runs");
         let engine = executor.worker.engine.clone();
         executor.worker.refresh();
-        if !allows_run(&executor.worker, session) {
+        if !run_conditions(&executor.worker, session).allow_run() {
             return ApplyProgress::Serial(input.len());
         }
         let state = match session.transaction {
@@ -93,13 +88,13 @@ impl ParallelApplier {
         let worker = &mut executor.worker;
         worker.refresh();
         worker.refresh_effect_sink();
-        if !allows_run(worker, session) || !reserve_log_space(worker, &run) {
+        if !run_conditions(worker, session).allow_run() || !reserve_log_space(worker, &run) {
             return ApplyProgress::Serial(input.len());
         }
         let run = Arc::new(SharedRun::new(run, bytes, worker.effect_sink().is_some()));
         threads.begin(&run);
         relay::before_run(worker, &run.bytes, run.plan.database);
-        let PartResult { failures, unserved_keys } = threads.finish(&run);
+        let failures = threads.finish(&run);
         session.select(run.plan.database);
         if !failures.is_empty() {
             // The stored position must be given up before the log gets a run that differs from the stream.
@@ -110,30 +105,30 @@ impl ParallelApplier {
         relay::after_run(worker, session, &run.bytes);
         engine.statistics.totals.parallel_writes.add(run.plan.writes as u64);
         drop(exclusive_guard);
-        if !unserved_keys.is_empty() {
-            executor.serve_blocked_clients(unserved_keys);
-        }
         ApplyProgress::Applied(run_bytes)
     }
 }
 
-/// Returns true if no request of a run would be delayed or rejected, and no client can see the order of its requests.
-/// While the caller holds the global lock exclusively, no command can change the result.
-fn allows_run(worker: &Worker, session: &Session) -> bool {
+/// Returns the state of this replica. While the caller holds the global lock exclusively, no command can change it.
+fn run_conditions(worker: &Worker, session: &Session) -> RunConditions {
     const RESTRICTIONS: u32 =
         restriction::LOADING | restriction::ASYNC_LOADING | restriction::BUSY_SCRIPT | restriction::SLOTS_RESERVED;
     let engine = &worker.engine;
-    let has_subscribers = |kind| engine.pubsub.name_count(kind) > 0;
-    let is_observed = engine.clients.has_monitors()
-        || worker.enabled_events() != 0
-            && (has_subscribers(SubscriptionKind::Channel) || has_subscribers(SubscriptionKind::Pattern));
-    let must_wait = engine.persistence.restrictions() & RESTRICTIONS != 0
-        || engine.pause.current().is_some()
-        || engine.slots.has_migration();
-    let may_fail = engine.slots.has_refused()
-        || session.lacks_database
-        || worker.effect_sink().is_some_and(|sink| !sink.is_running() || sink.free_bytes() < FREE_DISK_BYTES_MIN);
-    !(is_observed || must_wait || may_fail || relay::is_outdated(session))
+    let has_names = |kind| engine.pubsub.name_count(kind) > 0;
+    RunConditions {
+        has_monitors: engine.clients.has_monitors(),
+        has_keyspace_events: worker.enabled_events() != 0,
+        has_subscribers: has_names(SubscriptionKind::Channel) || has_names(SubscriptionKind::Pattern),
+        has_multi_slot_waits: !engine.multi_slot_waits.is_empty(),
+        may_delay: engine.persistence.restrictions() & RESTRICTIONS != 0
+            || engine.pause.current().is_some()
+            || engine.slots.has_migration()
+            || relay::is_outdated(session),
+        may_reject: engine.slots.has_refused()
+            || session.lacks_database
+            || worker.effect_sink().is_some_and(|sink| !sink.is_running()),
+        free_disk_bytes: worker.effect_sink().map(|sink| sink.free_bytes()),
+    }
 }
 
 /// Returns the kind of a request. For a write, appends the slots of its keys.

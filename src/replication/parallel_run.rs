@@ -29,12 +29,42 @@ const PARTS_PER_THREAD: usize = 4;
 /// So most bytes of a stream without runs are parsed only once.
 const MISSES_MAX: u32 = 8;
 const SKIPPED_BYTES: usize = 2 << 20;
+/// Free disk space that runs need. A run reserves more space than its requests would reserve one by one, and a
+/// reservation that fails stops the log.
+const FREE_DISK_BYTES_MIN: u64 = 32 << 20;
 
 // The stored stream gets a run before the run is applied. In the smallest ring, the run must not overwrite the block
 // in which the stream ended before.
 const _: () = assert!(RUN_BYTES_MAX as u64 <= 2 * BLOCK_BYTES);
 
 pub type KeySlots = SmallVec<[SlotId; 16]>;
+
+/// The state of a replica that decides if it may apply runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RunConditions {
+    pub has_monitors: bool,
+    pub has_keyspace_events: bool,
+    pub has_subscribers: bool,
+    /// True if a blocked client needs several slots. No part could serve it, so it would miss data that the run removes
+    /// again.
+    pub has_multi_slot_waits: bool,
+    /// True if a request may have to wait, for example during a pause.
+    pub may_delay: bool,
+    /// True if a request may be rejected, for example because the log has stopped.
+    pub may_reject: bool,
+    /// `None` if there is no log.
+    pub free_disk_bytes: Option<u64>,
+}
+
+impl RunConditions {
+    /// Returns true if each request can run at once, and no client can see the order of the requests.
+    pub fn allow_run(self) -> bool {
+        let is_observed =
+            self.has_monitors || self.has_keyspace_events && self.has_subscribers || self.has_multi_slot_waits;
+        let lacks_space = self.free_disk_bytes.is_some_and(|bytes| bytes < FREE_DISK_BYTES_MIN);
+        !(is_observed || self.may_delay || self.may_reject || lacks_space)
+    }
+}
 
 /// The meaning of a request for a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,24 +28,8 @@ use crate::replication::parallel_run::PlannedRequest;
 use crate::replication::stream_parser::LIMITS;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed};
-use crate::store::blocked_clients::ReadyKey;
 
 use super::threads::SharedRun;
-
-/// The work that remains for the link's worker after one or more parts.
-#[derive(Default)]
-pub struct PartResult {
-    pub failures: Vec<CommandFailure>,
-    /// Keys whose blocked clients also need other slots.
-    pub unserved_keys: Vec<ReadyKey>,
-}
-
-impl PartResult {
-    pub fn add(&mut self, other: PartResult) {
-        self.failures.extend(other.failures);
-        self.unserved_keys.extend(other.unserved_keys);
-    }
-}
 
 /// Returns the failure for a run that this server could not complete.
 pub fn failure_of_server(reason: &str) -> CommandFailure {
@@ -77,16 +61,13 @@ impl PartRunner {
         work(&mut self.collector.0.lock())
     }
 
-    /// Runs a part. A panic ends the part and becomes a failure.
-    pub fn run(&mut self, run: &SharedRun, part: &[PlannedRequest]) -> PartResult {
-        let mut result = PartResult::default();
-        if catch_unwind(AssertUnwindSafe(|| self.run_part(run, part, &mut result))).is_err() {
-            result.failures.push(failure_of_server("an internal error has occurred"));
-        }
-        result
+    /// Runs a part, and returns its failures. A panic ends the part and becomes a failure.
+    pub fn run(&mut self, run: &SharedRun, part: &[PlannedRequest]) -> Vec<CommandFailure> {
+        catch_unwind(AssertUnwindSafe(|| self.run_part(run, part)))
+            .unwrap_or_else(|_| vec![failure_of_server("an internal error has occurred")])
     }
 
-    fn run_part(&mut self, run: &SharedRun, part: &[PlannedRequest], result: &mut PartResult) {
+    fn run_part(&mut self, run: &SharedRun, part: &[PlannedRequest]) -> Vec<CommandFailure> {
         self.worker.refresh();
         self.worker.replace_effect_sink(run.is_logged.then(|| self.collector.clone() as Arc<dyn EffectSink>));
         let mut session = Session::trusted(self.handle.clone());
@@ -101,22 +82,15 @@ impl PartRunner {
                 ends.push(arguments.len());
             }
             let batch = RequestBatch { arguments: &arguments, request_ends: &ends, raw: None };
-            self.run_batch(&mut session, &batch, planned, &mut result.unserved_keys);
+            self.run_batch(&mut session, &batch, planned);
         }
         assert!(session.transaction.is_none(), "a part has whole transactions");
-        // Other parts have changed keys, even if the failed command has changed none.
-        let failures = session.failures.into_iter();
-        result.failures.extend(failures.map(|failure| CommandFailure { may_have_changed: true, ..failure }));
         self.worker.wake_notified_clients();
+        // Other parts have changed keys, even if the failed command has changed none.
+        session.failures.into_iter().map(|failure| CommandFailure { may_have_changed: true, ..failure }).collect()
     }
 
-    fn run_batch(
-        &mut self,
-        session: &mut Session,
-        batch: &RequestBatch<'_>,
-        planned: &[PlannedRequest],
-        unserved_keys: &mut Vec<ReadyKey>,
-    ) {
+    fn run_batch(&mut self, session: &mut Session, batch: &RequestBatch<'_>, planned: &[PlannedRequest]) {
         let mut prefetcher = Prefetcher::new(&self.worker.engine.keyspace);
         let resolve = |index| {
             let args = batch.args(index);
@@ -134,7 +108,7 @@ impl PartRunner {
                 session.enqueue(request.command.id.0, request.args);
                 clock::raw_ticks()
             } else {
-                self.execute(session, request, started, unserved_keys)
+                self.execute(session, request, started)
             };
             if self.worker.config().cluster_slot_stats_enabled {
                 let (Request { command, args, .. }, took_ns) = (request, ended.nanos_since(started));
@@ -154,13 +128,7 @@ impl PartRunner {
 
     /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended.
     #[inline]
-    fn execute(
-        &mut self,
-        session: &mut Session,
-        request: Request<'_>,
-        started: RawTicks,
-        unserved_keys: &mut Vec<ReadyKey>,
-    ) -> RawTicks {
+    fn execute(&mut self, session: &mut Session, request: Request<'_>, started: RawTicks) -> RawTicks {
         let (Request { command, args, .. }, worker) = (request, &self.worker);
         let failed = {
             let mut cx = Cx {
@@ -199,7 +167,8 @@ impl PartRunner {
             assert!(is_locked, "a command of a run needs only the slots of its keys");
             let failed = run_handler(&mut cx, args);
             if cx.keyspace.notifications.has_ready_keys() {
-                unserved_keys.extend(blocking::serve_blocked_clients(&mut cx));
+                let unserved_keys = blocking::serve_blocked_clients(&mut cx);
+                assert!(unserved_keys.is_empty(), "during a run, each blocked client needs only one slot");
                 key_events::publish_events(&mut cx);
             }
             failed

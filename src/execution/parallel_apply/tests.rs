@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::config::choices::PropagationError;
 use crate::config::special_values::KeyspaceEvents;
 use crate::engine::clients::{ClientHandle, flag};
-use crate::engine::session::{CloseMode, ReplyMode};
+use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::execution::testing::TestServer;
 use crate::replication::link_to_primary::PrimaryAddress;
 use crate::resp::write_command;
@@ -130,12 +130,23 @@ fn clients_notice_the_changes_of_a_run() {
     }
     assert_eq!(server.run_as(3, "CLIENT TRACKING ON BCAST PREFIX t"), "+OK\r\n");
     assert_eq!(server.run_as(4, "XREAD BLOCK 0 STREAMS x $"), "");
-    assert_eq!(server.run_as(5, "XREAD BLOCK 0 STREAMS x y $ $"), "");
-    assert!(replica.apply(&run_with(&["SET w 1", "SET t 1", "XADD x 1-1 field value"])));
+    assert_eq!(server.run_as(5, "XREAD BLOCK 0 STREAMS x {x}y $ $"), "");
+    assert!(replica.apply(&run_with(&["SET w 1", "SET t 1", "XADD x 1-1 field value", "XDEL x 1-1"])));
     let server = &mut replica.server;
     assert_eq!([server.run_as(1, "MULTI"), server.run_as(1, "EXEC")], ["+OK\r\n", "*-1\r\n"]);
     assert!([2, 3].iter().all(|client| server.messages(*client).contains("invalidate")));
     assert!([4, 5].iter().all(|client| server.blocked_reply(*client).is_some_and(|reply| reply.contains("1-1"))));
+}
+
+#[test]
+fn there_is_no_run_while_a_client_waits_for_several_slots() {
+    let mut replica = Replica::new(|_| ());
+    assert_eq!(replica.server.run("XREAD BLOCK 0 STREAMS x y $ $"), "");
+    assert!(!replica.apply(&run_with(&["XADD x 1-1 field value", "XDEL x 1-1"])));
+    let Some(BlockedOn::Keys(blocked)) = replica.server.session(0).blocked_on.take() else { panic!("not blocked") };
+    blocked.on_disconnect(&replica.server.engine);
+    drop(blocked);
+    assert!(replica.apply(&run_with(&[])));
 }
 
 #[test]

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
 
-use super::part_runner::{PartResult, PartRunner};
+use super::part_runner::PartRunner;
 use crate::base::process;
 use crate::config::text::parse_cpu_list;
 use crate::engine::{Session, Worker};
 use crate::execution::Executor;
 use crate::log::transaction::TransactionBuffer;
+use crate::replication::command_failure::CommandFailure;
 use crate::replication::parallel_run::{ParallelRun, PlannedRequest};
 
 /// A run that is being applied.
@@ -35,7 +36,7 @@ impl SharedRun {
     }
 }
 
-type FinishedPart = (PartResult, TransactionBuffer);
+type FinishedPart = (Vec<CommandFailure>, TransactionBuffer);
 
 pub struct ApplyThreads {
     /// The runner of the link's worker. It also gets the records of the other threads.
@@ -80,17 +81,17 @@ impl ApplyThreads {
         }
     }
 
-    /// Runs the parts that are still free, and waits for the others.
-    pub fn finish(&mut self, run: &SharedRun) -> PartResult {
-        let (mut total, mut unfinished) = (PartResult::default(), run.plan.parts.len());
+    /// Runs the parts that are still free, and waits for the others. Returns the failures of all parts.
+    pub fn finish(&mut self, run: &SharedRun) -> Vec<CommandFailure> {
+        let (mut total, mut unfinished) = (Vec::new(), run.plan.parts.len());
         while let Some(part) = run.take_part() {
-            total.add(self.runner.run(run, part));
+            total.extend(self.runner.run(run, part));
             unfinished -= 1;
         }
         for _ in 0..unfinished {
             let (result, records) = self.finished_parts.recv().expect("a thread reports each part that it takes");
             self.runner.with_records(|all| all.extend(&records));
-            total.add(result);
+            total.extend(result);
         }
         total
     }

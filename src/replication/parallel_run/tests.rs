@@ -177,3 +177,18 @@ fn a_stream_without_runs_is_skipped() {
     let first = || Plan::Serial(input.len() / 2);
     assert_eq!(plans[MISSES_MAX as usize - 2..], [first(), Plan::Serial(SKIPPED_BYTES), first()]);
 }
+
+#[test]
+fn a_run_needs_disk_space_and_no_observer() {
+    let idle = RunConditions::default();
+    for (conditions, allow_run) in [
+        (idle, true),
+        (RunConditions { has_keyspace_events: true, ..idle }, true),
+        (RunConditions { has_subscribers: true, ..idle }, true),
+        (RunConditions { has_keyspace_events: true, has_subscribers: true, ..idle }, false),
+        (RunConditions { free_disk_bytes: Some(FREE_DISK_BYTES_MIN), ..idle }, true),
+        (RunConditions { free_disk_bytes: Some(FREE_DISK_BYTES_MIN - 1), ..idle }, false),
+    ] {
+        assert_eq!(conditions.allow_run(), allow_run, "{conditions:?}");
+    }
+}
