@@ -41,14 +41,6 @@ impl<'a> Propagator<'a> {
     pub fn set_position_in_doubt(&self, is_in_doubt: bool) -> bool {
         self.stream_lane().entry().is_some_and(|entry| entry.set_in_doubt(is_in_doubt))
     }
-
-    /// Stores the digest of the function libraries with the position. Does nothing during a rewind, because the disk
-    /// still has the old position and the old libraries.
-    pub fn store_libraries(&self, digest: impl FnOnce() -> u64) {
-        if self.stream_lane().file.is_some() {
-            self.replication_stream.store_libraries(digest);
-        }
-    }
 }
 
 impl FeedWrite<'_> {

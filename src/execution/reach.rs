@@ -20,7 +20,7 @@ pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
         "multi" => return Reach::Multi,
         "exec" => return Reach::Exec,
         "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
-        _ if name.starts_with("function|") => return Reach::Everything,
+        _ if name.starts_with("function|") => return Reach::Libraries,
         _ if command.has(PUBSUB) => return Reach::Nothing,
         _ if command.has(ADMIN) && !command.has(WRITE) => return Reach::Server,
         _ => {}
@@ -59,7 +59,7 @@ mod tests {
             ("SORT a BY weight* STORE b", Reach::Unknown),
             ("EVAL code 1 a", Reach::Unknown),
             ("OTHER a", Reach::Unknown),
-            ("FUNCTION DELETE library", Reach::Everything),
+            ("FUNCTION DELETE library", Reach::Libraries),
             ("SWAPDB 0 1", Reach::Everything),
             ("CLUSTER SETSLOT 1 STABLE", Reach::Server),
         ] {

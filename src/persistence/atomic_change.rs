@@ -5,20 +5,21 @@
 //! ```
 //! The records do not pass through the journal. Until the manifest is replaced, nothing on the disk refers to them. So
 //! recovery has nothing to undo. Checkpoints are paused, because they would read changed slots from memory.
+//!
+//! The commands must not change the function libraries, because these have a file of their own.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
-use std::mem::{replace, take};
+use std::mem::take;
 use std::sync::Arc;
 use std::task::Waker;
 
 use parking_lot::Mutex;
 
 use super::log_store::LogStore;
-use super::{functions, slot_loader};
+use super::slot_loader;
 use crate::base::key_slot::SlotId;
-use crate::engine::script::library::LibrarySet;
 use crate::engine::{EffectSink, Engine};
 use crate::log::checkpoint::{Checkpointer, JournalSource, NoPacer};
 use crate::log::journal::Journal;
@@ -56,7 +57,6 @@ pub(super) struct AtomicChange<'a> {
     growing_logs: BTreeMap<SlotId, (Box<GrowingLog>, u64)>,
     batch: PausedBatch,
     checkpointer: Option<Checkpointer>,
-    old_libraries: Arc<LibrarySet>,
 }
 
 /// Returns true if each slot in memory has exactly the changes of its slot log.
@@ -81,11 +81,14 @@ impl<'a> AtomicChange<'a> {
             log.continue_checkpoints(checkpointer);
             return Err(io::Error::other(log.stop_reason().unwrap_or("a checkpoint has skipped a slot".into())));
         }
-        // This call writes nothing, so it cannot fail.
-        let _ = functions::set_storage(engine, None);
-        let (growing_logs, batch, old_libraries) =
-            (BTreeMap::new(), PausedBatch::default(), engine.scripting.libraries.current());
-        Ok(AtomicChange { engine, log, buffer, growing_logs, batch, checkpointer, old_libraries })
+        Ok(AtomicChange {
+            engine,
+            log,
+            buffer,
+            growing_logs: BTreeMap::new(),
+            batch: PausedBatch::default(),
+            checkpointer,
+        })
     }
 
     /// Writes the buffered records if they need much memory. After an error, the change must be undone.
@@ -140,19 +143,15 @@ impl<'a> AtomicChange<'a> {
     pub fn undo(mut self) -> io::Result<()> {
         let (engine, tablespace) = (self.engine, &self.log.tablespace);
         drop(tablespace.continue_batch(take(&mut self.batch)));
-        let libraries = engine.scripting.libraries.update(|set| Ok(replace(set, (*self.old_libraries).clone())));
         SlotId::all().for_each(|slot| slot_loader::clear_slot(engine, slot));
         let (no_journal, threads) = (SlotIndex::build(&[], &mut || ()), engine.statistics.workers.len());
         let loaded = slot_loader::load_slots(engine, &tablespace.current(), &no_journal, &|_| None, threads);
-        self.end(libraries.and(loaded).map_err(io::Error::other))
+        self.end(loaded.map_err(io::Error::other))
     }
 
-    /// Stores the libraries, and sends effects to the journal again.
+    /// Sends effects to the journal again.
     fn end(self, outcome: io::Result<()>) -> io::Result<()> {
         let (engine, log) = (self.engine, self.log);
-        let store_libraries =
-            |()| functions::set_storage(engine, Some(&log.directory.storage)).map_err(io::Error::other);
-        let outcome = outcome.and_then(store_libraries);
         let outcome = engine.change_feeds(|feeds| {
             feeds.divert_log(Some(log.journal.clone()));
             let is_equal = !engine.slots.has_refused() && matches_slot_logs(engine, log);

@@ -108,7 +108,7 @@ impl DiscardedWrites<'_> {
             }
             Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
             Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
-            Reach::Everything => {
+            Reach::Everything | Reach::Libraries => {
                 self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
                 self.add(command.database, command.arguments);
             }

@@ -274,7 +274,6 @@ fn run_commands<F: Read + Seek>(
 fn replace_stream(engine: &Engine, rewind: &Rewind, missed: &mut (impl Read + Seek)) -> Result<(), RewindError> {
     let (plan, mut pending, mut is_in_transaction) = (rewind.plan(), Vec::new(), false);
     engine.change_feeds(|_| engine.truncate_stream(plan.branch_mark(), rewind.history()));
-    engine.feeds.replication_stream.store_libraries(|| engine.scripting.libraries.current().digest());
     let end = visit_missed(plan, missed, |command, reach| {
         pending.extend_from_slice(command.bytes);
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);

@@ -27,6 +27,8 @@ const ATTEMPTS_MAX: u32 = 3;
 pub enum RewindError {
     /// The effect of a command is not limited to known slots.
     UnknownSlots,
+    /// A command changes the function libraries. Only a full sync replaces their file and the keys atomically.
+    ChangedLibraries,
     /// The primary cannot send a copy of some slots.
     NoSlotCopies,
     /// Missed commands have moved data between diverged slots and other slots. The value has all slots that the copy
@@ -75,6 +77,7 @@ impl fmt::Display for RewindError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             RewindError::UnknownSlots => out.write_str("the effect of a command is not limited to known slots"),
+            RewindError::ChangedLibraries => out.write_str("a command has changed the function libraries"),
             RewindError::NoSlotCopies => out.write_str("the primary cannot send single slots"),
             RewindError::MoreSlots(slots) => write!(out, "later commands make it need {} slots", slots.len()),
             RewindError::WrongCopy => out.write_str("the primary has sent another copy than the requested one"),
@@ -131,6 +134,7 @@ impl RewindState {
             RewindError::MoreSlots(slots) => self.retry_with(slots),
             RewindError::Cancelled | RewindError::WrongCopy => self.on_link_failure(),
             RewindError::UnknownSlots
+            | RewindError::ChangedLibraries
             | RewindError::NoSlotCopies
             | RewindError::Stream(_)
             | RewindError::Copy(_)
@@ -187,6 +191,7 @@ impl DivergedSlots {
         match reach {
             Reach::Nothing | Reach::Multi | Reach::Exec => {}
             Reach::Keys { slots, .. } => slots.iter().for_each(|slot| _ = self.0.insert(*slot)),
+            Reach::Libraries => return Err(RewindError::ChangedLibraries),
             Reach::Everything | Reach::Server | Reach::Unknown => return Err(RewindError::UnknownSlots),
         }
         Ok(())
@@ -199,6 +204,7 @@ impl DivergedSlots {
             return match reach {
                 Reach::Everything => Ok(Replay::Run),
                 Reach::Nothing | Reach::Multi | Reach::Exec => Ok(Replay::Skip),
+                Reach::Libraries => Err(RewindError::ChangedLibraries),
                 Reach::Server | Reach::Unknown | Reach::Keys { .. } => Err(RewindError::UnknownSlots),
             };
         };
@@ -426,7 +432,7 @@ mod tests {
 
     #[test]
     fn commands_with_unknown_slots_prevent_a_rewind() {
-        for reach in [Reach::Everything, Reach::Server, Reach::Unknown] {
+        for reach in [Reach::Everything, Reach::Libraries, Reach::Server, Reach::Unknown] {
             assert!(DivergedSlots::default().add_discarded(&reach).is_err());
             assert_eq!(DivergedSlots::default().add_missed(&reach).is_ok(), reach == Reach::Everything);
         }

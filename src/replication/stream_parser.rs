@@ -26,9 +26,10 @@ pub enum Reach {
         slots: SmallVec<[SlotId; 16]>,
         is_per_key: bool,
     },
-    /// All slots or the functions: FLUSHALL, FLUSHDB, SWAPDB, FUNCTION. The result for one slot does not depend on the
-    /// other slots.
+    /// All slots: FLUSHALL, FLUSHDB, SWAPDB. The result for one slot does not depend on the other slots.
     Everything,
+    /// The function libraries: FUNCTION.
+    Libraries,
     /// The state of the server, but no data: CLUSTER SETSLOT.
     Server,
     Unknown,

@@ -32,7 +32,7 @@ fn change_libraries<R>(
         cx.keyspace.pending_effects.set_position_in_doubt(was_in_doubt);
         to_reply_error(error)
     })?;
-    cx.keyspace.pending_effects.store_libraries(|| cx.engine().scripting.libraries.current().digest());
+    cx.engine().feeds.replication_stream.store_libraries(|| cx.engine().scripting.libraries.current().digest());
     script_engine(cx)?.after_removal(CodeKind::Library);
     cx.worker.stats.dirty.add(1);
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);

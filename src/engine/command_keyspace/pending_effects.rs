@@ -83,13 +83,6 @@ impl<'a> PendingEffects<'a> {
         self.propagator.is_some_and(|propagator| propagator.set_position_in_doubt(is_in_doubt))
     }
 
-    /// See [`Propagator::store_libraries`].
-    pub fn store_libraries(&self, digest: impl FnOnce() -> u64) {
-        if let Some(propagator) = self.propagator {
-            propagator.store_libraries(digest);
-        }
-    }
-
     // ---- log space ----------------------------------------------------------------------------------------------
 
     /// Reserves `bytes` of additional log space. A command must call this before it changes data, and must change

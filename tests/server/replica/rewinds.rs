@@ -67,14 +67,11 @@ fn the_old_primary_ends_with_the_stream_of_the_new_primary() {
         &mut new.client(),
         "SELECT 1\nINCR c\nMULTI\nDECR a\nINCR c\nEXEC\nMSET a 7 d 7\nSWAPDB 1 2\nSELECT 2\nINCR b",
     );
-    let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
-    assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
     let mut watcher = old.client();
     check(&mut watcher, "SELECT 4\nWATCH added");
     follow(&old, &new);
     assert_equal(&new, &old);
     check(&mut watcher, "MULTI\nEXEC => nil");
-    assert_eq!(watcher.run("FUNCTION DUMP"), new.client().run("FUNCTION DUMP"));
     assert_discarded(&old, &lost);
     assert!(old.log().contains("Slots to copy: 5"), "{}", old.log());
     assert!(whole_stream(&old) == whole_stream(&new));
@@ -148,6 +145,21 @@ fn changes_in_unknown_slots_need_a_full_sync() {
     assert_eq!(full_syncs(&new), 2);
 }
 
+/// A rewind cannot replace the keys and the file of the libraries in one step.
+#[test]
+fn a_missed_change_of_the_libraries_needs_a_full_sync() {
+    let directory = DataDirectory::new();
+    let (old, new) = start_branches(&directory, "MSET a 1 b 1");
+    check(&mut old.client(), "INCR a");
+    let library = "#!lua name=one\nredis.register_function('answer', function() return 42 end)";
+    assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
+    follow(&old, &new);
+    assert_equal(&new, &old);
+    assert_eq!(old.client().run("FUNCTION DUMP"), new.client().run("FUNCTION DUMP"));
+    assert_discarded(&old, "SELECT 0\nINCR a");
+    assert_eq!(full_syncs(&new), 1);
+}
+
 #[test]
 fn a_stop_waits_for_a_rewind() {
     let directory = DataDirectory::new();
@@ -183,8 +195,6 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
     check(&mut old.client(), "INCR {a}1\nCONFIG SET key-load-delay 60000000");
-    let library = "#!lua name=one\nredis.register_function('one', function() return 1 end)";
-    assert_eq!(new.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("one"));
     check(&mut new.client(), "INCR b");
     let old_digest = old.client().run("DEBUG DIGEST");
     check(&mut old.client(), &format!("REPLICAOF 127.0.0.1 {}", new.port()));
@@ -200,17 +210,9 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
     old.kill();
     old = Server::start_on(&directory, OPTIONS);
     assert_eq!(old.client().run("DEBUG DIGEST"), old_digest);
-    assert_eq!(old.client().run("FUNCTION LIST"), Reply::Array(Vec::new()));
     follow(&old, &new);
     assert_equal(&new, &old);
     assert_eq!((discarded_files(&old).len(), full_syncs(&new)), (1, 0));
-
-    // The position after the rewind has the new library.
-    old.kill();
-    old = Server::start_on(&directory, OPTIONS);
-    follow(&old, &new);
-    assert_equal(&new, &old);
-    assert_eq!((old.client().run("FUNCTION LIST"), full_syncs(&new)), (new.client().run("FUNCTION LIST"), 0));
 }
 
 #[test]
