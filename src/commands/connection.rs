@@ -63,10 +63,6 @@ pub fn quit(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 /// RESET: restores the initial state of the connection. Keeps the name and version of the client library.
 pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let session = &mut *cx.session;
-    if session.is_monitor {
-        cx.worker.engine.clients.remove_monitor(session.handle.id);
-        session.is_monitor = false;
-    }
     session.stop_notifications(&cx.worker.engine);
     session.take_transaction();
     let space = &mut cx.keyspace;
@@ -79,7 +75,7 @@ pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     if session.reply_mode == ReplyMode::Off {
         session.reply_mode = ReplyMode::On;
     }
-    session.handle.set_flag(flag::MONITOR | flag::NO_TOUCH | flag::NO_EVICT, false);
+    session.handle.set_flag(flag::NO_TOUCH | flag::NO_EVICT, false);
     session.handle.names.lock().name.clear();
     cx.reply.simple("RESET");
     Ok(())

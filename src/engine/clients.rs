@@ -287,6 +287,11 @@ impl ClientHandle {
         }
     }
 
+    /// See [`Mailbox::refuse_messages`].
+    pub(super) fn refuse_messages(&self) {
+        self.mailbox.refuse_messages();
+    }
+
     /// Closes the connection as soon as its task runs.
     pub fn kill(&self) {
         self.set_flag(flag::CLOSE_ASAP, true);

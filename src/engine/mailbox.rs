@@ -208,6 +208,8 @@ struct MailboxState {
     messages: MessageBuffer,
     requests: ConnectionRequests,
     socket_access: SocketAccess,
+    /// True after [`Mailbox::refuse_messages`].
+    refuses_messages: bool,
 }
 
 impl Mailbox {
@@ -226,6 +228,9 @@ impl Mailbox {
     #[inline]
     pub fn enqueue(&self, message: &Message, protocol: Protocol) -> bool {
         let mut state = self.state.lock();
+        if state.refuses_messages {
+            return false;
+        }
         state.messages.push(message.type_byte(protocol), &message.rest);
         !self.has_new.swap(true, Ordering::AcqRel)
     }
@@ -234,8 +239,17 @@ impl Mailbox {
     #[cold]
     pub fn enqueue_background(&self, message: &Message, protocol: Protocol) -> bool {
         let mut state = self.state.lock();
+        if state.refuses_messages {
+            return false;
+        }
         state.messages.push_background(message.type_byte(protocol), &message.rest);
         !self.has_new.swap(true, Ordering::AcqRel)
+    }
+
+    /// Drops the waiting messages, and all later ones. Requests still arrive.
+    pub fn refuse_messages(&self) {
+        let mut state = self.state.lock();
+        (state.messages, state.refuses_messages) = (MessageBuffer::default(), true);
     }
 
     /// Changes the pending requests with `set` and wakes the connection.

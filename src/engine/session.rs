@@ -294,8 +294,20 @@ impl Session {
         self.in_pubsub_mode = self.subscriptions.is_some() && self.protocol == Protocol::Resp2;
     }
 
-    /// Ends all subscriptions and tracking.
+    /// Ends all replies and messages for good, because the connection now carries the replication stream.
+    pub fn stop_output(&mut self, engine: &Engine) {
+        self.reply_mode = ReplyMode::Off;
+        self.stop_notifications(engine);
+        // Another thread may be sending a message now, and other clients can redirect their invalidations to this one.
+        self.handle.refuse_messages();
+    }
+
+    /// Ends all subscriptions, tracking and MONITOR.
     pub fn stop_notifications(&mut self, engine: &Engine) {
+        if std::mem::take(&mut self.is_monitor) {
+            engine.clients.remove_monitor(self.handle.id);
+            self.handle.set_flag(flag::MONITOR, false);
+        }
         if self.subscriptions.is_some() {
             self.update_subscriptions(|subscriptions, handle| engine.pubsub.unsubscribe_all(subscriptions, handle));
         }

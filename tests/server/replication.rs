@@ -310,6 +310,24 @@ fn empty_lines_of_a_replica_reset_its_lag() {
     });
 }
 
+#[test]
+fn a_client_that_becomes_a_replica_gets_no_more_messages() {
+    let server = Server::start_with(&["--repl-ping-replica-period", "3600", "--repl-diskless-sync-delay", "0"]);
+    let (mut client, mut replica) = (server.client(), server.client());
+    let id = replica.run("CLIENT ID");
+    let Reply::Integer(id) = id else { panic!("{id:?}") };
+    check(&mut client, &format!("CLIENT TRACKING ON BCAST REDIRECT {id} => +OK"));
+    replica.send(b"HELLO 3\r\nCLIENT TRACKING ON BCAST\r\nSUBSCRIBE channel\r\nMONITOR\r\nSYNC\r\n");
+    wait_until("the replica is online", || client.run("INFO replication").text().contains("state=online"));
+    check(&mut client, "SET first 1 => +OK");
+    replica.read_raw_until(b"first\r\n$1\r\n1\r\n");
+    for (line, reply) in [("PUBLISH channel text", ":0"), ("SET second 2", "+OK"), ("SET third 3", "+OK")] {
+        check(&mut client, &format!("{line} => {reply}"));
+        let expected = encode_command(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(escape(&replica.read_raw(expected.len())), escape(&expected));
+    }
+}
+
 /// The commands of a replica run, but neither a reply nor a message gets into its replication stream.
 #[test]
 fn a_replica_gets_no_replies() {

@@ -14,7 +14,6 @@ use super::live_links::LiveLink;
 use super::replication_stream::ReplicationCursor;
 use crate::base::clock;
 use crate::engine::mailbox::SocketWriter;
-use crate::engine::session::ReplyMode;
 use crate::engine::{Engine, Session, Worker};
 use crate::replication::link_health::{LinkCondition, LinkHealth};
 use crate::replication::primary::{FullSyncProgress, LinkAction, LinkInput, ReplicaLink};
@@ -60,7 +59,7 @@ impl ReplicaFeed {
     ) -> ReplicaFeed {
         let (client, stream, now_ms) = (session.handle.clone(), &engine.feeds.replication_stream, clock::steady_ms());
         let replica = session.replica.get_or_insert_with(|| Arc::new(Replica::new(client.clone()))).clone();
-        session.reply_mode = ReplyMode::Off;
+        session.stop_output(engine);
         let (options, peer, totals) =
             (replica.options.lock().clone(), client.peer.address(), &engine.statistics.totals);
         let ids = engine.change_replication_ids(|ids| {
