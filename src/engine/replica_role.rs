@@ -214,12 +214,8 @@ impl Engine {
     pub fn become_primary(&self) {
         self.set_link_target(None);
         self.set_replicaof(None);
-        if std::mem::take(&mut *self.replication.rewind.lock()) == RewindState::NoExactCopy {
-            // Other servers with the old ids have other data. So they must not continue or rewind from here.
-            self.require_full_sync();
-        } else {
-            self.change_replication_ids(|ids| ids.branch(self.feeds.replication_stream.end()));
-        }
+        let exactness = std::mem::take(&mut *self.replication.rewind.lock()).exactness();
+        self.change_replication_ids(|ids| ids.promote(self.feeds.replication_stream.end(), exactness));
         self.replication.replicas.on_promotion(clock::steady_ms());
         self.feeds.replication_stream.end_relay();
         self.begin_unshared_writes();
@@ -333,10 +329,7 @@ impl Engine {
         }
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
-        *self.replication.rewind.lock() = match exactness {
-            Exactness::Exact => RewindState::Ready,
-            Exactness::Inexact => RewindState::NoExactCopy,
-        };
+        *self.replication.rewind.lock() = RewindState::after_full_sync(exactness);
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();

@@ -14,17 +14,6 @@ use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction
 use crate::replication::link_to_primary::LinkFault;
 use crate::resp::ReplyError;
 
-/// Codes of errors that depend on the state of the server, and not on the command.
-const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
-/// Codes of errors that depend only on the data. If a script catches one here, it has also caught it on the source.
-const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
-/// Errors of commands that need a database that this server does not have.
-const DATABASE_ERRORS: [&str; 4] = [
-    "ERR DB index is out of range",
-    "ERR SELECT is not allowed in cluster mode",
-    "ERR MOVE is not allowed in cluster mode",
-    "ERR Copying to another database is not allowed in cluster mode",
-];
 /// Maximum number of bytes of a command name or an error in the text of a failure.
 const QUOTED_BYTES_MAX: usize = 200;
 
@@ -38,16 +27,7 @@ pub fn note_failure(
     error: &ReplyError,
     has_changed: bool,
 ) {
-    if !session.must_obey() || session.in_script && DATA_CODES.contains(&error.code()) {
-        return;
-    }
-    let cause = if SERVER_STATE_CODES.contains(&error.code()) {
-        FailureCause::ServerState
-    } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
-        FailureCause::MissingDatabase
-    } else {
-        FailureCause::Command
-    };
+    let Some(cause) = FailureCause::of(error, session.in_script).filter(|_| session.must_obey()) else { return };
     let name = match command {
         Some(command) => command.full_name.to_ascii_uppercase(),
         None => quote(args.first().copied().unwrap_or_default()),

@@ -8,6 +8,8 @@
 //! A *term* is a period in which this server writes its own stream, as a primary. Offsets of different terms cannot be
 //! compared.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 /// The part of the stream on which a reply depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Dependency {
@@ -82,6 +84,27 @@ impl Watermark {
     }
 }
 
+/// Decides when a primary sends `REPLCONF GETACK`. One request serves all earlier writes of all workers.
+#[derive(Default)]
+pub struct AckRequests {
+    /// The lowest offset for which the stream has no request yet.
+    unrequested: AtomicU64,
+}
+
+impl AckRequests {
+    pub fn begin_term(&self) {
+        self.unrequested.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns true if the caller must append a request for `offset`. `stream_end` returns the end of the stream, or
+    /// `None` if the stream must not grow.
+    #[inline]
+    pub fn claim(&self, offset: u64, stream_end: impl FnOnce() -> Option<u64>) -> bool {
+        offset >= self.unrequested.load(Ordering::Relaxed)
+            && stream_end().inspect(|end| _ = self.unrequested.fetch_max(end + 1, Ordering::Relaxed)).is_some()
+    }
+}
+
 /// Returns the highest offset that `count` replicas have. `offsets` has one entry for each replica.
 pub fn offset_of_enough(offsets: &mut [u64], count: usize) -> Option<u64> {
     offsets.sort_unstable();
@@ -122,5 +145,17 @@ mod tests {
             [1, 2, 3, 4].map(|count| offset_of_enough(&mut [5, 9, 7], count)),
             [Some(9), Some(7), Some(5), None]
         );
+    }
+
+    #[test]
+    fn one_request_serves_all_earlier_writes_of_its_term() {
+        let requests = AckRequests::default();
+        assert!(!requests.claim(10, || None));
+        assert_eq!(
+            [10, 5, 20, 21].map(|offset| requests.claim(offset, || Some(offset.max(20)))),
+            [true, false, false, true]
+        );
+        requests.begin_term();
+        assert!(requests.claim(5, || Some(5)));
     }
 }

@@ -10,6 +10,19 @@
 
 use crate::config::Config;
 use crate::config::choices::PropagationError;
+use crate::resp::ReplyError;
+
+/// Codes of errors that depend on the state of the server, and not on the command.
+const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
+/// Codes of errors that depend only on the data. If a script catches one here, it has also caught it on the source.
+const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
+/// Errors of commands that need a database that this server does not have.
+const DATABASE_ERRORS: [&str; 4] = [
+    "ERR DB index is out of range",
+    "ERR SELECT is not allowed in cluster mode",
+    "ERR MOVE is not allowed in cluster mode",
+    "ERR Copying to another database is not allowed in cluster mode",
+];
 
 /// A command that succeeded on the source of the data set, but failed here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +43,21 @@ pub enum FailureCause {
     Command,
     /// The command needs a database that this server does not have.
     MissingDatabase,
+}
+
+impl FailureCause {
+    /// Returns the cause of an error, or `None` if the source has had the same error.
+    pub fn of(error: &ReplyError, is_in_script: bool) -> Option<FailureCause> {
+        if is_in_script && DATA_CODES.contains(&error.code()) {
+            None
+        } else if SERVER_STATE_CODES.contains(&error.code()) {
+            Some(FailureCause::ServerState)
+        } else if DATABASE_ERRORS.iter().any(|text| error.bytes() == text.as_bytes()) {
+            Some(FailureCause::MissingDatabase)
+        } else {
+            Some(FailureCause::Command)
+        }
+    }
 }
 
 /// The reaction of a replica to a request of its primary that has failed.
@@ -80,6 +108,19 @@ mod tests {
             assert_eq!(reaction_to(&[], &config), None);
             assert_eq!(reaction_to(&failures[..1], &config), Some((expected, &failures[0])));
             assert_eq!(reaction_to(&failures, &config), Some((Reaction::Retry, &failures[1])));
+        }
+    }
+
+    #[test]
+    fn the_error_shows_the_cause() {
+        for (text, is_in_script, cause) in [
+            ("BUSY a script runs", true, Some(FailureCause::ServerState)),
+            ("BUSYKEY the key exists", false, Some(FailureCause::Command)),
+            ("BUSYKEY the key exists", true, None),
+            ("ERR DB index is out of range", false, Some(FailureCause::MissingDatabase)),
+            ("ERR syntax error", true, Some(FailureCause::Command)),
+        ] {
+            assert_eq!(FailureCause::of(&ReplyError::new(text), is_in_script), cause, "{text}");
         }
     }
 }

@@ -8,6 +8,7 @@
 use std::ops::RangeInclusive;
 
 use super::history::{History, StreamPoint};
+use super::psync::Exactness;
 use crate::base::random;
 
 /// Maximum number of earlier ids. A replica can miss this many starts and promotions of its primary.
@@ -100,6 +101,15 @@ impl ReplicationIds {
     /// Takes a new random id, from `offset` on.
     pub fn branch(&mut self, offset: u64) {
         self.replace(ReplicationIds::default().current, offset, false);
+    }
+
+    /// Takes a new random id for a replica that becomes a primary. `end` is the end of its stream.
+    pub fn promote(&mut self, end: u64, exactness: Exactness) {
+        match exactness {
+            Exactness::Exact => self.branch(end),
+            // Other servers with the old ids have other data. So they must not continue or rewind from here.
+            Exactness::Inexact => *self = ReplicationIds::default(),
+        }
     }
 
     /// Like [`ReplicationIds::branch`], for a server that starts as a primary. It may soon learn that it is a replica.
@@ -200,6 +210,15 @@ mod tests {
         replica.branch(16);
         let ends = ["abc", "def", "ghi"].map(|id| replica.end_of(id.as_bytes()));
         assert_eq!(ends, [14, 16, 16].map(Some), "a promotion ends all ids");
+    }
+
+    #[test]
+    fn only_an_exact_copy_keeps_its_ids_at_a_promotion() {
+        for (exactness, end) in [(Exactness::Exact, Some(15)), (Exactness::Inexact, None)] {
+            let mut ids = ReplicationIds::of_primary("abc");
+            ids.promote(15, exactness);
+            assert_eq!(ids.end_of(b"abc"), end);
+        }
     }
 
     #[test]

@@ -22,3 +22,4 @@ pub mod rewind;
 pub mod slot_copy;
 pub mod stream_parser;
 pub mod sync_retry;
+pub mod unshared_writes;

@@ -14,6 +14,7 @@ use std::{fmt, io};
 
 use super::history::{History, StreamPoint};
 use super::link_error::LinkError;
+use super::psync::Exactness;
 use super::slot_copy::{CopyError, CopyStart};
 use super::stream_parser::{InvalidStream, Reach};
 use crate::base::slot_set::SlotSet;
@@ -115,6 +116,18 @@ pub enum RewindState {
 }
 
 impl RewindState {
+    /// Returns the state after a full sync.
+    pub fn after_full_sync(exactness: Exactness) -> RewindState {
+        match exactness {
+            Exactness::Exact => RewindState::Ready,
+            Exactness::Inexact => RewindState::NoExactCopy,
+        }
+    }
+
+    pub fn exactness(&self) -> Exactness {
+        if *self == RewindState::NoExactCopy { Exactness::Inexact } else { Exactness::Exact }
+    }
+
     /// Returns the slots that the next attempt copies besides the diverged ones, or `None` if there is no next attempt.
     pub fn extra_slots(&self) -> Option<SlotSet> {
         match self {

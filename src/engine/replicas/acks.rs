@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
-use crate::replication::acks::{AckStatus, Dependency, Watermark, offset_of_enough};
+use crate::replication::acks::{AckRequests, AckStatus, Dependency, Watermark, offset_of_enough};
 
 #[derive(Default)]
 pub struct Acks {
@@ -30,8 +30,7 @@ pub struct Acks {
     /// The lowest offset that is not acknowledged yet. It is a copy of the watermark plus 1, for reads without the
     /// mutex.
     unacknowledged: AtomicU64,
-    /// The lowest offset for which the stream has no `REPLCONF GETACK` yet.
-    unrequested: AtomicU64,
+    requests: AckRequests,
     /// True if `replica-acks` is not 0.
     are_required: AtomicBool,
     watermark: Mutex<Watermark>,
@@ -73,7 +72,7 @@ impl Acks {
     pub(super) fn begin_term(&self, end: u64) {
         self.slot_offsets.get().into_iter().flatten().for_each(|offset| offset.store(0, Ordering::Relaxed));
         self.floor.store(end, Ordering::Relaxed);
-        self.unrequested.store(0, Ordering::Relaxed);
+        self.requests.begin_term();
         self.watermark.lock().begin_term();
     }
 
@@ -186,11 +185,10 @@ impl Engine {
     pub fn request_acks_for(&self, offset: u64) -> bool {
         let stream = &self.feeds.replication_stream;
         // The stream must not grow during a failover or a shutdown. These ask for acknowledgements themselves.
-        if offset < stream.acks.unrequested.load(Ordering::Relaxed) || self.pause.is_by_server() {
-            return false;
+        let must_ask = stream.acks.requests.claim(offset, || (!self.pause.is_by_server()).then(|| stream.end()));
+        if must_ask {
+            stream.request_acks();
         }
-        stream.acks.unrequested.fetch_max(stream.end() + 1, Ordering::Relaxed);
-        stream.request_acks();
-        true
+        must_ask
     }
 }

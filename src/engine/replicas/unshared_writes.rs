@@ -14,31 +14,17 @@ use crate::base::clock;
 use crate::engine::Engine;
 use crate::log::storage::Storage;
 use crate::replication::history::{Loss, StreamPoint};
+use crate::replication::unshared_writes::{ACK_AGE_MAX_S, ReplicatedTime};
 
 const FILE_NAME: &str = "replicated-at";
 /// The file of earlier versions. Each line at its end has a time, a space and an offset.
 const OLD_FILE_NAME: &str = "stream-positions";
 const LOSS_FILE_NAME: &str = "reported-loss";
 const FILE_BYTES_MAX: u64 = 8 << 10;
-/// Maximum age of a replica's last acknowledgement. After this time, the replica counts as lost.
-const ACK_AGE_MAX_S: u64 = 2;
-/// Maximum time to notice that the last replica is lost.
-const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
-/// Minimum time between two writes to the file.
-const SAVE_PERIOD_MS: u64 = 1000;
-/// Time for which checkpoints keep all changes, after the last replica is lost or the server starts.
-const KEEP_CHANGES_MS: u64 = 60_000;
 
-/// All times are Unix times in milliseconds.
 #[derive(Default)]
 struct UnsharedState {
-    /// The last time at which this server was a primary with a replica, or the time of its promotion. A sync with a
-    /// primary sets this to `None`.
-    replicated_ms: Option<u64>,
-    /// The time in the file, and the end of the stream when the file was written.
-    saved: (Option<u64>, u64),
-    /// The time from which [`KEEP_CHANGES_MS`] counts.
-    keep_since_ms: u64,
+    time: ReplicatedTime,
     /// The result of [`loss_line`] for the last loss that was reported.
     reported: Option<String>,
 }
@@ -68,16 +54,14 @@ fn read_time(storage: &dyn Storage, name: &str) -> Option<u64> {
 }
 
 impl UnsharedWrites {
-    /// Returns the Unix time in milliseconds since which other servers may lack the changes of this server. Returns
-    /// `None` unless this server was a primary with replicas, or was promoted.
+    /// See [`ReplicatedTime::unshared_since_ms`].
     pub fn since_ms(&self) -> Option<u64> {
-        self.state.lock().replicated_ms.map(|time_ms| time_ms.saturating_sub(LOSS_DELAY_MS))
+        self.state.lock().time.unshared_since_ms()
     }
 
-    /// Returns the Unix time in milliseconds of the oldest change that checkpoints must keep, or `u64::MAX` for none.
+    /// See [`ReplicatedTime::keep_changes_from_ms`].
     pub fn keep_changes_from_ms(&self, now_ms: u64) -> u64 {
-        let lost_ms = now_ms.saturating_sub(self.state.lock().keep_since_ms);
-        self.since_ms().filter(|_| (LOSS_DELAY_MS..KEEP_CHANGES_MS).contains(&lost_ms)).unwrap_or(u64::MAX)
+        self.state.lock().time.keep_changes_from_ms(now_ms)
     }
 
     /// Returns true if [`Engine::note_reported_loss`] had these arguments. So a repeated sync writes no second file.
@@ -90,9 +74,9 @@ impl Engine {
     /// Loads the time that an earlier process has stored. The log in `storage` must be attached.
     pub fn load_replicated_time(&self, storage: &dyn Storage) {
         let mut state = self.replication.unshared_writes.state.lock();
-        state.replicated_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
+        let stored_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
+        state.time.on_start(stored_ms, clock::unix_ms());
         state.reported = read_text(storage, LOSS_FILE_NAME).filter(|line| !line.starts_with(' '));
-        state.keep_since_ms = clock::unix_ms().saturating_sub(LOSS_DELAY_MS);
         self.save_replicated_time(&mut state);
         // Usually the file does not exist.
         let _ = storage.remove(OLD_FILE_NAME);
@@ -109,9 +93,8 @@ impl Engine {
         if !stream.accepts_effects() || self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) == 0 {
             return;
         }
-        (state.replicated_ms, state.keep_since_ms) = (Some(now_ms), now_ms);
-        let (saved_ms, saved_end) = state.saved;
-        if saved_ms.is_none_or(|saved_ms| now_ms.abs_diff(saved_ms) >= SAVE_PERIOD_MS && saved_end != stream.end()) {
+        state.time.on_replicated(now_ms);
+        if state.time.is_save_due(now_ms, stream.end()) {
             self.save_replicated_time(&mut state);
         }
     }
@@ -119,7 +102,7 @@ impl Engine {
     /// Notes that other servers have all writes up to now, and may lack later ones.
     pub fn begin_unshared_writes(&self) {
         let (mut state, now_ms) = (self.replication.unshared_writes.state.lock(), clock::unix_ms());
-        (state.replicated_ms, state.keep_since_ms) = (Some(now_ms), now_ms);
+        state.time.on_replicated(now_ms);
         self.save_replicated_time(&mut state);
     }
 
@@ -129,7 +112,8 @@ impl Engine {
             self.replication.unshared_writes.own_removals.forget_before(u64::MAX);
         }
         let mut state = self.replication.unshared_writes.state.lock();
-        if self.is_replica() && state.replicated_ms.take().is_some() {
+        if self.is_replica() {
+            state.time.on_sync();
             self.save_replicated_time(&mut state);
         }
     }
@@ -153,14 +137,15 @@ impl Engine {
     /// Writes the time to a new log, which must be attached.
     pub fn copy_replicated_time(&self) {
         let mut state = self.replication.unshared_writes.state.lock();
-        state.saved.0 = None;
+        state.time.on_new_log();
         self.save_replicated_time(&mut state);
     }
 
     fn save_replicated_time(&self, state: &mut UnsharedState) {
-        if let Some(log) = self.effect_sink().filter(|_| state.replicated_ms != state.saved.0) {
-            log.write_file(FILE_NAME, format!("{:014}\n", state.replicated_ms.unwrap_or(0)).as_bytes());
-            state.saved = (state.replicated_ms, self.feeds.replication_stream.end());
+        if let Some(log) = self.effect_sink()
+            && let Some(time_ms) = state.time.take_unsaved(self.feeds.replication_stream.end())
+        {
+            log.write_file(FILE_NAME, format!("{time_ms:014}\n").as_bytes());
         }
     }
 }
@@ -189,14 +174,5 @@ mod tests {
         let stored = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa 00000000000000000085 00000000000000000109\n";
         assert_eq!(loss_line(Loss::From(85), &end), stored);
         assert_eq!(loss_line(Loss::Nothing, &StreamPoint::default()).len(), stored.len());
-    }
-
-    #[test]
-    fn changes_are_kept_for_a_while_after_the_loss_of_the_replicas() {
-        let state = UnsharedState { replicated_ms: Some(100_000), keep_since_ms: 100_000, ..UnsharedState::default() };
-        let writes = UnsharedWrites { state: Mutex::new(state), ..UnsharedWrites::default() };
-        assert_eq!(writes.keep_changes_from_ms(100_200), u64::MAX);
-        assert_eq!(writes.keep_changes_from_ms(104_000), 100_000 - LOSS_DELAY_MS);
-        assert_eq!(writes.keep_changes_from_ms(100_000 + KEEP_CHANGES_MS), u64::MAX);
     }
 }
