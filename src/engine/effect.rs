@@ -69,6 +69,56 @@ pub trait EffectSink: Send + Sync {
     }
 }
 
+/// A receiver that only collects effects in memory. As an [`EffectSink`], it always has space and never waits.
+pub trait MemorySink: Send + Sync {
+    fn collect(&self, change: &SlotChange<'_>);
+    fn collect_transaction(&self, parts: &TransactionBuffer);
+}
+
+impl<T: MemorySink> EffectSink for T {
+    fn append(&self, _: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
+        self.collect(change);
+        Ok(())
+    }
+
+    fn append_transaction(&self, _: usize, parts: &TransactionBuffer) -> Result<(), JournalError> {
+        self.collect_transaction(parts);
+        Ok(())
+    }
+
+    fn is_running(&self) -> bool {
+        true
+    }
+
+    fn stop_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn has_failed(&self) -> bool {
+        false
+    }
+
+    fn ticket(&self) -> u64 {
+        0
+    }
+
+    fn is_durable(&self, _: u64) -> bool {
+        true
+    }
+
+    fn wake_when_durable(&self, _: u64, waker: &Waker) {
+        waker.wake_by_ref();
+    }
+
+    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
+        Ok(())
+    }
+
+    fn reserve_for_rest(&self, _: usize, _: usize) -> Result<(), JournalError> {
+        Ok(())
+    }
+}
+
 /// Estimates the log space for a request, from its size in bytes and its number of arguments. The estimate includes a
 /// DEL for each key, in case the key has expired. Commands with larger effects must reserve more.
 #[inline]

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::Waker;
 
 use parking_lot::Mutex;
 
@@ -22,9 +21,9 @@ use crate::base::key_slot::SlotId;
 use crate::base::quoting::split_arguments;
 use crate::config::{Config, LiveConfig};
 use crate::engine::clients::{ClientHandle, Peer};
+use crate::engine::effect::MemorySink;
 use crate::engine::mailbox::MessageBuffer;
-use crate::engine::{EffectSink, Engine, Session, Worker};
-use crate::log::journal_health::JournalError;
+use crate::engine::{Engine, Session, Worker};
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::entry_table::CURSOR_END;
 use crate::store::{DbIndex, Entry, StringEncoding};
@@ -54,13 +53,12 @@ impl EffectRecorder {
     }
 }
 
-impl EffectSink for EffectRecorder {
-    fn append(&self, _: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
+impl MemorySink for EffectRecorder {
+    fn collect(&self, change: &SlotChange<'_>) {
         self.push(Some(change.slot), change.database, change.arguments);
-        Ok(())
     }
 
-    fn append_transaction(&self, _: usize, parts: &TransactionBuffer) -> Result<(), JournalError> {
+    fn collect_transaction(&self, parts: &TransactionBuffer) {
         if parts.len() > 1 {
             self.push(None, 0, &[b"begin"]);
         }
@@ -71,39 +69,6 @@ impl EffectSink for EffectRecorder {
         if parts.len() > 1 {
             self.push(None, 0, &[b"end"]);
         }
-        Ok(())
-    }
-
-    fn is_running(&self) -> bool {
-        true
-    }
-
-    fn stop_reason(&self) -> Option<String> {
-        None
-    }
-
-    fn has_failed(&self) -> bool {
-        false
-    }
-
-    fn ticket(&self) -> u64 {
-        0
-    }
-
-    fn is_durable(&self, _: u64) -> bool {
-        true
-    }
-
-    fn wake_when_durable(&self, _: u64, waker: &Waker) {
-        waker.wake_by_ref();
-    }
-
-    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        Ok(())
-    }
-
-    fn reserve_for_rest(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        Ok(())
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::task::Waker;
 
 use parking_lot::Mutex;
 
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientHandle;
+use crate::engine::effect::MemorySink;
 use crate::engine::feeds::Propagator;
 use crate::engine::{CommandKeyspace, EffectSink, Session, Worker};
 use crate::execution::call::run_handler;
@@ -21,7 +21,6 @@ use crate::execution::prefetch::Prefetcher;
 use crate::execution::request::{Request, RequestBatch};
 use crate::execution::required_slots::RequiredSlots;
 use crate::execution::{CommandLookup, blocking, key_events, statistics};
-use crate::log::journal_health::JournalError;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::replication::parallel_run::PlannedRequest;
@@ -183,46 +182,12 @@ impl PartRunner {
 #[derive(Default)]
 struct RecordCollector(Mutex<TransactionBuffer>);
 
-impl EffectSink for RecordCollector {
-    fn append(&self, _: usize, change: &SlotChange<'_>) -> Result<(), JournalError> {
+impl MemorySink for RecordCollector {
+    fn collect(&self, change: &SlotChange<'_>) {
         self.0.lock().push(change);
-        Ok(())
     }
 
-    fn append_transaction(&self, _: usize, parts: &TransactionBuffer) -> Result<(), JournalError> {
+    fn collect_transaction(&self, parts: &TransactionBuffer) {
         self.0.lock().extend(parts);
-        Ok(())
-    }
-
-    fn is_running(&self) -> bool {
-        true
-    }
-
-    fn stop_reason(&self) -> Option<String> {
-        None
-    }
-
-    fn has_failed(&self) -> bool {
-        false
-    }
-
-    fn ticket(&self) -> u64 {
-        unreachable!("no command of a run waits for the disk")
-    }
-
-    fn is_durable(&self, _: u64) -> bool {
-        unreachable!("no command of a run waits for the disk")
-    }
-
-    fn wake_when_durable(&self, _: u64, _: &Waker) {
-        unreachable!("no command of a run waits for the disk")
-    }
-
-    fn reserve(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        Ok(())
-    }
-
-    fn reserve_for_rest(&self, _: usize, _: usize) -> Result<(), JournalError> {
-        Ok(())
     }
 }
