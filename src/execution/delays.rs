@@ -35,6 +35,13 @@ pub enum DelayReason {
     Blocked,
 }
 
+/// What a request does with the data set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Reads,
+    MayWrite,
+}
+
 /// A long command holds a needed slot. The client tries again a little later.
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
 /// Time after which a publisher checks again if the cluster bus has room.
@@ -55,16 +62,11 @@ impl BatchRunner<'_> {
         self.delay_by_restriction(session, request)
     }
 
-    /// Returns true if the request only reads, during a pause. A write that was admitted just before the pause began
-    /// must run as usual.
+    /// Returns what the request does with the data set, or `None` if there is no pause.
     #[inline]
-    pub fn reads_during_pause(self, session: &Session, request: Request<'_>) -> bool {
-        self.engine.pause.current().is_some() && !self.is_paused(PauseKind::Write, session, request)
-    }
-
-    /// Returns true if the request may write, during a pause.
-    pub fn writes_during_pause(self, session: &Session, request: Request<'_>) -> bool {
-        self.engine.pause.current().is_some() && self.is_paused(PauseKind::Write, session, request)
+    pub(super) fn access_during_pause(self, session: &Session, request: Request<'_>) -> Option<Access> {
+        self.engine.pause.current()?;
+        Some(if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads })
     }
 
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.

@@ -15,7 +15,7 @@ use super::blocking;
 use super::call::run_handler;
 use super::context::{BlockMode, Cx};
 use super::copy_check;
-use super::delays::{DelayReason, SLOTS_BUSY};
+use super::delays::{Access, DelayReason, SLOTS_BUSY};
 use super::key_events;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
@@ -480,7 +480,8 @@ impl<'e> BatchRunner<'e> {
             };
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
-            cx.keyspace.keeps_expired = self.reads_during_pause(cx.session, request);
+            // A write that was admitted just before a pause began must run as usual.
+            cx.keyspace.keeps_expired = self.access_during_pause(cx.session, request) == Some(Access::Reads);
             if self.engine.is_replica() || cx.session.is_loading_file {
                 set_replica_expiry(&mut cx);
             }

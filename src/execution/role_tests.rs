@@ -162,3 +162,26 @@ fn a_write_to_all_slots_waits_for_a_pause_that_began_after_its_admission() {
     assert!(engine.pause.current().is_some());
     assert_eq!((progress.completed, server.data_set().len()), (0, 1));
 }
+
+#[test]
+fn a_read_of_all_slots_keeps_expired_keys_if_a_pause_begins_while_it_waits_for_its_lock() {
+    let mut server = TestServer::new();
+    server.insert_expired(0, "old");
+    server.session(0).waits_for_locks = true;
+    let (engine, locked) = (server.engine.clone(), std::sync::Barrier::new(2));
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let _shared_guard = engine.global_lock.lock_shared(engine.background_lane());
+            locked.wait();
+            let waits = (0..60_000).any(|_| {
+                std::thread::sleep(Duration::from_millis(1));
+                engine.global_lock.is_exclusive()
+            });
+            assert!(waits, "the command needs all slots");
+            engine.pause.set_failover(Some(u64::MAX));
+        });
+        locked.wait();
+        server.expect(&[("SORT_RO old BY weight*", "*0\r\n")]);
+    });
+    assert_eq!(server.effects(), Vec::<String>::new());
+}

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::context::Cx;
+use super::delays::Access;
 use super::dispatch::{BatchRunner, NotRun};
 use super::registry::{self, Command, CommandId};
 use super::request::Request;
@@ -120,7 +121,10 @@ impl<'e> BatchRunner<'e> {
                 Some(true) => LockTimeout::never(busy),
             };
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
-        let is_outdated = conditions() != admitted_conditions || self.writes_during_pause(cx.session, request);
+        // A pause that has begun meanwhile has not waited for this command.
+        let paused_access = self.access_during_pause(cx.session, request);
+        cx.keyspace.keeps_expired |= paused_access == Some(Access::Reads);
+        let is_outdated = conditions() != admitted_conditions || paused_access == Some(Access::MayWrite);
         if is_outdated && !cx.session.waits_for_locks {
             // The role or the receivers of effects have changed since the admission, or a pause has begun. The request
             // must start again.
