@@ -208,9 +208,6 @@ impl Evictor {
             self.pool.clear();
             self.policy = Some(policy);
         }
-        if engine.is_replica() {
-            engine.note_inexact_copy("this replica evicts keys");
-        }
         let clock = AccessClock::at(now_ms, lfu_config(config));
         let propagator = Propagator::for_engine(engine, sink, lane, true);
         let run = EvictionRun { engine, config, propagator, now_ms, clock };

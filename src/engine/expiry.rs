@@ -293,8 +293,9 @@ pub(super) fn delete_key(
         blocking::retry_on_deleted_key(slot, index, key);
     }
     engine.keyspace.number_unlogged_change(slot);
-    if let Some(propagator) = propagator {
-        propagator.propagate_own_removal(slot, id, index, now_ms, &[b"DEL", key]);
+    match propagator {
+        Some(propagator) => propagator.propagate_own_removal(slot, id, index, now_ms, &[b"DEL", key]),
+        None => engine.note_removal_on_replica(),
     }
     background_bytes
 }

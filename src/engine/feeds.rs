@@ -189,14 +189,12 @@ impl<'a> Propagator<'a> {
     }
 
     /// Notes that a command removes expired or evicted data. Call this just before the stream gets the command.
-    ///
-    /// The stream of a replica lacks such a removal. So the replica gives up its position, whatever the cause is.
     pub(super) fn note_own_removal(&self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
         let (engine, stream) = (self.engine, self.replication_stream);
         if stream.accepts_effects() {
             engine.replication.unshared_writes.own_removals.add(stream.end(), id, database, arguments);
-        } else if engine.is_replica() {
-            engine.note_inexact_copy("this replica has removed data that its primary may have");
+        } else {
+            engine.note_removal_on_replica();
         }
     }
 
@@ -320,6 +318,22 @@ mod tests {
         assert!(!server.engine.is_inexact_copy());
         crate::engine::expiry::expire_local_keys(&server.engine);
         assert!(server.data_set().is_empty() && server.engine.is_inexact_copy());
+    }
+
+    #[test]
+    fn a_replica_over_its_memory_limit_is_an_exact_copy_until_it_evicts_a_key() {
+        for has_log in [true, false] {
+            let mut server = TestServer::new();
+            if !has_log {
+                server.engine.change_feeds(|feeds| feeds.set_log(None));
+            }
+            server.expect(&[("SET key value", "+OK\r\n"), ("REPLICAOF 127.0.0.1 1", "+OK\r\n")]);
+            for (policy, evicts) in [("volatile-random", false), ("allkeys-random", true)] {
+                server.run(&format!("CONFIG SET replica-ignore-maxmemory no maxmemory-policy {policy} maxmemory 1"));
+                server.run("PING");
+                assert_eq!((server.data_set().is_empty(), server.engine.is_inexact_copy()), (evicts, evicts));
+            }
+        }
     }
 
     #[test]

@@ -65,6 +65,14 @@ impl Engine {
         *self.replication.rewind.lock() = RewindState::NoExactCopy;
     }
 
+    /// Notes that this server removes expired or evicted data. The stream of a replica lacks such a removal. So a
+    /// replica gives up its position, whatever the cause is. The log must get the removal after this call.
+    pub(in crate::engine) fn note_removal_on_replica(&self) {
+        if self.is_replica() {
+            self.note_inexact_copy("this replica evicts or expires data that its primary may have");
+        }
+    }
+
     /// Returns true if this server is a replica whose data set differs from its stream.
     pub fn is_inexact_copy(&self) -> bool {
         self.is_replica() && *self.replication.rewind.lock() == RewindState::NoExactCopy
