@@ -328,6 +328,20 @@ fn a_client_that_becomes_a_replica_gets_no_more_messages() {
     }
 }
 
+#[test]
+fn replicas_get_an_expiry_even_if_a_script_has_turned_replication_off() {
+    let server = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let (mut client, mut replica) = (server.client(), server.client());
+    replica.send_line("SYNC");
+    wait_until("the replica is online", || client.run("INFO replication").text().contains("state=online"));
+    check(&mut client, "DEBUG SET-ACTIVE-EXPIRE 0\nSET old 1 PX 1");
+    let script = "redis.set_repl(redis.REPL_NONE) return redis.call('SETNX', KEYS[1], 'local')";
+    wait_until("the key has expired", || client.command(&["EVAL", script, "1", "old"]) == Reply::Integer(1));
+    check(&mut client, "SET last 1");
+    let stream = escape(&replica.read_raw_until(b"last\r\n$1\r\n1\r\n"));
+    assert!(stream.contains(&escape(&encode_command(&["DEL", "old"]))) && !stream.contains("local"), "{stream}");
+}
+
 /// The commands of a replica run, but neither a reply nor a message gets into its replication stream.
 #[test]
 fn a_replica_gets_no_replies() {

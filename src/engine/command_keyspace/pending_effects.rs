@@ -135,12 +135,15 @@ impl CommandKeyspace<'_> {
         self.pending_effects.add_replica_command(database, arguments);
     }
 
-    /// Like [`CommandKeyspace::add_effect`], for the removal of expired data.
+    /// Like [`CommandKeyspace::add_effect`], for the removal of expired data. Replicas get it even after
+    /// `redis.set_repl`, because they never remove such data themselves.
     pub(super) fn add_own_removal(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
-        if let Some(propagator) = self.pending_effects.propagator.filter(|_| !self.pending_effects.skips_replicas) {
+        if let Some(propagator) = self.pending_effects.propagator {
             propagator.note_own_removal(id, database, arguments);
         }
+        let skips_replicas = std::mem::take(&mut self.pending_effects.skips_replicas);
         self.add_effect(id, database, arguments);
+        self.pending_effects.skips_replicas = skips_replicas;
     }
 
     /// Like [`CommandKeyspace::add_effect`], but only for the log. For commands that change several slots: the log
