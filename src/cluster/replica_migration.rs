@@ -14,13 +14,14 @@ const ORPHANED_MS: u64 = 5000;
 
 impl ClusterState {
     pub(super) fn consider_replica_migration(&mut self) {
-        // A node that is elected again later must wait the whole time again.
-        for node in self.nodes.values_mut().filter(|node| !node.is_primary() || node.is_failed()) {
+        let my_primary = self.my_primary().filter(|_| self.is_ok && self.settings.allow_replica_migration);
+        // The wait counts only while this node watches a working primary. After a gap, it begins again.
+        for node in
+            self.nodes.values_mut().filter(|node| my_primary.is_none() || !node.is_primary() || node.is_failed())
+        {
             node.orphaned_since_ms = 0;
         }
-        let Some(my_primary) = self.my_primary().filter(|_| self.is_ok && self.settings.allow_replica_migration) else {
-            return;
-        };
+        let Some(my_primary) = my_primary else { return };
         let now_ms = self.environment.now_ms;
         let mut working_counts = BTreeMap::new();
         for primary in self.nodes.values().filter(|node| works(node)).filter_map(|node| node.primary) {

@@ -277,18 +277,23 @@ fn a_spare_replica_moves_to_a_primary_without_replicas_if_the_directives_allow_i
 }
 
 #[test]
-fn a_primary_that_has_failed_waits_the_whole_time_for_a_spare_replica() {
-    let mut world = World::new(1, 9, &settings(2000));
-    world.create_cluster(3, 2);
-    let first = world.id_of(0);
-    let has_waited = |world: &World| {
-        world.running().any(|(_, state)| state.find(&first).is_some_and(|key| state.node(key).orphaned_since_ms > 0))
-    };
-    world.kill(3);
-    world.kill(6);
-    world.run_until(10_000, has_waited);
-    world.kill(0);
-    world.run_until(10_000, |world| !has_waited(world));
+fn the_wait_for_a_spare_replica_begins_again_after_a_failure() {
+    // The primary without replicas fails, or another shard fails and the cluster is down.
+    for killed in [&[0][..], &[1, 4, 7]] {
+        let mut world = World::new(1, 9, &settings(2000));
+        world.create_cluster(3, 2);
+        let first = world.id_of(0);
+        let has_waited = |world: &World| {
+            world
+                .running()
+                .any(|(_, state)| state.find(&first).is_some_and(|key| state.node(key).orphaned_since_ms > 0))
+        };
+        world.kill(3);
+        world.kill(6);
+        world.run_until(10_000, has_waited);
+        killed.iter().for_each(|machine| world.kill(*machine));
+        world.run_until(10_000, |world| !has_waited(world));
+    }
 }
 
 #[test]
