@@ -10,6 +10,8 @@
 //! | the log | otherwise, on a former primary | all changes since it last had a replica, slot by slot |
 //!
 //! A file from the backlog leaves out the expiries and evictions of this process, because no client has sent them.
+//!
+//! A file gets its name only when it is complete. `replication::loss_file` decides if it replaces the last file.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
@@ -30,6 +32,7 @@ use crate::execution::keys::{KeyRefs, find_keys};
 use crate::execution::reach::reach_of;
 use crate::log::slot_log_reader::SlotFault;
 use crate::replication::history::Loss;
+use crate::replication::loss_file::{LossFile, SavedWrites};
 use crate::replication::stream_parser::Reach;
 use crate::resp::write_command;
 use crate::store::DbIndex;
@@ -43,7 +46,10 @@ const KEY_NAME_BYTES_MAX: usize = 100;
 enum Output {
     /// No change was found yet.
     Unopened,
-    Open(PathBuf, BufWriter<File>),
+    Open(BufWriter<File>),
+    /// A write has failed. The file keeps what it has.
+    Incomplete(io::Error),
+    /// The file cannot be created.
     Failed(io::Error),
 }
 
@@ -58,6 +64,8 @@ enum Transaction {
 
 struct DiscardedWrites<'a> {
     directory: &'a Path,
+    /// The path of the file until it is complete.
+    temporary: PathBuf,
     lookup: CommandLookup,
     output: Output,
     file_bytes: u64,
@@ -69,22 +77,26 @@ struct DiscardedWrites<'a> {
     remarks: BTreeSet<String>,
 }
 
-/// Creates a file with the current time in its name. Never replaces an existing file.
-fn create_file(directory: &Path) -> io::Result<(PathBuf, File)> {
+fn path_of(directory: &Path, seconds: u64) -> PathBuf {
+    directory.join(format!("discarded-writes-{seconds}.aof"))
+}
+
+/// Returns the current Unix time in seconds, or the next later one that no file has in its name.
+fn unused_seconds(directory: &Path) -> u64 {
     let mut seconds = clock::unix_ms() / 1000;
-    loop {
-        let path = directory.join(format!("discarded-writes-{seconds}.aof"));
-        match File::create_new(&path) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
-            created => return created.map(|file| (path, file)),
-        }
+    while path_of(directory, seconds).exists() {
+        seconds += 1;
     }
+    seconds
 }
 
 impl DiscardedWrites<'_> {
-    fn new(directory: &Path) -> DiscardedWrites<'_> {
+    fn new(directory: &Path, has_log: bool) -> DiscardedWrites<'_> {
+        // A server with a log overwrites the file that a kill has left. Servers without a log can share a directory.
+        let name = if has_log { "temp-discarded".into() } else { format!("temp-discarded-{}", std::process::id()) };
         DiscardedWrites {
             directory,
+            temporary: directory.join(name),
             lookup: CommandLookup::with_default_names(),
             output: Output::Unopened,
             file_bytes: 0,
@@ -176,53 +188,72 @@ impl DiscardedWrites<'_> {
 
     fn write(&mut self, arguments: &[&[u8]]) {
         if matches!(self.output, Output::Unopened) {
-            let open = |(path, file)| Output::Open(path, BufWriter::new(file));
-            self.output = create_file(self.directory).map_or_else(Output::Failed, open);
+            self.output = File::create(&self.temporary).map(BufWriter::new).map_or_else(Output::Failed, Output::Open);
         }
         let mut command = Vec::new();
         write_command(&mut command, arguments);
         self.file_bytes += command.len() as u64;
-        self.with_file(|_, file| file.write_all(&command));
+        self.with_file(|file| file.write_all(&command));
     }
 
     /// Runs `work` if the file is open. After an error, the file keeps what it has, and gets nothing more.
-    fn with_file(&mut self, work: impl FnOnce(&Path, &mut BufWriter<File>) -> io::Result<()>) {
-        if let Output::Open(path, file) = &mut self.output
-            && let Err(error) = work(path, file)
+    fn with_file(&mut self, work: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {
+        if let Output::Open(file) = &mut self.output
+            && let Err(error) = work(file)
         {
-            self.output = Output::Failed(io::Error::other(format!("{} is incomplete: {error}", path.display())));
+            self.output = Output::Incomplete(error);
         }
     }
 
     fn remove_file(self) {
-        if let Output::Open(path, _) = self.output {
-            // If this fails, the file stays. It has only writes that are discarded.
-            let _ = fs::remove_file(path);
-        }
+        // The file may not exist. If it stays, it has only writes that are discarded.
+        let _ = fs::remove_file(self.temporary);
     }
 
-    /// Makes the file durable. Returns the end of the warning.
-    fn finish(mut self) -> String {
-        self.with_file(|path, file| {
-            file.flush()?;
-            file.get_ref().sync_all()?;
-            directory::sync_name(path)
-        });
+    /// Gives the file its name, and returns its path. An incomplete file never replaces another file.
+    fn publish(&mut self, engine: &Engine, writes: SavedWrites) -> io::Result<PathBuf> {
+        let (is_complete, ids) = (matches!(self.output, Output::Open(_)), engine.replication.ids.lock().clone());
+        let seconds = match engine.replication.unshared_writes.last_file() {
+            Some(last) if is_complete && last.is_replaced_by(&writes, &ids) => {
+                self.remarks.insert("The file replaces the one of an earlier attempt to sync".into());
+                last.seconds
+            }
+            Some(last) => {
+                let path = path_of(self.directory, last.seconds);
+                self.remarks.insert(format!("Take care: {} can have some of them, too", path.display()));
+                unused_seconds(self.directory)
+            }
+            None => unused_seconds(self.directory),
+        };
+        engine.note_loss_file(LossFile { seconds, writes });
+        let path = path_of(self.directory, seconds);
+        directory::rename(&self.temporary, &path).map(|()| path)
+    }
+
+    /// Makes the file durable. `writes` describes its content. Returns the end of the warning.
+    fn finish(mut self, engine: &Engine, writes: SavedWrites) -> String {
+        self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
+        let has_file = matches!(self.output, Output::Open(_) | Output::Incomplete(_));
+        let published = has_file.then(|| self.publish(engine, writes));
         let mut text = String::new();
         for (number, key) in self.named_keys.iter().enumerate() {
             text.push_str(if number == 0 { ", for example of the keys " } else { ", " });
             push_quoted(&mut text, key);
         }
         // Writing to a string cannot fail.
-        let _ = match &self.output {
-            Output::Unopened => Ok(()),
-            Output::Open(path, _) => write!(
+        let _ = match (&self.output, published) {
+            (Output::Failed(error), _) => write!(text, ". They cannot be saved to a file: {error}"),
+            (_, None) => Ok(()),
+            (_, Some(Err(error))) => write!(text, ". {} cannot be renamed: {error}", self.temporary.display()),
+            (Output::Incomplete(error), Some(Ok(path))) => {
+                write!(text, ". They cannot be saved to a file: {} is incomplete: {error}", path.display())
+            }
+            (_, Some(Ok(path))) => write!(
                 text,
                 ". {} has them as commands. Compare them with the data of the new primary before you repeat them: \
                  redis-cli -h HOST -p PORT --pipe < FILE",
                 path.display()
             ),
-            Output::Failed(error) => write!(text, ". They cannot be saved to a file: {error}"),
         };
         self.remarks.iter().fold(text, |text, remark| text + ". " + remark)
     }
@@ -238,7 +269,7 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
     let was_primary = since_ms.is_some() && (history.end.offset > 0 || import::key_count(engine) > 0);
     let loss = history.loss(shared_offset, primary_id, was_primary);
     let warn_inexact = |reason: &dyn Display| {
-        let details = save_from_log(log, directory, since_ms);
+        let details = save_from_log(engine, log, directory, since_ms);
         tracing::warn!("The new primary may not have received the last writes of this server. {reason}. {details}.");
     };
     match loss {
@@ -246,11 +277,12 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
         _ if unshared.is_reported(loss, &history.end) => {}
         Loss::Unknown => warn_inexact(&"It is not known which, because both have no replication id in common"),
         Loss::From(offset) => {
-            let mut found = DiscardedWrites::new(directory);
+            let mut found = DiscardedWrites::new(directory, log.is_some());
             match found.read_backlog(engine, offset) {
                 Ok(()) if found.count == 0 => {}
                 Ok(()) => {
-                    let (count, details) = (found.count, found.finish());
+                    let writes = SavedWrites::FromBacklog { start: offset, end: history.end.clone() };
+                    let (count, details) = (found.count, found.finish(engine, writes));
                     tracing::warn!(
                         "The new primary has not received the last writes of this server. {count} changes after the \
                          offset {offset} are discarded{details}."
@@ -271,19 +303,19 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
 }
 
 /// Saves all changes since a Unix time in milliseconds. Returns the end of the warning.
-fn save_from_log(log: Option<&LogStore>, directory: &Path, since_ms: Option<u64>) -> String {
+fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, since_ms: Option<u64>) -> String {
     let Some(since_ms) = since_ms else {
         return "They are not saved here. The old primary saves them if it returns".into();
     };
     let Some(log) = log else { return "They are discarded, and cannot be saved, because appendonly is off".into() };
-    let (mut found, since) = (DiscardedWrites::new(directory), timestamp::format(since_ms));
+    let (mut found, since) = (DiscardedWrites::new(directory, true), timestamp::format(since_ms));
     found.read_log(log, since_ms);
     if found.count > 0 {
         found.remarks.insert("The new primary may already have some of them".into());
     }
-    let count = found.count;
+    let (count, records) = (found.count, engine.keyspace.sequences().iter().sum());
     format!(
         "Another server had its writes until about {since}. The log has {count} changes since then{}",
-        found.finish()
+        found.finish(engine, SavedWrites::FromLog { since_ms, records })
     )
 }

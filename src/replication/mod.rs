@@ -10,6 +10,7 @@ pub mod incoming_sync;
 pub mod link_error;
 pub mod link_health;
 pub mod link_to_primary;
+pub mod loss_file;
 pub mod parallel_run;
 pub mod primary;
 pub mod psync;

@@ -3,7 +3,7 @@
 //! Usually the backlog shows exactly which writes the primary lacks. Otherwise, for example after a power failure, the
 //! server reads them from the log. For this, it needs the last time at which another server had all its writes. The
 //! file `replicated-at` beside the log stores this time as 14 digits. The file `reported-loss` names the discarded
-//! writes that are saved already. One mutex guards the state.
+//! writes that are saved already, and `last-loss-file` names their file. One mutex guards the state.
 
 mod own_removals;
 
@@ -14,12 +14,14 @@ use crate::base::clock;
 use crate::engine::Engine;
 use crate::log::storage::Storage;
 use crate::replication::history::{Loss, StreamPoint};
+use crate::replication::loss_file::LossFile;
 use crate::replication::unshared_writes::{ACK_AGE_MAX_S, ReplicatedTime};
 
 const FILE_NAME: &str = "replicated-at";
 /// The file of earlier versions. Each line at its end has a time, a space and an offset.
 const OLD_FILE_NAME: &str = "stream-positions";
 const LOSS_FILE_NAME: &str = "reported-loss";
+const LAST_FILE_NOTE_NAME: &str = "last-loss-file";
 const FILE_BYTES_MAX: u64 = 8 << 10;
 
 #[derive(Default)]
@@ -27,6 +29,8 @@ struct UnsharedState {
     time: ReplicatedTime,
     /// The result of [`loss_line`] for the last loss that was reported.
     reported: Option<String>,
+    /// The last file of discarded writes, if no sync has succeeded since.
+    last_file: Option<LossFile>,
 }
 
 #[derive(Default)]
@@ -64,6 +68,11 @@ impl UnsharedWrites {
         self.state.lock().time.keep_changes_from_ms(now_ms)
     }
 
+    /// Returns the file of the last [`Engine::note_loss_file`], if no sync has succeeded since.
+    pub fn last_file(&self) -> Option<LossFile> {
+        self.state.lock().last_file.clone()
+    }
+
     /// Returns true if [`Engine::note_reported_loss`] had these arguments. So a repeated sync writes no second file.
     pub fn is_reported(&self, loss: Loss, end: &StreamPoint) -> bool {
         self.state.lock().reported == Some(loss_line(loss, end))
@@ -77,6 +86,7 @@ impl Engine {
         let stored_ms = read_time(storage, OLD_FILE_NAME).or_else(|| read_time(storage, FILE_NAME));
         state.time.on_start(stored_ms, clock::unix_ms());
         state.reported = read_text(storage, LOSS_FILE_NAME).filter(|line| !line.starts_with(' '));
+        state.last_file = read_text(storage, LAST_FILE_NOTE_NAME).and_then(|line| LossFile::decode(&line));
         self.save_replicated_time(&mut state);
         // Usually the file does not exist.
         let _ = storage.remove(OLD_FILE_NAME);
@@ -118,6 +128,12 @@ impl Engine {
         }
     }
 
+    /// Remembers a file of discarded writes. Call this before the file gets its name.
+    pub fn note_loss_file(&self, file: LossFile) {
+        self.effect_sink().inspect(|log| log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(Some(&file)).as_bytes()));
+        self.replication.unshared_writes.state.lock().last_file = Some(file);
+    }
+
     /// Remembers that the operator knows of a loss. `end` is the end of the stream of this server.
     pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
         let line = loss_line(loss, end);
@@ -128,8 +144,10 @@ impl Engine {
     /// Forgets the last reported loss, because this replica follows its primary again. So the next loss is always
     /// reported.
     pub fn forget_reported_loss(&self) {
-        let reported = self.replication.unshared_writes.state.lock().reported.take();
-        if let Some(log) = self.effect_sink().filter(|_| reported.is_some()) {
+        let mut state = self.replication.unshared_writes.state.lock();
+        let (reported, last_file) = (state.reported.take(), state.last_file.take());
+        if let Some(log) = self.effect_sink().filter(|_| reported.is_some() || last_file.is_some()) {
+            log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(None).as_bytes());
             log.write_file(LOSS_FILE_NAME, loss_line(Loss::Nothing, &StreamPoint::default()).as_bytes());
         }
     }

@@ -216,6 +216,29 @@ fn a_kill_during_a_rewind_leaves_the_old_data_set_and_its_position() {
 }
 
 #[test]
+fn attempts_that_a_kill_ends_leave_one_file_of_discarded_writes() {
+    let directory = DataDirectory::new();
+    let (mut old, new) = start_branches(&directory, "SET a 1");
+    check(&mut old.client(), "INCR a");
+    for next_write in ["PING", "INCRBY a 2"] {
+        check(&mut old.client(), &format!("CONFIG SET key-load-delay 60000000\nREPLICAOF 127.0.0.1 {}", new.port()));
+        wait_until("the rewind has begun", || is_loading(&old));
+        assert_discarded(&old, "SELECT 0\nINCR a");
+        old.kill();
+        // As after a kill just after the file has got its name.
+        std::fs::remove_file(directory.path("cairn-log/reported-loss")).unwrap();
+        old = Server::start_on(&directory, OPTIONS);
+        check(&mut old.client(), next_write);
+    }
+    follow(&old, &new);
+    assert_discarded(&old, "SELECT 0\nINCR a\nINCRBY a 2");
+
+    check(&mut old.client(), "REPLICAOF NO ONE\nINCR a");
+    follow(&old, &new);
+    assert_eq!(discarded_files(&old).len(), 2, "another loss has another file");
+}
+
+#[test]
 fn a_log_with_the_marker_of_an_earlier_version_gets_a_full_sync() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET a 1 b 1");

@@ -1,0 +1,107 @@
+//! Decides if a file of discarded writes replaces the last one.
+//!
+//! A server saves these writes before its sync changes any data. If the sync fails or the server is killed, the next
+//! attempt finds the same writes again, and perhaps later ones. An operator who repeats all files must get each write
+//! only once. So the server remembers its last file until a sync has succeeded.
+
+use super::history::StreamPoint;
+use super::ids::ReplicationIds;
+
+/// Length of an encoded [`LossFile`]. It is constant, because a new line overwrites the old one.
+const LINE_BYTES: usize = 104;
+/// The word that stands in place of a replication id for [`SavedWrites::FromLog`].
+const LOG_WORD: &str = "log";
+
+/// The content of a file of discarded writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SavedWrites {
+    /// The commands of the stream from the offset `start` on.
+    FromBacklog { start: u64, end: StreamPoint },
+    /// The changes since a Unix time in milliseconds. `records` is the number of all changes that the log ever got.
+    FromLog { since_ms: u64, records: u64 },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LossFile {
+    /// The Unix time in the name of the file.
+    pub seconds: u64,
+    pub writes: SavedWrites,
+}
+
+impl LossFile {
+    /// Returns true if a file with the writes `new` has all writes of this file that are discarded. `ids` are those of
+    /// the server now.
+    pub fn is_replaced_by(&self, new: &SavedWrites, ids: &ReplicationIds) -> bool {
+        match (&self.writes, new) {
+            // If the stream still has the old commands, no sync has discarded them.
+            (SavedWrites::FromBacklog { end, .. }, SavedWrites::FromBacklog { start, end: new_end }) => {
+                ids.end_of(end.id.as_bytes()) >= Some(end.offset) && (start + 1..=new_end.offset).contains(&end.offset)
+            }
+            // The log can lack changes that an earlier file has.
+            (old, new) => old == new,
+        }
+    }
+
+    /// Returns the line that stores `file`. See `docs/disk-format.md`.
+    pub fn encode(file: Option<&LossFile>) -> String {
+        let Some(LossFile { seconds, writes }) = file else { return format!("{:1$}\n", "", LINE_BYTES - 1) };
+        let (word, first, second) = match writes {
+            SavedWrites::FromBacklog { start, end } => (end.id.as_str(), start, &end.offset),
+            SavedWrites::FromLog { since_ms, records } => (LOG_WORD, since_ms, records),
+        };
+        format!("{seconds:020} {word:40} {first:020} {second:020}\n")
+    }
+
+    pub fn decode(line: &str) -> Option<LossFile> {
+        let [seconds, word, first, second] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let (first, second) = (first.parse().ok()?, second.parse().ok()?);
+        let writes = match word {
+            LOG_WORD => SavedWrites::FromLog { since_ms: first, records: second },
+            id => SavedWrites::FromBacklog { start: first, end: StreamPoint { id: id.to_owned(), offset: second } },
+        };
+        Some(LossFile { seconds: seconds.parse().ok()?, writes }).filter(|_| line.len() == LINE_BYTES)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FROM_LOG: SavedWrites = SavedWrites::FromLog { since_ms: 7, records: 9 };
+
+    fn range(letter: &str, start: u64, end: u64) -> SavedWrites {
+        SavedWrites::FromBacklog { start, end: StreamPoint { id: letter.repeat(40), offset: end } }
+    }
+
+    #[test]
+    fn a_file_is_replaced_only_while_the_server_has_its_writes() {
+        let file = LossFile { seconds: 1, writes: range("a", 50, 100) };
+        for (end_of_a, new, is_replaced) in [
+            (100, range("b", 50, 100), true),
+            (100, range("b", 40, 130), true),
+            (100, range("b", 100, 130), false),
+            (100, FROM_LOG, false),
+            // A rewind has discarded the writes.
+            (50, range("b", 60, 130), false),
+        ] {
+            let mut ids = ReplicationIds::of_primary(&"a".repeat(40));
+            ids.follow(&"b".repeat(40), end_of_a);
+            assert_eq!(file.is_replaced_by(&new, &ids), is_replaced, "{end_of_a} {new:?}");
+        }
+        let other_ids = ReplicationIds::default();
+        assert!(!file.is_replaced_by(&file.writes, &other_ids));
+        let file = LossFile { seconds: 1, writes: FROM_LOG };
+        assert!(file.is_replaced_by(&FROM_LOG, &other_ids));
+        assert!(!file.is_replaced_by(&SavedWrites::FromLog { since_ms: 7, records: 10 }, &other_ids));
+    }
+
+    #[test]
+    fn all_lines_have_the_same_length_and_a_cut_line_is_ignored() {
+        for writes in [None, Some(range("a", 50, u64::MAX)), Some(FROM_LOG)] {
+            let file = writes.map(|writes| LossFile { seconds: 1_700_000_000, writes });
+            let line = LossFile::encode(file.as_ref());
+            assert_eq!((line.len(), LossFile::decode(&line)), (LINE_BYTES, file));
+            assert_eq!(LossFile::decode(&line[..LINE_BYTES - 2]), None);
+        }
+    }
+}
