@@ -293,6 +293,7 @@ impl Engine {
         self.replication.role.with_link(Link::on_data_lost);
         // The primary decides when the keys of the next data set expire, also those with the same names.
         self.replication.role.local_expiries.take_all();
+        self.end_unshared_writes();
         self.require_full_sync();
     }
 

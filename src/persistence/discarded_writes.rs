@@ -298,8 +298,8 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
     }
     if loss != Loss::Nothing {
         engine.note_reported_loss(loss, &history.end);
+        engine.end_unshared_writes();
     }
-    engine.end_unshared_writes();
 }
 
 /// Saves all changes since a Unix time in milliseconds. Returns the end of the warning.
@@ -318,4 +318,24 @@ fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, sinc
         "Another server had its writes until about {since}. The log has {count} changes since then{}",
         found.finish(engine, SavedWrites::FromLog { since_ms, records })
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::execution::testing::TestServer;
+
+    /// Otherwise the next attempt would only cut the stream, although the operator has asked for a full sync.
+    #[test]
+    fn a_server_without_a_loss_counts_as_a_former_primary_until_its_full_sync_succeeds() {
+        let mut server = TestServer::new();
+        for line in ["REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE", "REPLICAOF 127.0.0.1 1"] {
+            server.expect(&[(line, "+OK\r\n")]);
+        }
+        let (engine, unshared) = (&server.engine, &server.engine.replication.unshared_writes);
+        save(engine, None, Path::new("unused"), Some(0), "other");
+        assert!(unshared.since_ms().is_some());
+        engine.forget_old_data_set();
+        assert_eq!(unshared.since_ms(), None);
+    }
 }
