@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::effect::EffectSink;
 use super::replicas::replication_stream::{ReplicationCursor, ReplicationStream};
@@ -32,6 +33,7 @@ pub struct Feeds {
     /// The log, if there is one. Each worker keeps a copy, and replaces it if `log_generation` has changed.
     log: Mutex<Option<Arc<dyn EffectSink>>>,
     log_generation: AtomicU64,
+    log_change: Notify,
     /// The commands that replicas receive. Off until the first replica connects.
     pub replication_stream: Arc<ReplicationStream>,
 }
@@ -40,7 +42,17 @@ impl Feeds {
     /// `lanes` is the number of threads that can propagate effects at the same time.
     pub fn new(lanes: usize) -> Feeds {
         let replication_stream = Arc::new(ReplicationStream::new(lanes));
-        Feeds { log: Mutex::default(), log_generation: AtomicU64::new(0), replication_stream }
+        Feeds {
+            log: Mutex::default(),
+            log_generation: AtomicU64::new(0),
+            log_change: Notify::new(),
+            replication_stream,
+        }
+    }
+
+    /// Returns a future that is ready after the first change of the log that follows this call.
+    pub fn next_log_change(&self) -> impl Future<Output = ()> {
+        self.log_change.notified()
     }
 }
 
@@ -63,6 +75,7 @@ impl<'e> FeedChanges<'e> {
         self.engine.keyspace.set_logged(log.is_some());
         *feeds.log.lock() = log;
         feeds.log_generation.fetch_add(1, Ordering::Release);
+        feeds.log_change.notify_waiters();
     }
 
     /// Turns the replication stream on if it is off. Returns a cursor at its end.

@@ -130,6 +130,7 @@ pub fn start(
             WORKER_THREAD.set(Some(worker_thread.clone()));
             runtime.block_on(async {
                 tokio::task::spawn_local(retry_unserved_keys(worker_thread.clone()));
+                tokio::task::spawn_local(release_old_logs(worker_thread.clone()));
                 serve_connections(worker_thread).await;
             });
         })?;
@@ -160,6 +161,17 @@ async fn serve_connections(worker_thread: Rc<WorkerThread>) {
         std::future::poll_fn(|cx| worker_thread.new_connections.borrow_mut().poll_recv(cx)).await
     {
         worker_thread.spawn_connection(connection);
+    }
+}
+
+/// Lets an idle worker drop a log that was replaced. The removed files of this log use disk space until all workers
+/// have dropped it.
+async fn release_old_logs(worker_thread: Rc<WorkerThread>) {
+    loop {
+        let change = worker_thread.engine.feeds.next_log_change();
+        worker_thread.shared.borrow_mut().executor.worker.refresh_effect_sink();
+        worker_thread.busy_script_executor.borrow_mut().worker.refresh_effect_sink();
+        change.await;
     }
 }
 

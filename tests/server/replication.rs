@@ -342,6 +342,21 @@ fn replicas_get_an_expiry_even_if_a_script_has_turned_replication_off() {
     assert!(stream.contains(&escape(&encode_command(&["DEL", "old"]))) && !stream.contains("local"), "{stream}");
 }
 
+/// Removed files use disk space until they are closed.
+#[test]
+fn idle_workers_close_the_log_that_a_full_sync_has_replaced() {
+    let (primary, replica) = (Server::start(), Server::start_with(&["--io-threads", "4"]));
+    let mut client = replica.client();
+    check(&mut client, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for_link(&mut client);
+    let descriptors = format!("/proc/{}/fd", client.info("server", "process_id"));
+    wait_until("all removed files are closed", || {
+        let entries = std::fs::read_dir(&descriptors).unwrap().flatten();
+        let mut paths = entries.filter_map(|entry| std::fs::read_link(entry.path()).ok());
+        !paths.any(|path| path.to_string_lossy().ends_with(" (deleted)"))
+    });
+}
+
 /// The commands of a replica run, but neither a reply nor a message gets into its replication stream.
 #[test]
 fn a_replica_gets_no_replies() {
