@@ -76,6 +76,14 @@ impl Default for LogSizes {
     }
 }
 
+/// The time at which the journal of a log takes its disk space, and begins to accept changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum JournalStart {
+    AtOnce,
+    /// In [`LogStore::start_journal`].
+    Later,
+}
+
 pub struct LogStore {
     pub journal: Arc<Journal>,
     pub tablespace: Arc<Tablespace>,
@@ -116,6 +124,15 @@ impl LogStore {
     /// Opens the log in `directory`, and creates it if there is none. Loads its data into the keyspace of the engine.
     /// If the log has data, the keyspace must be empty.
     pub fn open(directory: &LockedDirectory, engine: &Arc<Engine>, options: &LogOptions) -> Result<LogStore, String> {
+        LogStore::open_with(directory, engine, options, JournalStart::AtOnce)
+    }
+
+    pub(super) fn open_with(
+        directory: &LockedDirectory,
+        engine: &Arc<Engine>,
+        options: &LogOptions,
+        start: JournalStart,
+    ) -> Result<LogStore, String> {
         let storage = directory.storage.clone();
         let failed = |error: &dyn Display| format!("{}: {error}", directory.path.display());
         let opened =
@@ -162,7 +179,7 @@ impl LogStore {
                 recovered_segments: recovered.segments.clone(),
                 // The journal starts only after a checkpoint. Otherwise the next recovery could use records that this
                 // recovery dropped.
-                delay_start: needs_checkpoint,
+                delay_start: needs_checkpoint || start == JournalStart::Later,
                 ..JournalOptions::new(options.lanes)
             },
         )
@@ -212,6 +229,13 @@ impl LogStore {
             Err(error) => if_full(error)?,
         }
         Ok(log)
+    }
+
+    /// Starts the journal after [`JournalStart::Later`], and writes a manifest that lists its segments. If the disk is
+    /// full, the journal starts when there is space.
+    pub(super) fn start_journal(&self) -> io::Result<()> {
+        self.journal.start()?;
+        self.tablespace.start_batch().publish(self.journal.journal_bounds(&[]), &mut || {})
     }
 
     /// Moves all records that are in the journal now to the slot logs. Does nothing if the log is closed.

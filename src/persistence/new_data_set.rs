@@ -12,7 +12,7 @@ use super::initial_log_writer::BaseWriter;
 use super::live_reader::LiveReader;
 use super::live_slots::RecordEncoder;
 use super::log_directory::NewLog;
-use super::log_store::{LogOptions, LogStore};
+use super::log_store::{JournalStart, LogOptions, LogStore};
 use super::{functions, slot_copy_loader};
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
@@ -45,10 +45,10 @@ impl<'e> NewDataSet<'e> {
         NewDataSet { server, content, log: None, directory: None }
     }
 
-    /// Opens an empty log in `directory`.
+    /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.
     pub fn add_log(&mut self, directory: NewLog, options: &LogOptions) -> Result<(), String> {
         functions::set_storage(&self.content, Some(&directory.locked.storage))?;
-        self.log = Some(Arc::new(LogStore::open(&directory.locked, self.server, options)?));
+        self.log = Some(Arc::new(LogStore::open_with(&directory.locked, self.server, options, JournalStart::Later)?));
         self.directory = Some(directory);
         Ok(())
     }
@@ -78,6 +78,7 @@ impl<'e> NewDataSet<'e> {
             stored.map_err(SyncError::from_storage)?;
         }
         bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
+        self.log.as_ref().map_or(Ok(()), |log| log.start_journal())?;
         Ok(header)
     }
 

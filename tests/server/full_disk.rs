@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Client, DataDirectory, Reply, Server, check, encode_command, wait_until};
+use crate::support::{Client, DataDirectory, Random, Reply, Server, check, encode_command, wait_until};
 
 const IMAGE_BYTES: u64 = 96 << 20;
 /// For a server with default settings.
@@ -294,6 +294,27 @@ fn a_server_stops_on_a_full_disk() {
     assert!(server.log().contains("No space left on device"));
     let server = Server::start_on(&messages, &arguments);
     assert_complete(&server, &counts);
+}
+
+/// The journal of 32 workers takes half of this disk. The rest has no space for both the data and a second journal.
+#[test]
+fn a_replica_with_many_workers_syncs_on_a_small_disk() {
+    let Some(disk) = small_disk("a_replica_with_many_workers_syncs_on_a_small_disk", 128 << 20) else { return };
+    let (primary, messages, path) = (Server::start(), DataDirectory::new(), disk.path(""));
+    let replica = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8"), "--io-threads", "32"]);
+    let (mut at_primary, mut at_replica) = (primary.client(), replica.client());
+    // The log cannot compress these values.
+    let mut random = Random::new(1);
+    for number in 0..40 {
+        let value: Vec<u8> = (0..25_000).flat_map(|_| random.next().to_le_bytes()).collect();
+        assert_eq!(at_primary.command(&[&b"SET"[..], number.to_string().as_bytes(), &value]), Reply::ok());
+    }
+    wait_until("the journal has its space", || path.join("cairn-log/spare-0000000000000000").exists());
+    disk.fill_up_to(24 << 20);
+    check(&mut at_replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    check(&mut at_primary, "WAIT 1 19000 => :1\nSET later 1\nWAIT 1 19000 => :1");
+    check(&mut at_replica, "DBSIZE => :41");
+    assert_eq!(at_primary.info("stats", "sync_full"), "1");
 }
 
 /// Each full sync costs the primary a snapshot. So a replica asks for the next one only when it has more space.
