@@ -346,7 +346,12 @@ fn replicas_get_an_expiry_even_if_a_script_has_turned_replication_off() {
 #[test]
 fn idle_workers_close_the_log_that_a_full_sync_has_replaced() {
     let (primary, replica) = (Server::start(), Server::start_with(&["--io-threads", "4"]));
-    let mut client = replica.client();
+    // Each worker has used the old log.
+    let [mut client, _second, _third, _fourth] = [(); 4].map(|()| {
+        let mut client = replica.client();
+        check(&mut client, "INCR counter");
+        client
+    });
     check(&mut client, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     wait_for_link(&mut client);
     let descriptors = format!("/proc/{}/fd", client.info("server", "process_id"));
