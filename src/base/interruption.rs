@@ -1,27 +1,26 @@
 //! Lets a test on one thread do the work of another thread in the middle of a function.
 //!
 //! A thread that is about to take the global lock calls [`allow`]. It holds no slot then, so another thread could run a
-//! whole command. Each thread has its own plan.
+//! whole command.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 
-struct Plan {
+pub(crate) struct Plan {
     /// Number of calls of [`allow`] that do nothing.
-    skipped: u64,
-    work: Box<dyn FnOnce()>,
+    pub skipped: u64,
+    /// Runs in the next call.
+    pub work: Box<dyn FnOnce()>,
 }
 
 thread_local! {
-    static PLAN: RefCell<Option<Plan>> = const { RefCell::new(None) };
+    static PLAN: Cell<Option<Plan>> = const { Cell::new(None) };
 }
 
-/// Runs `work` once, in the call of [`allow`] that follows `skipped` other calls.
-pub(crate) fn plan(skipped: u64, work: impl FnOnce() + 'static) {
-    PLAN.set(Some(Plan { skipped, work: Box::new(work) }));
-}
-
-pub(crate) fn cancel() {
-    PLAN.set(None);
+/// Runs `work`, which `plan` may interrupt. Afterwards, `plan` has the part that is left.
+pub(crate) fn during(plan: &Cell<Option<Plan>>, work: impl FnOnce()) {
+    PLAN.set(plan.take());
+    work();
+    plan.set(PLAN.take());
 }
 
 pub(crate) fn allow() {

@@ -81,8 +81,10 @@ impl Clients {
         self.waiting.iter().any(|request| request.write == Some(write))
     }
 
-    pub fn are_all_answered(&self) -> bool {
-        self.waiting.is_empty()
+    pub fn assert_all_answered(&self) {
+        if let Some(Request { machine, endpoint, .. }) = self.waiting.first() {
+            panic!("machine {machine} holds a reply back, after: {}", endpoint.output().escape_ascii());
+        }
     }
 
     pub fn assert_linearizable(&self) {

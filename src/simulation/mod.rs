@@ -7,7 +7,8 @@
 //! ```
 //! A step lets a client write, read or block, delivers some bytes, breaks a link, stops or crashes a server, starts it,
 //! pauses it, or changes its role. A crash is a kill or a power failure. It can happen at each change of a file, and
-//! before each poll of a connection. A pause or a new role can also begin in the middle of a request or an expiry cycle.
+//! before each poll of a connection. A pause or a new role can also begin in the middle of a request, an expiry cycle or
+//! a sync.
 //!
 //! Time passes only in a step, and the clocks of the machines differ. Keys and hash fields expire by these clocks.
 //!

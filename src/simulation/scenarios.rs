@@ -209,9 +209,26 @@ fn random_timed_step(rng: &mut Rng, machine_count: usize, primary: MachineId) ->
         147..=164 => Step::Tick(any),
         165..=167 => Step::Promote(other, Form::Transaction),
         168..=175 => Step::Follow(other, primary, Form::Transaction),
-        176..=187 => Step::Connect(any),
+        176 | 177 => Step::Interrupt(Work::Sync, interruption),
+        178..=181 => Step::InterruptReplica(other, (rng.below(3) == 0).then_some(any)),
+        182..=189 => Step::Connect(any),
         _ => Step::DeliverAll,
     }
+}
+
+/// Returns `step`, and often the first steps of a sequence that would be rare otherwise.
+fn with_next_steps(rng: &mut Rng, step: Step, primary: MachineId) -> Vec<Step> {
+    let next = match step {
+        Step::Write(_, WriteKind::Bulk) => vec![step; 2],
+        Step::Promote(id, Form::Transaction) => vec![Step::Follow(primary, id, Form::Transaction)],
+        Step::Interrupt(_, Interruption::Replacement(_)) => vec![Step::InterruptReplica(primary, None)],
+        Step::Failover(id) => {
+            vec![Step::DeliverAll, Step::Tick(id), Step::DeliverAll, Step::Tick(primary), Step::Connect(primary)]
+        }
+        _ => Vec::new(),
+    };
+    let count = rng.below(next.len() as u64 + 1) as usize;
+    [&[step], &next[..count]].concat()
 }
 
 #[test]
@@ -229,8 +246,7 @@ fn random_steps_of_two_or_three_servers() {
                     true => random_timed_step(&mut rng, machine_count, world.primary()),
                     false => random_step(&mut rng, machine_count, world.primary(), crashes),
                 };
-                let count = if matches!(step, Step::Write(_, WriteKind::Bulk)) { 1 + rng.below(3) } else { 1 };
-                (0..count).for_each(|_| world.step(step));
+                with_next_steps(&mut rng, step, world.primary()).into_iter().for_each(|step| world.step(step));
             }
             world.step(Step::Heal);
             world.finish();

@@ -18,8 +18,9 @@ use tokio::runtime::{Builder, LocalRuntime};
 use super::network::{Endpoint, HOST};
 use super::observation::Observation;
 use super::primary_link::{self, LinkReport};
+use crate::base::clock;
 use crate::base::hash::KeyHasher;
-use crate::base::{clock, interruption};
+use crate::base::interruption::{self, Plan};
 use crate::config::{Config, LiveConfig};
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::expiry::{self, ExpiryCycle};
@@ -42,6 +43,7 @@ const IDLE_TURNS: usize = 2;
 pub struct Server {
     runtime: LocalRuntime,
     pub state: Rc<ServerState>,
+    interruption: Cell<Option<Plan>>,
 }
 
 /// The parts of a server that its tasks use.
@@ -50,8 +52,8 @@ pub struct ServerState {
     pub engine: Arc<Engine>,
     pub service: Arc<PersistenceService>,
     pub link_report: RefCell<LinkReport>,
-    /// The states of the server directly after its interruptions. The simulation takes them.
-    pub interruptions: RefCell<Vec<Observation>>,
+    /// The state of the server directly after an interruption. The simulation takes it.
+    pub after_interruption: Cell<Option<Observation>>,
     lookup: Arc<CommandLookup>,
     /// True while the server runs an attempt to sync.
     is_connecting: Cell<bool>,
@@ -83,7 +85,7 @@ impl Server {
             engine,
             service,
             link_report: RefCell::default(),
-            interruptions: RefCell::default(),
+            after_interruption: Cell::new(None),
             lookup,
             is_connecting: Cell::new(false),
             endpoints: RefCell::default(),
@@ -91,7 +93,7 @@ impl Server {
             panic: Cell::new(None),
         };
         let runtime = Builder::new_current_thread().enable_io().enable_time().build_local(Default::default());
-        Server { runtime: runtime.expect("a runtime"), state: Rc::new(state) }
+        Server { runtime: runtime.expect("a runtime"), state: Rc::new(state), interruption: Cell::new(None) }
     }
 
     pub fn engine(&self) -> &Engine {
@@ -113,8 +115,7 @@ impl Server {
                 }
             }
         };
-        host.enter(|| self.runtime.block_on(work));
-        interruption::cancel();
+        self.run_interruptible(|| self.runtime.block_on(work));
         if let Some(panic) = panic.take() {
             panic::resume_unwind(panic);
         }
@@ -177,25 +178,36 @@ impl Server {
 
     /// Removes expired keys, as the background thread does.
     pub fn expire(&self) {
-        self.state.host.enter(|| {
+        self.run_interruptible(|| {
             ExpiryCycle::default().run(self.engine(), ExpiryCycle::NO_LIMIT_US);
             expiry::expire_local_keys(self.engine());
         });
     }
 
+    fn run_interruptible(&self, work: impl FnOnce()) {
+        self.state.host.enter(|| interruption::during(&self.interruption, work));
+    }
+
     /// Runs a command as if on another thread, when the server has taken the global lock `locks` times and is about to
-    /// take it again. Does nothing if [`Server::run`] returns first.
+    /// take it again. The server may refuse the command.
     pub fn plan_interruption(&self, locks: u64, line: String) {
         let state = self.state.clone();
-        interruption::plan(locks, move || {
+        let work = move || {
             let mut executor = Executor::new(Worker::new(state.engine.clone(), 0), state.lookup.clone());
             let arguments: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let batch = RequestBatch { arguments: &arguments, request_ends: &[arguments.len()], raw: None };
             let (mut session, mut reply) = (Session::trusted(Arc::new(ClientHandle::placeholder())), Vec::new());
-            assert_eq!(executor.run(&mut session, &batch, &mut reply).completed, 1, "{line}");
+            executor.run(&mut session, &batch, &mut reply);
             tracing::info!("{line} interrupts after {locks} locks: {}", reply.escape_ascii());
-            state.interruptions.borrow_mut().push(Observation::of(&state.engine));
-        });
+            if !state.engine.persistence.is_loading() {
+                state.after_interruption.set(Some(Observation::of(&state.engine)));
+            }
+        };
+        self.interruption.set(Some(Plan { skipped: locks, work: Box::new(work) }));
+    }
+
+    pub fn cancel_interruption(&self) {
+        self.interruption.set(None);
     }
 
     /// Moves the journal to the slot logs.

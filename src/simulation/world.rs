@@ -53,6 +53,8 @@ pub enum Step {
     Unpause(MachineId),
     /// A command of the operator runs in the middle of other work of the primary.
     Interrupt(Work, Interruption),
+    /// The first machine syncs with the primary, and gets REPLICAOF in the middle: with the second machine, or NO ONE.
+    InterruptReplica(MachineId, Option<MachineId>),
     /// A replica without a link begins an attempt to sync.
     Connect(MachineId),
     /// Delivers some or all bytes in one direction of one link.
@@ -197,6 +199,7 @@ impl World {
             }
             Step::Unpause(id) => self.command(id, "CLIENT UNPAUSE"),
             Step::Interrupt(work, interruption) => self.interrupt(work, interruption),
+            Step::InterruptReplica(id, upstream) => self.interrupt_replica(id, upstream),
             Step::Connect(id) => self.act(id, Server::connect),
             Step::Deliver => self.deliver_some(),
             Step::DeliverAll => self.deliver_all(|_, _| true),
@@ -268,8 +271,8 @@ impl World {
 
     fn after_run(&mut self, id: MachineId) {
         let Some(server) = self.server(id) else { return };
-        let (interruptions, seen) = (server.state.interruptions.take(), Observation::of(server.engine()));
-        interruptions.iter().for_each(|seen| self.checks.stream.check(id, seen));
+        let (earlier, seen) = (server.state.after_interruption.take(), Observation::of(server.engine()));
+        earlier.inspect(|earlier| self.checks.stream.check(id, earlier));
         self.checks.add_write(id, &seen);
         self.take_replies();
         let Machine { host, server: Some(server), online_replicas, .. } = &mut self.machines[id] else { return };

@@ -29,7 +29,7 @@ impl World {
             if self.coverage.crashes > crashes {
                 continue;
             }
-            assert!(self.clients.are_all_answered(), "a server holds a reply back after healing");
+            self.clients.assert_all_answered();
             let position = |id| self.server(id).map(|server| server.engine().stream_history().end);
             for id in self.ids() {
                 assert_eq!(Some(self.checks.version(id)), version, "machine {id} has other keys than the primary");
