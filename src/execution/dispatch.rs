@@ -509,10 +509,11 @@ impl<'e> BatchRunner<'e> {
                 }
                 return Err(NotRun::Delayed(SLOTS_BUSY));
             }
-            let needs_acks = self.worker.config().replica_acks > 0 && locked && unacknowledged::applies(&cx);
+            let needs_acks = self.worker.config().replica_acks > 0 && locked;
+            let ack_term = if needs_acks { unacknowledged::term_of(&cx) } else { None };
             if locked && let Err(not_run) = self.check_slots(&mut cx, args) {
-                if needs_acks && unacknowledged::shows_missing_key(&not_run) {
-                    unacknowledged::note_dependency(&mut cx);
+                if let Some(term) = ack_term.filter(|_| unacknowledged::shows_missing_key(&not_run)) {
+                    unacknowledged::note_dependency(&mut cx, term);
                 }
                 return Err(not_run);
             }
@@ -530,8 +531,8 @@ impl<'e> BatchRunner<'e> {
             }
             if cx.keyspace.slots.skipped_busy_slot {
                 cx.reply.truncate(before);
-            } else if needs_acks {
-                unacknowledged::note_dependency(&mut cx);
+            } else if let Some(term) = ack_term {
+                unacknowledged::note_dependency(&mut cx, term);
             }
             (failed, cx.keyspace.slots.skipped_busy_slot)
         };

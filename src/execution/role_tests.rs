@@ -12,6 +12,7 @@ use crate::engine::effect::EffectSink;
 use crate::engine::pause::PauseKind;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
+use crate::replication::acks::AckStatus;
 use crate::store::blocked_clients::ReadyKey;
 
 const BECOME_REPLICA: &str = "REPLICAOF 127.0.0.1 1";
@@ -90,6 +91,24 @@ fn a_transaction_continues_as_a_primary() {
     server.insert_expired(0, "old");
     run_transaction(&mut server, &["REPLICAOF NO ONE", "GET old"]);
     assert!(server.data_set().is_empty() && engine.feeds.replication_stream.end() > before);
+}
+
+#[test]
+fn the_reply_to_a_transaction_waits_for_the_replicas_of_its_own_term() {
+    let mut server = TestServer::new();
+    server.expect(&[("CONFIG SET replica-acks 1", "+OK\r\n")]);
+    let engine = server.engine.clone();
+    let acks = &engine.feeds.replication_stream.acks;
+    acks.set_required_count(1, || 0);
+    for (lines, expected) in [
+        (["SET key value", BECOME_REPLICA], Some(AckStatus::Unknown)),
+        (["GET key", "GET key"], None),
+        (["REPLICAOF NO ONE", "GET key"], Some(AckStatus::Pending)),
+    ] {
+        run_transaction(&mut server, &lines);
+        let reply = server.session(0).unacknowledged.replies.pop();
+        assert_eq!(reply.map(|reply| acks.status(reply.dependency)), expected, "{lines:?}");
+    }
 }
 
 /// A log that starts a pause when a write reserves space. That is after the check for a pause, and before the write.

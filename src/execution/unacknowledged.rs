@@ -6,17 +6,19 @@ use super::dispatch::NotRun;
 use super::registry::{self, Command, CommandId};
 use super::spec::{READONLY, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::engine::session::BlockedOn;
+use crate::replication::acks::Dependency;
 
-/// Returns true if the reply to this command can depend on the data set of a primary. Must be called before EXEC
-/// takes its queue.
+/// Returns the current term if the reply to this command can depend on the data set of a primary. Must be called before
+/// EXEC takes its queue.
 #[inline(never)]
-pub(super) fn applies(cx: &Cx<'_>) -> bool {
+pub(super) fn term_of(cx: &Cx<'_>) -> Option<u64> {
     let uses_data = |command: &Command| command.has(READONLY | WRITE | RUNS_SCRIPT);
     let mut queue = cx.session.transaction.iter().flat_map(|transaction| &transaction.queue);
     let mut queue_uses_data = || queue.any(|queued| uses_data(registry::by_id(CommandId(queued.command))));
-    !cx.engine().is_replica()
-        && !cx.session.must_obey()
-        && (uses_data(cx.command) || cx.command.has(RUNS_QUEUE) && queue_uses_data())
+    // A transaction can promote a replica.
+    let applies = !cx.session.must_obey()
+        && (uses_data(cx.command) && !cx.engine().is_replica() || cx.command.has(RUNS_QUEUE) && queue_uses_data());
+    applies.then(|| cx.engine().feeds.replication_stream.acks.term())
 }
 
 /// Returns true for the redirection ASK. It tells the client that this node no longer has a key.
@@ -25,15 +27,21 @@ pub(super) fn shows_missing_key(not_run: &NotRun) -> bool {
 }
 
 /// Stores in the session the offset on which the reply depends. The command has ended, but must still hold its slots.
+/// `term` is the result of [`term_of`].
 #[inline(never)]
-pub(super) fn note_dependency(cx: &mut Cx<'_>) {
+pub(super) fn note_dependency(cx: &mut Cx<'_>, term: u64) {
     let (stream, slots) = (&cx.worker.engine.feeds.replication_stream, &cx.keyspace.slots);
-    let offset = if slots.has_all_locked() || cx.command.has(SCANS_SLOTS) {
+    let offset = if stream.acks.term() != term {
+        // The transaction has made this server a replica. So no replica will ever acknowledge it.
+        u64::MAX
+    } else if cx.engine().is_replica() {
+        return;
+    } else if slots.has_all_locked() || cx.command.has(SCANS_SLOTS) {
         stream.written_offset()
     } else {
         stream.acks.last_change(&slots.touched_slots())
     };
-    let dependency = Some(stream.acks.dependency_on(offset));
+    let dependency = Some(Dependency { term, offset });
     if matches!(cx.session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. })) {
         cx.session.unacknowledged.of_blocked = dependency;
     } else if !stream.acks.is_acknowledged(offset) {

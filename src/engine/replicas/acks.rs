@@ -111,8 +111,12 @@ impl Acks {
         offsets.chain([&self.floor]).map(|offset| offset.load(Ordering::Relaxed)).fold(0, u64::max)
     }
 
+    pub fn term(&self) -> u64 {
+        self.term.load(Ordering::Relaxed)
+    }
+
     pub fn dependency_on(&self, offset: u64) -> Dependency {
-        Dependency { term: self.term.load(Ordering::Relaxed), offset }
+        Dependency { term: self.term(), offset }
     }
 
     pub fn is_acknowledged(&self, offset: u64) -> bool {
