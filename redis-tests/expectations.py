@@ -92,6 +92,13 @@ EXPECTATIONS = (
         (_stopped("        $master set foo 0\n"), _stopped("        $master multi\n")),
     ),
     Expectation(
+        "tests/unit/maxmemory.tcl",
+        "the receive buffer of a replica can grow to 32 MB, so the test writes 54 MB instead of 14 MB to fill it",
+        "unit/maxmemory",
+        ("replica buffer don't induce eviction",),
+        (('induce eviction" 100000 100 ', 'induce eviction" 100000 500 '),),
+    ),
+    Expectation(
         "tests/unit/memefficiency.tcl",
         "the test waits for the end of the eviction before it takes a digest, because a busy machine needs more than 120 ms",
         "unit/memefficiency",
