@@ -48,7 +48,7 @@ CASES = (
         MEMBERS,
         lambda number: [b"ZADD", b"board", b"%d" % number, b"player:%d" % number],
         ("ZINCRBY", "board", "1", "player:1"),
-        1,
+        3,
     ),
 )
 

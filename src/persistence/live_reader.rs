@@ -201,7 +201,8 @@ impl LiveReader {
                 let mut progress = progress.lock();
                 self.memory.measure(|| self.scan(id, &mut slot, &mut progress, STEP_BYTES));
                 is_scanned = progress.next == SCAN_END;
-                drop((progress, slot));
+                drop(progress);
+                slot.hand_over();
                 self.write_queue(&self.small_keys, pacer, write)?;
                 while let Some(value) = self.next_large_value() {
                     self.write_large_value(keyspace, &value, pacer, write)?;
@@ -231,7 +232,10 @@ impl LiveReader {
         let step = || {
             let mut slot = keyspace.lock(value.slot);
             let mut progress = self.progress_of(value.slot).expect("the value is in a slot of this reader").lock();
-            self.memory.measure(|| self.advance(&mut slot, &mut progress, value, STEP_BYTES))
+            let is_complete = self.memory.measure(|| self.advance(&mut slot, &mut progress, value, STEP_BYTES));
+            drop(progress);
+            slot.hand_over();
+            is_complete
         };
         while encoder.needs_item_bytes(key) && !step() {
             self.pause(pacer)?;

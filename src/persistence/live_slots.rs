@@ -41,7 +41,7 @@ impl LiveSlots for EngineSlots {
                     break;
                 }
             }
-            drop(slot);
+            slot.hand_over();
             pacer.pause();
         }
         true

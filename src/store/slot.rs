@@ -523,6 +523,17 @@ impl SlotGuard<'_> {
         self.set_sequence(next);
         next
     }
+
+    /// Unlocks the slot after one step of a background job. If another thread waits for the slot, sleeps until this
+    /// thread has it.
+    pub fn hand_over(self) {
+        let lock = &self.slot.lock;
+        let is_wanted = lock.is_wanted();
+        drop(self);
+        if is_wanted {
+            lock.offer();
+        }
+    }
 }
 
 impl Deref for SlotGuard<'_> {

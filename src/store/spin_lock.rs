@@ -3,15 +3,24 @@
 //! Without contention, lock and unlock take 5 ns; a lock of `parking_lot` takes 10 ns. The small size leaves the rest
 //! of the cache line to the slot's data. A waiting thread spins briefly and then yields the processor, so that a
 //! preempted holder can run.
-
-#![allow(unsafe_code)]
+//!
+//! The lock is not fair. So a job that takes it again and again would keep it from a thread that has yielded. Such a
+//! job calls [`SpinLock::offer`] between its steps.
 
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
 
 const UNLOCKED: u8 = 0;
 const LOCKED: u8 = 1;
+/// Locked, and a thread that waits for the lock has yielded the processor.
+const WANTED: u8 = 2;
+/// Unlocked, and the last holder waits until another thread takes the lock. `try_lock` fails in this state.
+const OFFERED: u8 = 3;
 /// Number of spins before a waiting thread yields the processor.
 const SPINS_MAX: u32 = 100;
+const OFFER_SLEEP: Duration = Duration::from_micros(50);
+/// An offer ends after this many sleeps, because the other thread may have stopped waiting.
+const OFFER_SLEEPS_MAX: u32 = 100;
 
 #[derive(Debug, Default)]
 pub struct SpinLock(AtomicU8);
@@ -19,7 +28,7 @@ pub struct SpinLock(AtomicU8);
 impl SpinLock {
     #[inline]
     pub fn try_lock(&self) -> bool {
-        self.0.compare_exchange(UNLOCKED, LOCKED, Ordering::Acquire, Ordering::Relaxed).is_ok()
+        self.change(UNLOCKED, LOCKED)
     }
 
     #[inline]
@@ -39,13 +48,39 @@ impl SpinLock {
     /// Returns true if any thread holds the lock now.
     #[inline]
     pub fn is_locked(&self) -> bool {
-        self.0.load(Ordering::Relaxed) == LOCKED
+        matches!(self.0.load(Ordering::Relaxed), LOCKED | WANTED)
+    }
+
+    /// Returns true if a thread has yielded the processor since the holder has taken the lock.
+    #[inline]
+    pub fn is_wanted(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == WANTED
     }
 
     /// Releases the lock. Only the holder may call this.
     #[inline]
     pub fn unlock(&self) {
         self.0.store(UNLOCKED, Ordering::Release);
+    }
+
+    /// Sleeps until another thread has taken the lock, but only for some milliseconds. The caller has just released it.
+    #[cold]
+    pub fn offer(&self) {
+        if !self.change(UNLOCKED, OFFERED) {
+            return;
+        }
+        for _ in 0..OFFER_SLEEPS_MAX {
+            std::thread::sleep(OFFER_SLEEP);
+            if self.0.load(Ordering::Relaxed) != OFFERED {
+                return;
+            }
+        }
+        self.change(OFFERED, UNLOCKED);
+    }
+
+    #[inline]
+    fn change(&self, from: u8, to: u8) -> bool {
+        self.0.compare_exchange(from, to, Ordering::Acquire, Ordering::Relaxed).is_ok()
     }
 
     fn wait(&self) {
@@ -56,19 +91,53 @@ impl SpinLock {
     fn wait_while(&self, mut keep_waiting: impl FnMut() -> bool) -> bool {
         let mut spins = 0;
         loop {
-            while self.0.load(Ordering::Relaxed) == LOCKED {
-                if spins < SPINS_MAX {
+            match self.0.load(Ordering::Relaxed) {
+                free @ (UNLOCKED | OFFERED) => {
+                    if self.change(free, LOCKED) {
+                        return true;
+                    }
+                }
+                _ if spins < SPINS_MAX => {
                     spins += 1;
                     std::hint::spin_loop();
-                } else if !keep_waiting() {
-                    return false;
-                } else {
-                    std::thread::yield_now();
+                }
+                _ if !keep_waiting() => return false,
+                state => {
+                    if state == WANTED || self.change(LOCKED, WANTED) {
+                        std::thread::yield_now();
+                    }
                 }
             }
-            if self.try_lock() {
-                return true;
-            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_thread_marks_the_lock_and_takes_an_offer() {
+        let lock = SpinLock::default();
+        lock.lock();
+        let mut calls = 0;
+        let is_taken = lock.try_lock_while(|| {
+            calls += 1;
+            assert_eq!(lock.is_wanted(), calls > 1);
+            if calls == 3 {
+                lock.0.store(OFFERED, Ordering::Release);
+            }
+            calls < 5
+        });
+        assert!(is_taken && lock.is_locked() && !lock.is_wanted());
+    }
+
+    #[test]
+    fn an_offer_ends_if_nobody_takes_it_and_never_releases_another_holder() {
+        let lock = SpinLock::default();
+        lock.offer();
+        assert!(lock.try_lock());
+        lock.offer();
+        assert!(!lock.try_lock());
     }
 }
