@@ -39,6 +39,9 @@ pub const SMALL_PREALLOCATE_STEP_BYTES: usize = 16 << 10;
 const NAME_PREFIX: &str = "journal-";
 const SPARE_PREFIX: &str = "spare-";
 const CHECKSUM_OFFSET: usize = 60;
+/// Distance at which a scan prefetches. The processor alone stops at the end of each page, and only the length of a
+/// record tells where the next one begins.
+const SCAN_PREFETCH_BYTES: usize = 4096;
 
 pub(super) static ZEROS: [u8; PREALLOCATE_STEP_BYTES] = [0; PREALLOCATE_STEP_BYTES];
 
@@ -340,17 +343,22 @@ impl Segment {
     /// Prefetches the record at `offset`.
     #[inline]
     pub(super) fn prefetch(&self, offset: usize) {
-        let address = self.segment_file.mapping.address_of(offset);
-        #[cfg(target_arch = "x86_64")]
-        // SAFETY: a prefetch is only a hint. It reads nothing, and no address makes it fail.
-        unsafe {
-            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-            _mm_prefetch::<_MM_HINT_T0>(address.cast());
-            _mm_prefetch::<_MM_HINT_T0>(address.wrapping_add(64).cast());
-        }
-        #[cfg(not(target_arch = "x86_64"))]
-        let _ = address;
+        prefetch_record(self.segment_file.mapping.address_of(offset));
     }
+}
+
+/// Prefetches the cache line at `address` and the next one.
+#[inline]
+fn prefetch_record(address: *const u8) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch is only a hint. It reads nothing, and no address makes it fail.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(address.cast());
+        _mm_prefetch::<_MM_HINT_T0>(address.wrapping_add(64).cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
 }
 
 /// Iterator over the records of a segment.
@@ -376,6 +384,7 @@ impl<'a> Iterator for SegmentRecords<'a> {
             return None;
         }
         let offset = self.offset;
+        prefetch_record(self.bytes.as_ptr().wrapping_add(offset + SCAN_PREFETCH_BYTES));
         let (record, total) = record::read_trusted(&self.bytes[offset..]);
         self.offset += total;
         Some((offset, record))
