@@ -137,8 +137,6 @@ struct PendingTasks {
     save: bool,
     rewrite: bool,
     reload: bool,
-    /// A replica may need a full sync.
-    full_sync: bool,
     /// The new value of CONFIG SET appendonly.
     log_switch: Option<bool>,
     /// The log was turned on, but does not contain the whole data set yet.
@@ -170,8 +168,6 @@ pub enum BackgroundTask {
     Save,
     Rewrite,
     Reload,
-    /// Checks if a replica needs a full sync.
-    FullSync,
     /// Turns the log on or off.
     SwitchLog(bool),
     Stop,
@@ -335,12 +331,6 @@ impl PersistenceState {
         }
     }
 
-    /// Asks the background thread to check if a replica needs a full sync.
-    pub fn request_full_sync(&self) {
-        self.pending_tasks.lock().full_sync = true;
-        self.task_added.notify_all();
-    }
-
     /// Asks the background thread to turn the log on or off.
     pub fn request_log_switch(&self, on: bool) {
         self.pending_tasks.lock().log_switch = Some(on);
@@ -378,9 +368,6 @@ impl PersistenceState {
         }
         if std::mem::take(&mut tasks.reload) {
             return Some(BackgroundTask::Reload);
-        }
-        if std::mem::take(&mut tasks.full_sync) {
-            return Some(BackgroundTask::FullSync);
         }
         if std::mem::take(&mut tasks.save) {
             return Some(BackgroundTask::Save);

@@ -4,12 +4,14 @@
 //! persistence: runs the tasks of commands (SAVE, BGREWRITEAOF, CONFIG SET appendonly). Runs checkpoints, checks the
 //!              save points, and updates the status of the log
 //! snapshot:    writes one snapshot file, then ends
+//! sync-start:  starts each full sync when it is due
 //! full-sync:   makes one full sync for replicas, then ends
 //! ```
 
 mod load_full_sync;
 mod replace_data_set;
 mod rewind;
+mod start_full_syncs;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -28,7 +30,7 @@ use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer};
 use super::snapshot::SnapshotStats;
-use super::{LOG_DIRECTORY, discarded_writes, full_sync, functions, live_snapshot, offline_log, snapshot};
+use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, offline_log, snapshot};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -63,9 +65,6 @@ const IDLE_MS: u64 = 5000;
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
 /// CPU share of a snapshot, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
-/// CPU share of a full sync with an RDB file, in percent. It is higher because replicas wait for it, and because keys that change
-/// meanwhile wait in a temporary file.
-const FULL_SYNC_PERCENT: u64 = 50;
 
 pub struct PersistenceService {
     engine: Arc<Engine>,
@@ -253,8 +252,9 @@ impl PersistenceService {
 
     /// Starts the persistence thread.
     pub fn start(self: &Arc<PersistenceService>) -> std::io::Result<()> {
-        let service = self.clone();
-        self.spawn("persistence", move || service.run())
+        let (service, starter) = (self.clone(), self.clone());
+        self.spawn("persistence", move || service.run())?;
+        self.spawn("sync-start", move || starter.start_full_syncs())
     }
 
     fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
@@ -337,7 +337,7 @@ impl PersistenceService {
                     Some(BackgroundTask::Rewrite) => self.rewrite(),
                     Some(BackgroundTask::Reload) => self.reload(),
                     Some(BackgroundTask::SwitchLog(on)) => self.set_log_enabled(on),
-                    Some(BackgroundTask::FullSync | BackgroundTask::Stop) | None => {}
+                    Some(BackgroundTask::Stop) | None => {}
                 }
                 self.tick();
             };
@@ -386,7 +386,6 @@ impl PersistenceService {
         self.update_log_status(log.as_deref());
         self.check_save_points(&config);
         self.retry_log();
-        self.start_full_syncs();
     }
 
     /// Turns the log on if an earlier attempt has failed, for example because the disk was full.
@@ -670,28 +669,6 @@ impl PersistenceService {
         let outcome = self.checkpoint(log, false);
         self.state.lock().is_save_waiting = false;
         outcome.map(|()| log.tablespace.current())
-    }
-
-    /// Starts the full syncs that are due, each on a new thread.
-    fn start_full_syncs(self: &Arc<PersistenceService>) {
-        while let Some(full_sync) = self.engine.replication.replicas.full_syncs.take_due(clock::steady_ms()) {
-            let (service, to_make) = (self.clone(), full_sync.clone());
-            let spawned = self.spawn("full-sync", move || {
-                let _data_set = service.data_set_lock.lock_shared();
-                let mut pacer = CpuSharePacer::new(CpuShare::new(FULL_SYNC_PERCENT));
-                let work = || {
-                    full_sync::run_full_sync(&service.engine, &to_make, &mut pacer);
-                    Ok(())
-                };
-                if run_job(work).is_err() {
-                    service.engine.replication.replicas.full_syncs.finish(&to_make, false);
-                }
-            });
-            if let Err(error) = spawned {
-                tracing::warn!("Cannot start a thread for a full sync: {error}");
-                self.engine.replication.replicas.full_syncs.finish(&full_sync, false);
-            }
-        }
     }
 
     fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 
 use super::replication_stream::ReplicationCursor;
 use super::sync_pipe::SyncPipe;
@@ -30,6 +30,8 @@ use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 
 /// Time between two checks if a writer that waits must stop.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
+/// Time between two checks if the delay of a full sync is over.
+const DELAY_POLL: Duration = Duration::from_millis(100);
 
 struct SyncStart {
     /// `None` if the bytes go through the pipe.
@@ -204,6 +206,8 @@ impl FullSync {
 pub struct FullSyncs {
     open: Mutex<Vec<Arc<FullSync>>>,
     schedule: Mutex<SyncSchedule>,
+    /// Wakes the thread in [`FullSyncs::wait_for_due`]. It belongs to the mutex of `open`.
+    changed: Condvar,
 }
 
 impl FullSyncs {
@@ -213,30 +217,49 @@ impl FullSyncs {
         self.open.lock().iter().for_each(|copy| copy.timeout_ms.store(timeout_ms(config), Ordering::Relaxed));
     }
 
-    /// Adds the client to a full sync with the right content and format. If there is none, adds it to `wanted`. Also
-    /// returns true if the full sync is new.
-    fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> (Arc<FullSync>, bool) {
+    /// Adds the client to a full sync with the right content and format. If there is none, adds it to `wanted`.
+    fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> Arc<FullSync> {
         let mut open = self.open.lock();
         let fits = |copy: &FullSync| {
             copy.content == options.rdb_content && wanted.method.can_join(copy.method, options.supports_eof)
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
-        let is_new = fitting.is_none();
         let copy = fitting.unwrap_or_else(|| {
             open.push(Arc::new(wanted));
             open[open.len() - 1].clone()
         });
         copy.add_client(client);
-        (copy, is_new)
+        self.changed.notify_all();
+        copy
     }
 
     /// Returns a full sync that must begin now. Returns each full sync only once.
     pub fn take_due(&self, now_ms: u64) -> Option<Arc<FullSync>> {
+        self.take_due_of(&self.open.lock(), now_ms)
+    }
+
+    fn take_due_of(&self, open: &[Arc<FullSync>], now_ms: u64) -> Option<Arc<FullSync>> {
         let schedule = *self.schedule.lock();
-        let open = self.open.lock();
         open.iter()
             .find(|copy| copy.is_due(schedule, now_ms) && !copy.is_started.swap(true, Ordering::Relaxed))
             .cloned()
+    }
+
+    /// Like [`FullSyncs::take_due`], but waits for a full sync. Returns `None` if `is_stopping` returns true.
+    /// [`FullSyncs::cancel_all`] makes this method call it again.
+    pub fn wait_for_due(&self, is_stopping: impl Fn() -> bool) -> Option<Arc<FullSync>> {
+        let mut open = self.open.lock();
+        while !is_stopping() {
+            if let Some(due) = self.take_due_of(&open, clock::steady_ms()) {
+                return Some(due);
+            }
+            if open.iter().all(|copy| copy.is_started.load(Ordering::Relaxed)) {
+                self.changed.wait(&mut open);
+            } else {
+                self.changed.wait_for(&mut open, DELAY_POLL);
+            }
+        }
+        None
     }
 
     /// Returns true if a full sync is being written.
@@ -247,6 +270,7 @@ impl FullSyncs {
     /// Asks the writers of all full syncs to stop.
     pub fn cancel_all(&self) {
         self.open.lock().iter().for_each(|copy| copy.cancel());
+        self.changed.notify_all();
     }
 
     /// Asks the writers of the full syncs without a file to stop. They end only as fast as their replicas read.
@@ -264,12 +288,9 @@ impl FullSyncs {
 impl Engine {
     /// Ends the delay of the full syncs that have not begun, because a handover waits for them.
     pub fn start_full_syncs_now(&self) {
-        let open = self.replication.replicas.full_syncs.open.lock();
-        let delayed_count = open.iter().filter(|copy| !copy.is_urgent.swap(true, Ordering::Relaxed)).count();
-        drop(open);
-        if delayed_count > 0 {
-            self.persistence.request_full_sync();
-        }
+        let full_syncs = &self.replication.replicas.full_syncs;
+        full_syncs.open.lock().iter().for_each(|copy| copy.is_urgent.store(true, Ordering::Relaxed));
+        full_syncs.changed.notify_all();
     }
 
     /// Adds a replica to a full sync that has not finished, or requests a new one.
@@ -282,11 +303,7 @@ impl Engine {
         }
         let full_syncs = &self.replication.replicas.full_syncs;
         full_syncs.apply_config(&config);
-        let (copy, is_new) = full_syncs.join(client, options, wanted);
-        if is_new || copy.is_due(SyncSchedule::of(&config), now_ms) {
-            self.persistence.request_full_sync();
-        }
-        copy
+        full_syncs.join(client, options, wanted)
     }
 }
 
@@ -305,13 +322,13 @@ mod tests {
         copies.apply_config(&config);
         let new = |content, method| FullSync::new(content, method, &config, 0);
         let clients: Vec<_> = (0..4).map(|_| Arc::new(ClientHandle::placeholder())).collect();
-        let (delimited, is_new) = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
-        assert!(is_new && copies.take_due(99).is_none() && !copies.is_running());
-        let (same, is_new) = copies.join(&clients[1], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
-        assert!(!is_new && Arc::ptr_eq(&delimited, &same) && copies.take_due(99).is_some(), "two are enough");
+        let delimited = copies.join(&clients[0], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
+        assert!(copies.take_due(99).is_none() && !copies.is_running());
+        let same = copies.join(&clients[1], &with_eof, new(whole, SyncMethod::RdbFileWithDelimiter));
+        assert!(Arc::ptr_eq(&delimited, &same) && copies.take_due(99).is_some(), "two are enough");
         assert!(copies.is_running());
-        let (plain, is_new) = copies.join(&clients[2], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
-        assert!(is_new && plain.delimiter.is_none());
+        let plain = copies.join(&clients[2], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
+        assert!(plain.delimiter.is_none());
         assert!(Arc::ptr_eq(&copies.take_due(0).unwrap(), &plain) && copies.take_due(1000).is_none());
         let stream = Arc::new(ReplicationStream::default());
         let file = tempfile().unwrap();
@@ -327,15 +344,14 @@ mod tests {
             FullSyncProgress { offset: Some(0), bytes: 10, is_complete: true, has_failed: false }
         );
         assert!(plain.cursor(&clients[2]).is_some() && plain.check_needed().is_ok());
-        let (_, is_new) = copies.join(&clients[3], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
-        assert!(is_new, "what has ended is not joined");
+        let next = copies.join(&clients[3], &plain_only, new(whole, SyncMethod::RdbFileWithLength));
+        assert!(!Arc::ptr_eq(&next, &plain), "what has ended is not joined");
         let functions = SyncContent { keys: false, ..whole };
         let options = ReplicaOptions { rdb_content: functions, ..plain_only };
-        let (other, is_new) = copies.join(&clients[3], &options, new(functions, SyncMethod::RdbFileWithLength));
-        assert!(is_new && other.content == functions, "it has something else");
-        for client in &clients[..2] {
-            assert!(copies.join(client, &with_eof, new(whole, SyncMethod::SlotCopy)).1, "a pipe is not shared");
-        }
+        let other = copies.join(&clients[3], &options, new(functions, SyncMethod::RdbFileWithLength));
+        assert!(other.content == functions, "it has something else");
+        let [first, second] = [0, 1].map(|at| copies.join(&clients[at], &with_eof, new(whole, SyncMethod::SlotCopy)));
+        assert!(!Arc::ptr_eq(&first, &second), "a pipe is not shared");
     }
 
     #[test]

@@ -55,6 +55,16 @@ fn a_slot_copy_starts_at_once_and_is_the_new_log() {
 }
 
 #[test]
+fn a_full_sync_does_not_wait_for_the_work_on_the_log() {
+    let (primary, replica) = (Server::start_with(&["--rdb-key-save-delay", "1000000000"]), Server::start());
+    let (mut writer, mut reader) = (primary.client(), replica.client());
+    check(&mut writer, "BGREWRITEAOF => +Background append only file rewriting started");
+    follow(&mut reader, &primary);
+    wait_for_link(&mut reader);
+    assert!(writer.run("INFO persistence").text().contains("aof_rewrite_in_progress:1"));
+}
+
+#[test]
 fn a_kill_of_either_side_leaves_the_old_data_set_and_its_position() {
     let first = Server::start();
     check(&mut first.client(), "DEBUG POPULATE 100 old => +OK");

@@ -1,0 +1,39 @@
+//! Starts the full syncs for replicas. This has its own thread, because a checkpoint or a new log can occupy the thread
+//! `persistence` for minutes.
+
+use std::sync::Arc;
+
+use super::{PersistenceService, run_job};
+use crate::engine::replicas::full_sync::FullSync;
+use crate::persistence::full_sync::run_full_sync;
+use crate::persistence::pacer::{CpuShare, CpuSharePacer};
+
+/// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait for
+/// it, and because keys that change meanwhile wait in a temporary file.
+const FULL_SYNC_PERCENT: u64 = 50;
+
+impl PersistenceService {
+    /// Starts each full sync on a new thread when it is due. Returns when the service stops.
+    pub(super) fn start_full_syncs(self: &Arc<PersistenceService>) {
+        let full_syncs = &self.engine.replication.replicas.full_syncs;
+        while let Some(full_sync) = full_syncs.wait_for_due(|| self.engine.persistence.is_stopping()) {
+            let (service, to_write) = (self.clone(), full_sync.clone());
+            if let Err(error) = self.spawn("full-sync", move || service.write_full_sync(&to_write)) {
+                tracing::warn!("Cannot start a thread for a full sync: {error}");
+                full_syncs.finish(&full_sync, false);
+            }
+        }
+    }
+
+    fn write_full_sync(&self, full_sync: &Arc<FullSync>) {
+        let _data_set = self.data_set_lock.lock_shared();
+        let mut pacer = CpuSharePacer::new(CpuShare::new(FULL_SYNC_PERCENT));
+        let work = || {
+            run_full_sync(&self.engine, full_sync, &mut pacer);
+            Ok(())
+        };
+        if run_job(work).is_err() {
+            self.engine.replication.replicas.full_syncs.finish(full_sync, false);
+        }
+    }
+}
