@@ -59,7 +59,8 @@ pub async fn attempt(server: &Rc<ServerState>) {
         biased;
         () = outdated => {}
         linked = attempt.run() => if let Err(error) = linked {
-            assert!(!matches!(error, LinkError::Load(_)), "a valid full sync is refused: {error}");
+            let is_refused = matches!(error, LinkError::Load(_)) && role.is_current(target.generation);
+            assert!(!is_refused, "a valid full sync is refused: {error}");
             tracing::warn!("{}", engine.fail_attempt(target.generation, &error, UNLIMITED_BYTES));
         }
     }

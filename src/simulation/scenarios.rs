@@ -193,7 +193,8 @@ fn random_timed_step(rng: &mut Rng, machine_count: usize, primary: MachineId) ->
     let interruption = interruptions[rng.below(3) as usize];
     match rng.below(200) {
         0..=49 => Step::Request(mostly_primary, RequestKind::Change),
-        50..=79 => Step::Request(any, RequestKind::Read),
+        50..=76 => Step::Request(any, RequestKind::Read),
+        77..=79 => Step::Interrupt(Work::Request(RequestKind::ReadAll), interruption),
         80..=94 => Step::Request(any, RequestKind::Wait),
         95 => Step::Request(mostly_primary, RequestKind::Flush),
         96 if rng.below(2) == 0 => Step::Write(mostly_primary, WriteKind::AllDatabases),

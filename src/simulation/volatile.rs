@@ -17,6 +17,8 @@ pub enum RequestKind {
     /// Changes one or two keys, and usually sets an expiry.
     Change,
     Read,
+    /// Reads in a transaction that locks all slots.
+    ReadAll,
     /// A command that can block its client.
     Wait,
     /// FLUSHDB outside of a transaction.
@@ -128,6 +130,7 @@ pub fn lines(rng: &mut Rng, kind: RequestKind) -> Vec<String> {
     let commands = match kind {
         RequestKind::Change => [changes(rng), changes(rng)].concat(),
         RequestKind::Read => reads(rng),
+        RequestKind::ReadAll => return transaction([reads(rng), vec!["SORT_RO {a}list BY weight*".into()]].concat()),
         RequestKind::Wait => return [select(), wait(rng)].concat(),
         RequestKind::Flush => return [select(), vec!["FLUSHDB".into()]].concat(),
     };

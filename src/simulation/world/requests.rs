@@ -53,7 +53,9 @@ impl World {
                 tracing::info!("{}", lines.join("; "));
                 clients::send(server, &lines);
             }),
-            RequestKind::Change | RequestKind::Read | RequestKind::Flush => self.send(id, &lines),
+            RequestKind::Change | RequestKind::Read | RequestKind::ReadAll | RequestKind::Flush => {
+                self.send(id, &lines)
+            }
         }
     }
 
