@@ -173,7 +173,7 @@ impl Server {
     pub fn notice_time(&self) {
         let ServerState { host, engine, workers, .. } = &*self.state;
         host.enter(|| workers.iter().for_each(|worker| worker.borrow_mut().executor.retry_unserved_keys()));
-        engine.clients.for_each(|client| client.wake());
+        engine.clients.all().iter().for_each(|client| client.wake());
     }
 
     /// Removes expired keys, as the background thread does.

@@ -37,10 +37,11 @@ pub struct Acks {
     waiting: Box<[WaitingClients]>,
 }
 
-/// The waiting clients of one worker by their ids, each with the offset that it needs.
+/// The waiting clients of one worker by their ids, each with the offset that it needs. The hasher has no random
+/// seed, so a simulation wakes them in the same order in each run.
 #[derive(Default)]
 #[repr(align(128))]
-struct WaitingClients(Mutex<HashMap<u64, (u64, Arc<ClientHandle>)>>);
+struct WaitingClients(Mutex<HashMap<u64, (u64, Arc<ClientHandle>), foldhash::fast::FixedState>>);
 
 impl Acks {
     pub(super) fn new(lanes: usize) -> Acks {
