@@ -23,6 +23,7 @@ pub(crate) fn during(plan: &Cell<Option<Plan>>, work: impl FnOnce()) {
     plan.set(PLAN.take());
 }
 
+/// Runs the work of the current [`Plan`] if it is due.
 pub(crate) fn allow() {
     match PLAN.take() {
         None => {}

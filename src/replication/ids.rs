@@ -85,8 +85,8 @@ impl ReplicationIds {
         self.replace(id.to_owned(), offset, false);
     }
 
-    /// Adds the earlier ids of the primary, if it has the same current id. A replica that lags has missed some ids, or
-    /// the last bytes of an id. Without them, it would later find a branch too early, and discard writes that it has.
+    /// Adds the earlier ids of the primary, if it has the same current id. A replica that lags may not know all of
+    /// these ids, or the offsets at which they end. It would then find a branch too early, and discard shared writes.
     pub fn learn(&mut self, primary: &History) {
         if primary.end.id != self.current {
             return;

@@ -25,7 +25,7 @@ const RUN_KEYS_MIN: usize = 128;
 const GROUP_SLOTS_MAX: u16 = 256;
 /// Number of parts for each thread. With several parts, a thread that starts late or runs slowly can take fewer.
 const PARTS_PER_THREAD: usize = 4;
-/// Number of attempts in a row that may find no run. The next [`SKIPPED_BYTES`] then run on one thread, without a plan.
+/// After this many attempts in a row find no run, one thread applies the next [`SKIPPED_BYTES`] without a plan.
 /// So most bytes of a stream without runs are parsed only once.
 const MISSES_MAX: u32 = 8;
 const SKIPPED_BYTES: usize = 2 << 20;

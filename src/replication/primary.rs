@@ -14,7 +14,7 @@ use super::replica_options::ReplicaOptions;
 use super::replica_progress::ReplicaState;
 use crate::config::Config;
 
-/// Largest part of the RDB file that is sent at once.
+/// Largest part of a full sync that is sent at once.
 pub const CHUNK_BYTES: u64 = 64 << 10;
 /// Interval of the empty lines that a replica gets while it waits for the data set.
 const KEEPALIVE_MS: u64 = 1000;
@@ -113,7 +113,7 @@ enum SyncState {
 pub struct ReplicaLink {
     state: SyncState,
     command: SyncCommand,
-    /// The delimiter that ends the RDB file. `None` if the length is sent first.
+    /// The delimiter that ends the full sync. `None` if the length is sent first.
     delimiter: Option<String>,
     /// The replica wants only the data set, not the stream.
     rdb_only: bool,
@@ -125,7 +125,7 @@ pub struct ReplicaLink {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkAction {
     Send(Vec<u8>),
-    /// Send a part of the RDB file.
+    /// Send a part of the RDB file or slot copy.
     SendRdb {
         offset: u64,
         bytes: u64,

@@ -237,7 +237,8 @@ impl DivergedSlots {
     }
 }
 
-/// The point after which this server and its primary have different streams. This server has commands after this point.
+/// The point after which this server and its primary have different streams. This server has commands after this point,
+/// or another replication id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Branch {
     pub point: StreamPoint,
@@ -295,7 +296,7 @@ pub enum RewindStep {
     RequestCopy,
     /// Store this many bytes of the first connection.
     ReceiveMissed { bytes: u64 },
-    /// Read the stored commands. Check that they can run, and that the copy replaces all slots that diverge by them.
+    /// Read the stored commands. Check that they can run, and that the copy has all slots of the skipped ones.
     CheckMissed,
     /// Store the copy. [`Rewind::check_copy_start`] must accept its first frame.
     ReceiveCopy,

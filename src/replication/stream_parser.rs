@@ -41,7 +41,7 @@ pub struct StreamCommand<'a> {
     /// The database that is selected after the command.
     pub database: u16,
     pub bytes: &'a [u8],
-    /// Empty for an empty line.
+    /// The name and the arguments of the command. An empty line has none.
     pub arguments: &'a [&'a [u8]],
 }
 

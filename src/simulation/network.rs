@@ -35,7 +35,7 @@ struct EndpointState {
 }
 
 impl Endpoint {
-    /// Also returns the socket of the server.
+    /// Returns both ends of a new socket pair. The second end is for the server.
     pub fn new() -> (Endpoint, UnixStream) {
         let (socket, other) = UnixStream::pair().expect("a socket pair");
         socket.set_nonblocking(true).and(other.set_nonblocking(true)).expect("a socket");

@@ -67,7 +67,7 @@ pub enum Step {
     Tick(MachineId),
     SyncLog(MachineId),
     Checkpoint(MachineId),
-    /// Stops the server. Sometimes the machine then starts again.
+    /// Stops the server. Sometimes the machine then loses power.
     Stop(MachineId),
     /// Crashes after this many events of the machine.
     Crash(MachineId, Crash, u64),

@@ -27,7 +27,7 @@ pub enum WriteKind {
     Several,
     /// RENAME or COPY between two slots.
     Move,
-    /// FLUSHDB or SWAPDB. A rewind cannot undo or repeat them.
+    /// FLUSHDB or SWAPDB. A rewind cannot undo them.
     WholeDatabase,
     /// FLUSHALL. It also removes the registers.
     AllDatabases,

@@ -29,7 +29,8 @@ impl World {
     }
 
     pub(super) fn deliver_all(&mut self, is_selected: impl Fn(&Link, Direction) -> bool) {
-        // Number of attempts in a row that found a full socket. A rewind reads its second connection before the first.
+        // Number of attempts in a row that found a full socket. The next attempt tries another link, because a rewind
+        // reads only one of its two connections at a time.
         let mut refusals = 0;
         for count in 0.. {
             assert!(count < 10_000, "the servers never stop sending");
