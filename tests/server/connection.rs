@@ -476,6 +476,20 @@ fn client_unpause_resumes_delayed_clients() {
 }
 
 #[test]
+fn a_delayed_client_continues_after_a_shorter_pause_that_follows_client_unpause() {
+    let server = Server::start();
+    let (mut client, mut writer) = (server.client(), server.client());
+    check(&mut client, "CLIENT PAUSE 3600000 WRITE => +OK");
+    writer.send_line("SET key value");
+    wait_until("the writer is delayed", || client.run("CLIENT LIST").text().contains("flags=b"));
+    for line in ["MULTI", "CLIENT UNPAUSE", "CLIENT PAUSE 100 WRITE"] {
+        client.run(line);
+    }
+    assert_eq!(client.run("EXEC"), Reply::Array(vec![Reply::ok(), Reply::ok()]));
+    assert_eq!(writer.reply(), Reply::ok());
+}
+
+#[test]
 fn client_tracking_in_resp3() {
     let server = Server::start();
     let (mut client, mut other) = (server.client(), server.client());

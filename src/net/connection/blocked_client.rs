@@ -185,7 +185,7 @@ impl Connection {
             Some(BlockedOn::Keys(_) | BlockedOn::Replicas { .. } | BlockedOn::Fsync { .. } | BlockedOn::SlotChange(_))
         );
         // The commands of a primary must run even if it disconnects.
-        let is_paused = matches!(self.delay, Some(RequestDelay::Pause(_))) && !self.session.must_obey();
+        let is_paused = matches!(self.delay, Some(RequestDelay::Pause { .. })) && !self.session.must_obey();
         if !is_blocked && !is_paused {
             return Poll::Pending;
         }

@@ -12,8 +12,8 @@ pub(super) enum RequestDelay {
     Throttle(Timer),
     /// A long command uses a slot. Try again after this time. `None`: wait until it is the client's turn.
     Slots(Option<Timer>),
-    /// CLIENT PAUSE, until this time or until CLIENT UNPAUSE.
-    Pause(Timer),
+    /// A pause, until `deadline_ms` or until CLIENT UNPAUSE. The deadline is a value of `clock::steady_ms`.
+    Pause { deadline_ms: u64, timer: Timer },
     /// MIGRATE is sending keys that the request needs. Holds the migration generation at the start of the wait. The
     /// request is retried when the generation changes.
     Migration(u64),
@@ -28,7 +28,11 @@ impl Connection {
         let over = match delay {
             RequestDelay::Throttle(timer) | RequestDelay::Slots(Some(timer)) => timer.is_over(cx),
             RequestDelay::Slots(None) => self.session.slot_reservation.as_mut().is_none_or(|own| own.can_run()),
-            RequestDelay::Pause(timer) => timer.is_over(cx) || worker.engine.pause.current().is_none(),
+            // After CLIENT UNPAUSE, a shorter pause can remain, such as that of a failover. Its end wakes no client. So
+            // the request must start again, and gets a new timer.
+            RequestDelay::Pause { deadline_ms, timer } => {
+                timer.is_over(cx) || worker.engine.pause.current().is_none_or(|(_, until_ms)| until_ms < *deadline_ms)
+            }
             RequestDelay::Migration(generation) => worker.engine.slots.is_migration_over(*generation),
         };
         if over {

@@ -74,8 +74,9 @@ impl Connection {
         self.argument_at = result.argument_at;
         self.must_yield = result.delay_reason == Some(DelayReason::Yield);
         self.delay = match result.delay_reason {
-            Some(DelayReason::Pause { deadline_ms: until_ms }) => {
-                Some(RequestDelay::Pause(Timer::after(until_ms.saturating_sub(clock::steady_ms()).max(1))))
+            Some(DelayReason::Pause { deadline_ms }) => {
+                let timer = Timer::after(deadline_ms.saturating_sub(clock::steady_ms()).max(1));
+                Some(RequestDelay::Pause { deadline_ms, timer })
             }
             Some(DelayReason::Throttle { delay_ms }) => Some(RequestDelay::Throttle(Timer::after(delay_ms))),
             Some(DelayReason::SlotsBusy { retry_ms: delay_ms }) => {
