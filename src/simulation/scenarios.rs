@@ -24,9 +24,9 @@ const CASES: u64 = 8;
 /// Distance between two crashes of one case, in events. It is a prime number that exceeds the number of events. So the
 /// first seeds reach all parts of the script, and later seeds reach each event.
 const EVENT_STRIDE: u64 = 10_007;
-const RANDOM_STEPS: usize = 100;
+const RANDOM_STEPS: usize = 120;
 /// The share of the steps from `random_timed_step`. The seeds take turns.
-const TIMED_PERCENTS: [u64; 3] = [80, 40, 0];
+const TIMED_PERCENTS: [u64; 3] = [40, 0, 80];
 const DURABILITIES: [Durability; 2] = [Durability::Default, Durability::ReplicaAcks];
 const CRASHES: [Crash; 2] = [Crash::Kill, Crash::PowerFailure];
 

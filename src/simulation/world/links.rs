@@ -2,6 +2,7 @@
 
 use super::World;
 use crate::simulation::network::{Direction, Link, MachineId};
+use crate::simulation::server::Server;
 
 const DIRECTIONS: [Direction; 2] = [Direction::ToReplica, Direction::ToPrimary];
 
@@ -35,8 +36,11 @@ impl World {
         for count in 0.. {
             assert!(count < 10_000, "the servers never stop sending");
             let selected = self.deliveries().into_iter().filter(|(link, direction)| is_selected(link, *direction));
-            // A paused replica reads nothing. So the delivery ends after two rounds of refusals.
-            let Some((link, direction)) = selected.clone().chain(selected).nth(refusals) else { return };
+            let Some((link, direction)) = selected.clone().chain(selected.clone()).nth(refusals) else {
+                let is_paused = |(link, _): (Link, Direction)| self.server(link.replica).is_some_and(Server::is_paused);
+                assert!(selected.into_iter().all(is_paused), "a server without a pause reads nothing");
+                return;
+            };
             let waiting = link.waiting_bytes(direction);
             let receiver = link.deliver(direction, usize::MAX);
             refusals = if waiting > 0 && link.waiting_bytes(direction) == waiting { refusals + 1 } else { 0 };
