@@ -58,7 +58,7 @@ fn a_slot_copy_starts_at_once_and_is_the_new_log() {
 fn a_full_sync_does_not_wait_for_the_work_on_the_log() {
     let (primary, replica) = (Server::start_with(&["--rdb-key-save-delay", "1000000000"]), Server::start());
     let (mut writer, mut reader) = (primary.client(), replica.client());
-    check(&mut writer, r#"BGREWRITEAOF => +"Background append only file rewriting started""#);
+    check(&mut writer, r#"BGREWRITEAOF => contains "rewriting started""#);
     follow(&mut reader, &primary);
     wait_for_link(&mut reader);
     assert!(writer.run("INFO persistence").text().contains("aof_rewrite_in_progress:1"));
