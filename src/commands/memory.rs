@@ -48,8 +48,10 @@ impl MemoryStats {
         let engine = cx.engine();
         let allocator = memory::allocator_stats();
         engine.set_used_memory(used_bytes);
-        let (mut clients_bytes, surplus_bytes) = (0, engine.feeds.replication_stream.bytes_over_backlog());
-        let mut replicas_bytes = surplus_bytes;
+        // The backlog itself can begin in one more block. Without replicas, this block belongs to no client.
+        let has_replicas = engine.replication.replicas.count() > 0;
+        let surplus_bytes = if has_replicas { engine.feeds.replication_stream.bytes_over_backlog() } else { 0 };
+        let (mut clients_bytes, mut replicas_bytes) = (0, surplus_bytes);
         engine.clients.for_each(|client| {
             let of_class = if client.has_flag(flag::REPLICA) { &mut replicas_bytes } else { &mut clients_bytes };
             *of_class += client.memory_bytes() as u64;
