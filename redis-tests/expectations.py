@@ -93,10 +93,18 @@ EXPECTATIONS = (
     ),
     Expectation(
         "tests/unit/maxmemory.tcl",
-        "the receive buffer of a replica can grow to 32 MB, so the test writes 54 MB instead of 14 MB to fill it",
+        "a full sync can enlarge the replica's receive buffer to 32 MB, so the tests reconnect before they fill it",
         "unit/maxmemory",
-        ("replica buffer don't induce eviction",),
-        (('induce eviction" 100000 100 ', 'induce eviction" 100000 500 '),),
+        ("slave buffer are counted correctly", "replica buffer don't induce eviction"),
+        (
+            (
+                "            # measure used memory after the slave connected",
+                "            $slave client kill type master\n"
+                "            wait_for_condition 100 100 {[s -1 sync_partial_ok] == 1 && [s 0 master_link_status] eq {up}\n"
+                "                && [s -1 connected_slaves] == 1} else {fail {no partial sync}}\n"
+                "            # measure used memory after the slave connected",
+            ),
+        ),
     ),
     Expectation(
         "tests/unit/memefficiency.tcl",
