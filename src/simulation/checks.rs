@@ -206,12 +206,12 @@ impl Checks {
     }
 }
 
-/// Removes the files of discarded writes. Returns the marks in all of them, as an operator would repeat them.
+/// Removes the files of discarded writes. Returns the marks in the newest file. An older file is left by an attempt that
+/// has failed.
 fn take_discarded_writes(directory: &Path) -> Vec<WriteId> {
     let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
-    let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
-    files.sort();
-    let bytes: Vec<u8> = files.iter().flat_map(|path| fs::read(path).expect("a file")).collect();
+    let files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
+    let newest = files.iter().max().map(|path| fs::read(path).expect("a file"));
     files.iter().for_each(|path| fs::remove_file(path).expect("a file"));
-    writes::marks_in(&bytes)
+    writes::marks_in(&newest.unwrap_or_default())
 }
