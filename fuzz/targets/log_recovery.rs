@@ -442,7 +442,7 @@ fn resume_stream(input: &mut Input<'_>) {
         }
     }
     for _ in 0..input.byte() % 3 {
-        // The second part is the first queue.
+        // Damage a word near the start of the file, or near the start of the first queue.
         let at = [0, 1152 + LANES as u64 * 128 + 65_536][usize::from(input.byte() % 2)] + u64::from(input.byte()) * 8;
         storage.open(stream_file::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
     }

@@ -49,7 +49,7 @@ impl RawTicks {
 
 #[cfg(test)]
 thread_local! {
-    /// True while this thread runs a simulated machine.
+    /// True while this thread runs a simulated machine. Then [`raw_ticks`] always returns 0.
     pub(crate) static STOPS_RAW_TICKS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
     /// The value of [`steady_ms`] while this thread runs a simulation.
     pub(crate) static SIMULATED_MS: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };

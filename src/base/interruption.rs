@@ -1,4 +1,4 @@
-//! Lets a test on one thread do the work of another thread in the middle of a function.
+//! Lets a single-threaded test run other work in the middle of a function, as a second thread could.
 //!
 //! A thread that is about to take the global lock calls [`allow`]. It holds no slot then, so another thread could run a
 //! whole command.
@@ -6,9 +6,9 @@
 use std::cell::Cell;
 
 pub(crate) struct Plan {
-    /// Number of calls of [`allow`] that do nothing.
+    /// Number of calls of [`allow`] that do nothing, before `work` runs.
     pub skipped: u64,
-    /// Runs in the next call.
+    /// The work that interrupts the function. It runs once.
     pub work: Box<dyn FnOnce()>,
 }
 
@@ -16,7 +16,7 @@ thread_local! {
     static PLAN: Cell<Option<Plan>> = const { Cell::new(None) };
 }
 
-/// Runs `work`, which `plan` may interrupt. Afterwards, `plan` has the part that is left.
+/// Runs `work`, which `plan` may interrupt. If the plan has not run yet, it is in `plan` again afterwards.
 pub(crate) fn during(plan: &Cell<Option<Plan>>, work: impl FnOnce()) {
     PLAN.set(plan.take());
     work();

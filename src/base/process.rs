@@ -187,8 +187,8 @@ pub fn is_closed_by_peer(socket: i32) -> bool {
 
 /// Enlarges the receive buffer of an open TCP socket to at least `bytes`. Linux limits this to half of `tcp_rmem`.
 ///
-/// `SO_RCVBUF` has a low limit on many systems, and ends the automatic growth of the buffer. Linux also enlarges the
-/// buffer for `SO_RCVLOWAT`, and keeps this size when the option is 1 again.
+/// Sets `SO_RCVLOWAT` to `bytes` and then back to 1: Linux enlarges the buffer for this option, and keeps the size.
+/// `SO_RCVBUF` is not used, because it has a low limit on many systems, and ends the automatic growth of the buffer.
 pub fn grow_receive_buffer(socket: i32, bytes: i32) -> io::Result<()> {
     for value in [bytes, 1] {
         let (pointer, length) = (std::ptr::from_ref(&value).cast(), size_of_val(&value) as libc::socklen_t);

@@ -1,5 +1,5 @@
-//! Checks for simulations that the reads and writes of one key are linearizable. The crate `todc-utils` searches for
-//! an order of the requests.
+//! Checks that the reads and writes of one key in a simulation are linearizable. The crate `todc-utils` searches for an
+//! order of the requests.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ pub(crate) struct RegisterRequest<V> {
     pub value: V,
     /// Sequence number of the call. Calls and replies share one counter, which gives their order.
     pub call: u64,
-    /// `None` if the result is unknown.
+    /// Sequence number of the reply. `None` if the result is unknown.
     pub reply: Option<u64>,
 }
 

@@ -49,7 +49,7 @@ const REDIRECTED: u8 = 8;
 #[derive(Default)]
 pub struct MultiSlotWaits(Arc<()>);
 
-/// One of the [`MultiSlotWaits`].
+/// A guard that counts one command in [`MultiSlotWaits`] until it is dropped.
 pub struct MultiSlotWait {
     _count: Arc<()>,
 }
@@ -76,7 +76,7 @@ pub struct BlockedCall {
     pub keys: Vec<Vec<u8>>,
     /// The slots that the command needs, in ascending order. They include the slots of `keys`.
     pub slots: SmallVec<[SlotId; 4]>,
-    /// Set if there are several slots.
+    /// Set if `slots` has more than one slot.
     pub multi_slot_wait: Option<MultiSlotWait>,
     /// The command runs again only if one of its keys has this type.
     pub value_type: ValueType,

@@ -136,8 +136,8 @@ impl Engine {
     }
 
     /// Blocks the thread while the backlog is far above its limit. Only for scripts and transactions, whose commands
-    /// cannot be delayed. Returns false and counts the message as dropped if the bus does not run. Ends the caller's
-    /// `delay` before it waits.
+    /// cannot be delayed. Returns false and counts the message as dropped if the bus does not run. Drops `delay` before
+    /// it waits, because a delayed bus cannot make progress.
     pub fn wait_for_bus(&self, config: &Config, delay: &mut Option<BusDelay<'_>>) -> bool {
         while self.is_bus_full() && self.cluster.outbox.state.lock().backlog_bytes() > 2 * backlog_limit(config) {
             if self.must_silence_bus() {

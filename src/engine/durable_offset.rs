@@ -12,7 +12,7 @@ use crate::config::choices::AppendFsync;
 pub struct PendingOffset {
     offset: u64,
     ticket: u64,
-    /// The generation of the log.
+    /// The generation of the log to which `ticket` belongs.
     log_generation: u64,
 }
 

@@ -19,7 +19,7 @@ use crate::store::DbIndex;
 pub struct FeedWrite<'a> {
     stream: &'a ReplicationStream,
     lane: StreamLane<'a>,
-    /// The part of the write that is in the stream.
+    /// The commands that this write has appended to the replication stream. Replicas get them when this is dropped.
     replicated: Option<OpenWrite<'a>>,
 }
 

@@ -50,7 +50,7 @@ impl Feeds {
         }
     }
 
-    /// Returns a future that is ready after the first change of the log that follows this call.
+    /// Returns a future that is ready when the log is next replaced, attached or removed.
     pub fn next_log_change(&self) -> impl Future<Output = ()> {
         self.log_change.notified()
     }
@@ -68,8 +68,8 @@ impl<'e> FeedChanges<'e> {
         self.divert_log(log);
     }
 
-    /// Replaces the receiver of effects by another receiver that writes to the same log. Unlike
-    /// [`FeedChanges::set_log`], this keeps the replication stream stored.
+    /// Sends effects to another receiver, which must write to the same log. Unlike [`FeedChanges::set_log`], this does
+    /// not stop storing the replication stream.
     pub fn divert_log(&self, log: Option<Arc<dyn EffectSink>>) {
         let feeds = &self.engine.feeds;
         self.engine.keyspace.set_logged(log.is_some());

@@ -49,8 +49,8 @@ impl Engine {
         Handshake::start(self.replica_info())
     }
 
-    /// Handles a line of the primary. The last line also ends a running FAILOVER. If the result is
-    /// [`HandshakeAction::PartialSync`], the caller must call [`Engine::attach_link`] next.
+    /// Handles a line that the primary has sent in the handshake. The last line also ends a running FAILOVER. If the
+    /// result is [`HandshakeAction::PartialSync`], the caller must call [`Engine::attach_link`] next.
     pub fn handle_handshake_line(
         &self,
         generation: u64,

@@ -246,7 +246,7 @@ impl Mailbox {
         !self.has_new.swap(true, Ordering::AcqRel)
     }
 
-    /// Drops the waiting messages, and all later ones. Requests still arrive.
+    /// Drops the waiting messages, and all later ones. [`ConnectionRequests`], such as `kill`, are still accepted.
     pub fn refuse_messages(&self) {
         let mut state = self.state.lock();
         (state.messages, state.refuses_messages) = (MessageBuffer::default(), true);

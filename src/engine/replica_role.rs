@@ -291,7 +291,7 @@ impl Engine {
     /// Gives up the position of the old data set, because it is replaced or lost. The replicas need a full sync.
     pub fn forget_old_data_set(&self) {
         self.replication.role.with_link(Link::on_data_lost);
-        // The primary decides when the keys of the next data set expire, also those with the same names.
+        // Forget the expiries that local clients have set. Otherwise they would apply to new keys with the same names.
         self.replication.role.local_expiries.take_all();
         self.end_unshared_writes();
         self.require_full_sync();

@@ -294,7 +294,7 @@ impl Session {
         self.in_pubsub_mode = self.subscriptions.is_some() && self.protocol == Protocol::Resp2;
     }
 
-    /// Ends all replies and messages for good, because the connection now carries the replication stream.
+    /// Permanently ends all replies and messages, because the connection now carries the replication stream.
     pub fn stop_output(&mut self, engine: &Engine) {
         self.reply_mode = ReplyMode::Off;
         self.stop_notifications(engine);

@@ -177,8 +177,8 @@ impl Worker {
         wakes.deliver(&self.stats);
     }
 
-    /// Like [`Worker::flush_notifications`], for writes whose thread holds locks. The clients send their messages
-    /// themselves.
+    /// Like [`Worker::flush_notifications`], for a thread that holds locks and so must not write to sockets. Only wakes
+    /// the notified clients. Their own workers then send the messages.
     pub fn wake_notified_clients(&mut self) {
         let (wakes, changed) = (self.wakes.get_mut(), self.broadcast_keys.get_mut());
         if !changed.is_empty() {

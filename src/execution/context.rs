@@ -37,7 +37,7 @@ pub struct Cx<'a> {
     /// The script that the command runs, if it was already looked up.
     pub script: Option<Runnable>,
     pub block_mode: BlockMode,
-    /// Set while a transaction that changes the cluster delays the bus.
+    /// Set while a transaction changes the cluster. Meanwhile, this node handles no message of the cluster bus.
     pub bus_delay: Option<BusDelay<'a>>,
 }
 

@@ -147,7 +147,7 @@ fn link_generation(engine: &Engine, session: &Session) -> Option<u64> {
 }
 
 /// Prepares a write of a client to this replica. From now on, the replica differs from its primary. The write removes
-/// the expired keys that it uses, and this replica expires the keys that get an expiry time from it.
+/// the expired keys that it uses. If it sets an expiry, this replica later removes that key itself.
 ///
 /// Does nothing on a primary, or for the primary's commands. Every way to change data must call this first: requests,
 /// scripts, blocked clients and DEBUG.

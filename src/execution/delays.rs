@@ -35,7 +35,7 @@ pub enum DelayReason {
     Blocked,
 }
 
-/// What a request does with the data set.
+/// Whether a request only reads the data set, or may change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Reads,
@@ -62,7 +62,7 @@ impl BatchRunner<'_> {
         self.delay_by_restriction(session, request)
     }
 
-    /// Returns what the request does with the data set, or `None` if there is no pause.
+    /// Returns whether the request may write. Returns `None` if there is no pause.
     #[inline]
     pub(super) fn access_during_pause(self, session: &Session, request: Request<'_>) -> Option<Access> {
         self.engine.pause.current()?;

@@ -38,10 +38,10 @@ use crate::store::DbIndex;
 /// Result of [`ParallelApplier::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApplyProgress {
-    /// The requests in this number of bytes have run. After a failed request, the session can have a new `close_mode`.
+    /// This number of bytes of the input has been applied. If a request has failed, `session.close_mode` can be set.
     Applied(usize),
-    /// Nothing has run. The caller must pass the requests in this number of bytes to [`Executor::run`]. The bytes can
-    /// reach beyond the input, and can end inside a request.
+    /// Nothing has run. The caller must pass this number of bytes to [`Executor::run`] before it tries again. The
+    /// number can exceed the length of the input, and the last request in these bytes can be incomplete.
     Serial(usize),
 }
 
@@ -97,7 +97,7 @@ impl ParallelApplier {
         let failures = threads.finish(&run);
         session.select(run.plan.database);
         if !failures.is_empty() {
-            // The stored position must be given up before the log gets a run that differs from the stream.
+            // Give up the stored position first. After a kill, it would not fit the log that has this run.
             session.failures = failures;
             copy_check::handle_failures_on_replica(worker, session);
         }
@@ -109,7 +109,7 @@ impl ParallelApplier {
     }
 }
 
-/// Returns the state of this replica. While the caller holds the global lock exclusively, no command can change it.
+/// Returns the conditions for a run. No command can change them while the caller holds the global lock exclusively.
 fn run_conditions(worker: &Worker, session: &Session) -> RunConditions {
     const RESTRICTIONS: u32 =
         restriction::LOADING | restriction::ASYNC_LOADING | restriction::BUSY_SCRIPT | restriction::SLOTS_RESERVED;

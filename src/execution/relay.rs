@@ -60,7 +60,7 @@ pub(super) fn after_request(worker: &Worker, session: &mut Session, bytes: &[u8]
     requests.shrink_to(BUFFER_BYTES_MAX);
 }
 
-/// Stages a run that several threads apply. `database` is selected after it.
+/// Like [`before_request`], for a run that several threads apply. `database` is the selected database after the run.
 pub(super) fn before_run(worker: &Worker, run: &[u8], database: DbIndex) {
     let stream = &worker.engine.feeds.replication_stream;
     if stream.is_stored() {

@@ -1,5 +1,5 @@
-//! Tests that commands change no data behind the replication stream: on a replica, during a pause, and when the role
-//! changes.
+//! Tests that commands make no change that the replication stream lacks: on a replica, during a pause, and when the
+//! role changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -169,7 +169,8 @@ fn a_write_that_began_before_a_pause_removes_its_expired_key() {
     assert_eq!(server.effects().iter().filter(|effect| *effect == "DEL old").count(), 1);
 }
 
-/// Such a command releases the global lock before it takes it exclusively. So the pause does not wait for it.
+/// A write to all slots releases the shared global lock before it takes the exclusive one. A pause can begin in
+/// between, and then does not wait for this write.
 #[test]
 fn a_write_to_all_slots_waits_for_a_pause_that_began_after_its_admission() {
     let mut server = TestServer::new();

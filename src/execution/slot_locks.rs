@@ -121,7 +121,7 @@ impl<'e> BatchRunner<'e> {
                 Some(true) => LockTimeout::never(busy),
             };
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
-        // A pause that has begun meanwhile has not waited for this command.
+        // A pause may have begun while this command held no global lock. That pause did not wait for this command.
         let paused_access = self.access_during_pause(cx.session, request);
         cx.keyspace.keeps_expired |= paused_access == Some(Access::Reads);
         let is_outdated = conditions() != admitted_conditions || paused_access == Some(Access::MayWrite);

@@ -37,8 +37,9 @@ pub fn run_transaction(cx: &mut Cx<'_>, transaction: &Transaction) -> CommandRes
     cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))
 }
 
-/// Delays the bus from the first command that changes the cluster. So no heartbeat comes between DELSLOTS, ADDSLOTS and
-/// BUMPEPOCH, which `redis-cli --cluster fix` sends. The delay ends early if the transaction has to wait.
+/// Delays the inputs of the cluster bus, from the first command of a transaction that changes the cluster. So no
+/// heartbeat comes between DELSLOTS, ADDSLOTS and BUMPEPOCH, which `redis-cli --cluster fix` sends. The delay ends
+/// early if the transaction has to wait.
 fn delay_bus_if_needed(cx: &mut Cx<'_>) {
     let cluster = &cx.engine().cluster;
     if cx.command.has(ADMIN) && cx.command.full_name.starts_with("cluster|") && cluster.is_enabled() {
@@ -58,7 +59,7 @@ fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     cx.session.watched_key_changed()
 }
 
-/// Lets the rest of a transaction run in the role that a queued command, such as REPLICAOF, has given this server.
+/// Adapts `cx` to the new role of this server, after a queued command such as REPLICAOF has changed the role.
 #[cold]
 fn adopt_role(cx: &mut Cx<'_>) {
     let worker = cx.worker;

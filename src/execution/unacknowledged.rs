@@ -15,7 +15,7 @@ pub(super) fn term_of(cx: &Cx<'_>) -> Option<u64> {
     let uses_data = |command: &Command| command.has(READONLY | WRITE | RUNS_SCRIPT);
     let mut queue = cx.session.transaction.iter().flat_map(|transaction| &transaction.queue);
     let mut queue_uses_data = || queue.any(|queued| uses_data(registry::by_id(CommandId(queued.command))));
-    // A transaction can promote a replica.
+    // EXEC counts on a replica, too, because its transaction can promote this replica.
     let applies = !cx.session.must_obey()
         && (uses_data(cx.command) && !cx.engine().is_replica() || cx.command.has(RUNS_QUEUE) && queue_uses_data());
     applies.then(|| cx.engine().feeds.replication_stream.acks.term())
@@ -32,7 +32,7 @@ pub(super) fn shows_missing_key(not_run: &NotRun) -> bool {
 pub(super) fn note_dependency(cx: &mut Cx<'_>, term: u64) {
     let (stream, slots) = (&cx.worker.engine.feeds.replication_stream, &cx.keyspace.slots);
     let offset = if stream.acks.term() != term {
-        // The transaction has made this server a replica. So no replica will ever acknowledge it.
+        // The transaction has made this server a replica. So no replica will ever acknowledge the transaction.
         u64::MAX
     } else if cx.engine().is_replica() {
         return;

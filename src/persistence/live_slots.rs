@@ -55,8 +55,9 @@ impl LiveSlots for EngineSlots {
     ) -> io::Result<BaseMoment> {
         let keyspace = &self.0.keyspace;
         let (moment, reader, _observer) = loop {
-            // This thread holds the slot lock, so every earlier change of the slot is in the journal. Only a parallel
-            // run of a replica logs its changes later, while it holds the exclusive lock.
+            // This thread holds the slot lock, so every earlier change of the slot is in the journal. The exception is
+            // a parallel run of a replica, which logs its changes later. It holds the global lock exclusively, so the
+            // check below finds it.
             let slot = keyspace.lock(id);
             let moment = BaseMoment { sequence: slot.sequence(), time_ms: clock::unix_ms() };
             let encoder = Box::new(RecordEncoder { sequence: moment.sequence, time_ms: moment.time_ms });

@@ -76,7 +76,7 @@ impl Default for LogSizes {
     }
 }
 
-/// The time at which the journal of a log takes its disk space, and begins to accept changes.
+/// Selects when the journal of a log takes its disk space, and begins to accept changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JournalStart {
     AtOnce,
@@ -363,7 +363,8 @@ impl LogStore {
         *self.checkpointer.lock() = None;
     }
 
-    /// Like [`LogStore::stop_checkpoints`], until [`LogStore::continue_checkpoints`] gets the result.
+    /// Like [`LogStore::stop_checkpoints`], but temporary. To continue, pass the result to
+    /// [`LogStore::continue_checkpoints`].
     pub(super) fn pause_checkpoints(&self) -> Option<Checkpointer> {
         self.checkpointer.lock().take()
     }

@@ -42,7 +42,7 @@ const BUFFER_BYTES: usize = 64 << 10;
 /// Temporary files with the data that the primary has sent for a rewind.
 #[derive(Default)]
 pub struct RewindFiles<F> {
-    /// The stream from the branch to the offset of the copy.
+    /// The commands that this server has missed: the stream of the primary from the branch to the offset of the copy.
     pub missed: F,
     pub copy: F,
 }

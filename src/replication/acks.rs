@@ -96,8 +96,8 @@ impl AckRequests {
         self.unrequested.store(0, Ordering::Relaxed);
     }
 
-    /// Returns true if the caller must append a request for `offset`. `stream_end` returns the end of the stream, or
-    /// `None` if the stream must not grow.
+    /// Returns true if the caller must append a `REPLCONF GETACK`, because no earlier one covers `offset`. `stream_end`
+    /// returns the end of the stream, or `None` if the stream must not grow.
     #[inline]
     pub fn claim(&self, offset: u64, stream_end: impl FnOnce() -> Option<u64>) -> bool {
         offset >= self.unrequested.load(Ordering::Relaxed)

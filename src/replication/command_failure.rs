@@ -14,7 +14,8 @@ use crate::resp::ReplyError;
 
 /// Codes of errors that depend on the state of the server, and not on the command.
 const SERVER_STATE_CODES: [&str; 3] = ["MISCONF", "BUSY", "LOADING"];
-/// Codes of errors that depend only on the data. If a script catches one here, it has also caught it on the source.
+/// Codes of errors that depend only on the data. If a script gets such an error here, it also got it on the server that
+/// first ran the script.
 const DATA_CODES: [&str; 5] = ["WRONGTYPE", "BUSYKEY", "BUSYGROUP", "NOGROUP", "INVALIDOBJ"];
 /// Errors of commands that need a database that this server does not have.
 const DATABASE_ERRORS: [&str; 4] = [
@@ -24,7 +25,7 @@ const DATABASE_ERRORS: [&str; 4] = [
     "ERR Copying to another database is not allowed in cluster mode",
 ];
 
-/// A command that succeeded on the source of the data set, but failed here.
+/// A command that failed here, although it succeeded on the primary, or on the server that wrote the imported file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandFailure {
     /// The name of the command and its error, as one line of printable characters.
@@ -46,7 +47,7 @@ pub enum FailureCause {
 }
 
 impl FailureCause {
-    /// Returns the cause of an error, or `None` if the source has had the same error.
+    /// Returns the cause of an error. Returns `None` for one of the [`DATA_CODES`] in a script, which is no failure.
     pub fn of(error: &ReplyError, is_in_script: bool) -> Option<FailureCause> {
         if is_in_script && DATA_CODES.contains(&error.code()) {
             None

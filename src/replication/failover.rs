@@ -28,7 +28,7 @@ pub struct FailoverRequest {
 pub enum AtDeadline {
     #[default]
     Abort,
-    /// The target takes over.
+    /// The target takes over, although it lacks writes.
     Force,
 }
 

@@ -74,7 +74,7 @@ impl ReplicationIds {
         if self.earlier.len() == EARLIER_IDS_MAX {
             self.earlier.remove(0);
         }
-        // The bytes after `offset` may now differ from those of all earlier ids.
+        // From `offset` on, the stream belongs to the new id. So no earlier id is valid after this offset.
         self.earlier.iter_mut().for_each(|(_, until)| *until = offset.min(*until));
         self.earlier.push((std::mem::replace(&mut self.current, id), offset));
         self.is_provisional = is_provisional;

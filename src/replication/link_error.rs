@@ -10,11 +10,11 @@ use super::sync_retry::SyncFault;
 /// A line of the primary that ends the attempt. Each `String` is the text of this line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyFault {
-    /// The replica has sent no command for this line.
+    /// The primary has sent a line while the replica expected no reply.
     Unrequested,
     Ping(String),
     Auth(String),
-    /// The server has another cluster id than the primary.
+    /// The server at the address of the primary is another node of the cluster.
     OtherNode(String),
     NoSlotCopies(String),
     /// The primary refuses PSYNC, but may accept it later without a change of the configuration.
@@ -57,7 +57,7 @@ pub enum LinkError {
     /// The connection has closed inside a line, or the line is too long.
     BrokenLine,
     Reply(ReplyFault),
-    /// The server has not told its cluster id, and the primary is silent on the cluster bus.
+    /// The server has not confirmed its node id, and the primary does not answer on the cluster bus.
     NotIdentified,
 
     // A full sync.
@@ -77,7 +77,7 @@ pub enum LinkError {
 }
 
 impl LinkError {
-    /// Returns the fault that delays the next full sync.
+    /// Returns the fault if a full sync could not be stored or loaded. Such a fault delays the next attempt.
     pub fn sync_fault(&self) -> Option<SyncFault> {
         if let LinkError::Load(error) = self { error.fault() } else { None }
     }

@@ -8,8 +8,8 @@
 //!                  +------------+--------------+-----------+ the attempt fails        |
 //!                  +------------------------------------------ the link is lost ------+
 //! ```
-//! Each change of the role begins a new *generation*, with a new link. An attempt of an earlier generation cannot reach
-//! this link. `replica.rs` has the handshake, and `incoming_sync.rs` has the full sync.
+//! Each change of the role begins a new *generation*, with a new link. An attempt of an earlier generation cannot
+//! change this link. `replica.rs` has the handshake, and `incoming_sync.rs` has the full sync.
 //!
 //! After a command of the primary has failed, the link can stay in the state `Connect`: see [`LinkFault::Stopped`].
 

@@ -45,8 +45,8 @@ pub struct RunConditions {
     pub has_monitors: bool,
     pub has_keyspace_events: bool,
     pub has_subscribers: bool,
-    /// True if a blocked client needs several slots. No part could serve it, so it would miss data that the run removes
-    /// again.
+    /// True if a blocked client needs several slots. No single part could serve this client. So it would miss an
+    /// element that the run adds and then removes.
     pub has_multi_slot_waits: bool,
     /// True if a request may have to wait, for example during a pause.
     pub may_delay: bool,
@@ -79,7 +79,7 @@ pub enum RequestKind {
     Other,
 }
 
-/// The state of the stream before a byte.
+/// The state of the stream at the start of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamState {
     BetweenUnits { database: u16 },
@@ -112,14 +112,14 @@ pub struct ParallelRun {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
     Parallel(ParallelRun),
-    /// One thread must run the requests in this number of bytes. They can reach beyond the input, and can end inside a
-    /// request.
+    /// One thread must run the requests in this number of bytes. The number can exceed the length of the input, and the
+    /// last request in these bytes can be incomplete.
     Serial(usize),
 }
 
 #[derive(Debug, Default)]
 pub struct Planner {
-    /// Number of attempts since the last run or skip.
+    /// Number of attempts that have found no run, since the last run or the last use of [`SKIPPED_BYTES`].
     misses: u32,
 }
 
@@ -293,7 +293,8 @@ impl RunBuilder {
         (self.bytes, self.database) = (unit.end, unit.database);
     }
 
-    /// Returns `None` if the run is too short, or if one part has most of its requests.
+    /// Splits the requests into at most `part_count` parts. Returns `None` if the run is too short, or if one part has
+    /// more than three quarters of the requests.
     fn finish(self, part_count: usize) -> Option<ParallelRun> {
         if self.keys < RUN_KEYS_MIN {
             return None;

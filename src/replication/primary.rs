@@ -59,7 +59,7 @@ impl SyncMethod {
         self != SyncMethod::RdbFileWithLength
     }
 
-    /// Returns true if a replica, for which this method was selected, can join a full sync with the method `running`.
+    /// Returns true if a replica that needs this method can join a full sync with the method `running`.
     pub fn can_join(self, running: SyncMethod, supports_eof: bool) -> bool {
         self.has_file() && running.has_file() && (supports_eof || !running.has_delimiter())
     }
@@ -147,7 +147,7 @@ pub enum LinkAction {
 pub struct LinkInput<'a> {
     /// The current replication id.
     pub replication_id: &'a str,
-    /// The exactness that `+FULLRESYNC` announces.
+    /// Whether `+FULLRESYNC` announces the data set as exact or as inexact.
     pub exactness: Exactness,
     pub sync_progress: FullSyncProgress,
     /// True if the replica has sent an acknowledgement.

@@ -68,7 +68,7 @@ impl fmt::Display for FullSyncReason {
 }
 
 impl PsyncRequest {
-    /// Returns a PSYNC. `next_byte` is the number of the first byte that the replica needs, from 1.
+    /// Creates a PSYNC request. `next_byte` is the number of the first byte that the replica needs, counted from 1.
     pub fn new(replication_id: &[u8], next_byte: i64) -> PsyncRequest {
         let offset = u64::try_from(next_byte).ok().and_then(|next| next.checked_sub(1));
         PsyncRequest { command: SyncCommand::Psync, replication_id: replication_id.to_vec(), offset }

@@ -143,7 +143,7 @@ impl Handshake {
         self.is_primary_identified
     }
 
-    /// Returns the history that the primary had before PSYNC, if it has told one.
+    /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
     pub fn primary_history(&self) -> Option<&History> {
         self.primary_history.as_ref()
     }
@@ -236,7 +236,7 @@ impl Handshake {
         command
     }
 
-    /// Like [`Handshake::handle_line`], for the second connection of a rewind. Fails unless the primary tells its
+    /// Like [`Handshake::handle_line`], for the second connection of a rewind. Fails unless the primary sends its
     /// history and offers an exact copy.
     pub fn handle_copy_line(&mut self, line: &[u8]) -> Result<CopyAction, LinkError> {
         match self.handle_line(line)? {
@@ -251,8 +251,8 @@ impl Handshake {
 
     fn branch(&self) -> Option<Branch> {
         let (own, primary_history) = (&self.info.history, self.primary_history.clone()?);
-        // A server can differ only in its id, for example if it was promoted and has written nothing. Outside a
-        // cluster, operators use REPLICAOF NO ONE in this way to get a full sync.
+        // The streams can be equal while the ids differ, for example after a promotion without writes. Then a rewind is
+        // enough. But outside a cluster, operators use REPLICAOF NO ONE in this way to force a full sync.
         let wants_full_sync = self.info.was_primary && self.info.node_id.is_none();
         let has_other_id = |point: &StreamPoint| !wants_full_sync && point.id != own.end.id;
         let point =

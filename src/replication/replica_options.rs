@@ -14,10 +14,10 @@ const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncContent {
-    /// See REPLCONF rdb-filter-only.
+    /// Whether the full sync has the keys. REPLCONF rdb-filter-only sets this field and `functions`.
     pub keys: bool,
     pub functions: bool,
-    /// Depends on REPLCONF version.
+    /// The RDB format that the replica can read. REPLCONF version sets it.
     pub dialect: RdbDialect,
 }
 

@@ -65,8 +65,9 @@ impl ReplicaofState {
         if !self.is_stopped && self.primary.as_ref() == Some(&primary) {
             return Ok(RoleChange::StayReplica);
         }
-        // After a partial sync, a stopped replica would stop at the same command again. Pending effects never reach the
-        // replication stream, so the data set would differ from its position.
+        // A stopped replica needs a full sync: after a partial sync, it would stop at the same command again. Pending
+        // effects need one, too: they never reach the replication stream, so the data set would differ from its
+        // position.
         Ok(RoleChange::Follow { primary, needs_full_sync: self.is_stopped || self.has_pending_effects })
     }
 }

@@ -10,9 +10,9 @@
 //! | the primary | yes | the stream ends after it |
 //! | the primary | no | the stream ends before it, and the primary sends it again |
 //!
-//! The stream continues with the writes in the queues of the lanes, in the order of their offsets. After a gap, the
-//! writes get lower offsets and a new replication id. A SELECT fills each gap, because the missing write may have had
-//! one.
+//! The writes that are still in the queues of the lanes are appended to the stream, in the order of their offsets. The
+//! writes after a gap move to lower offsets, so they get a new replication id. A SELECT replaces each gap, because the
+//! missing write may have changed the selected database.
 
 use std::fmt;
 
@@ -81,7 +81,7 @@ pub struct ResumedStream {
     /// The database that the stream has selected at its end.
     pub database: u16,
     pub marks: Vec<StreamMark>,
-    /// True if the ring gets other bytes for offsets that the stored position includes.
+    /// True if these bytes replace stored bytes in the ring. Then the old stored position and its marks become invalid.
     pub changes_ring: bool,
 }
 
@@ -143,7 +143,7 @@ pub fn resume(stored: &StoredStream, log: LoadedLog<'_>) -> Result<ResumedStream
     remove_writes(&mut stream, &unlogged);
     stream.changes_ring = has_unlogged && block_start(stream.end()) > start;
     if let Some(offset) = unlogged.first().map(|write| write.offsets.start).or(first_gap) {
-        // Later bytes have new offsets.
+        // The bytes after `offset` have moved to other offsets, so they need a new replication id.
         stream.ids.branch(offset);
     }
     Ok(stream)

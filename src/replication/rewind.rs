@@ -287,16 +287,16 @@ impl RewindPlan {
 ///                                                               CheckCopy --> SaveDiscarded --> ChangeSlots
 /// ```
 /// Only `CutStream` and `ChangeSlots` change the server. After an error, the caller drops the rewind, closes its
-/// connections, and tells the error to [`RewindState`].
+/// connections, and passes the error to [`RewindState`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RewindStep {
     /// Remove the discarded commands from the stream. They have changed no data.
     CutStream,
     /// Ask for a copy of the planned slots on a second connection. [`Rewind::on_copy_offer`] ends this step.
     RequestCopy,
-    /// Store this many bytes of the first connection.
+    /// Store the missed commands, which are the next `bytes` bytes on the first connection.
     ReceiveMissed { bytes: u64 },
-    /// Read the stored commands. Check that they can run, and that the copy has all slots of the skipped ones.
+    /// Check that the missed commands can run, and that the copy will have the slots of all skipped commands.
     CheckMissed,
     /// Store the copy. [`Rewind::check_copy_start`] must accept its first frame.
     ReceiveCopy,
@@ -318,7 +318,7 @@ pub struct Rewind {
     step: RewindStep,
     /// The history of this server after the rewind. Until the primary offers a copy, it ends at the branch.
     history: History,
-    /// The offset up to which the primary has the stream of this server.
+    /// The offset up to which this server and the primary have the same stream. `None` if it is unknown.
     shared_offset: Option<u64>,
 }
 
@@ -345,8 +345,9 @@ impl Rewind {
         &self.history
     }
 
-    /// Ends the step `RequestCopy`. The primary offers its slots as they are at `position`. `primary` is its history
-    /// from the second handshake, because PSYNC FAILOVER promotes it after the first one. `own` is that of this server.
+    /// Ends the step `RequestCopy`. The primary offers its slots as they are at `position`. `own` is the history of
+    /// this server. `primary` must be the history from the second handshake: with PSYNC FAILOVER, the primary is
+    /// promoted only at the end of the first handshake.
     pub fn on_copy_offer(
         &mut self,
         position: StreamPoint,

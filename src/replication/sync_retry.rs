@@ -36,7 +36,7 @@ impl SyncPause {
         SyncPause { length, free_bytes: Some(free_bytes) }
     }
 
-    /// Ends the pause, because the next attempt begins. Its length still counts for the next pause.
+    /// Ends the pause, because the next attempt begins. Keeps `length`, from which the next pause is computed.
     pub fn end(&mut self) {
         self.free_bytes = None;
     }

@@ -11,7 +11,7 @@
 pub const ACK_AGE_MAX_S: u64 = 2;
 /// Maximum time to notice that the last replica is lost.
 const LOSS_DELAY_MS: u64 = (ACK_AGE_MAX_S + 1) * 1000;
-/// Minimum time between two writes to the file.
+/// Minimum time between two writes to the file `replicated-at`, which stores the [`ReplicatedTime`].
 const SAVE_PERIOD_MS: u64 = 1000;
 /// Time for which checkpoints keep all changes, after the last replica is lost or the server starts.
 const KEEP_CHANGES_MS: u64 = 60_000;
@@ -42,7 +42,7 @@ impl ReplicatedTime {
         self.time_ms = None;
     }
 
-    /// Notes that the server has a new log, which lacks the file.
+    /// Notes that the server has a new log, which does not have the file `replicated-at` yet.
     pub fn on_new_log(&mut self) {
         self.saved.0 = None;
     }
@@ -66,7 +66,7 @@ impl ReplicatedTime {
     }
 
     /// Returns the number that the caller must write to the file: the time, or 0 for none. Returns `None` if the file
-    /// has this number.
+    /// already has this number.
     pub fn take_unsaved(&mut self, stream_end: u64) -> Option<u64> {
         (self.time_ms != self.saved.0).then(|| {
             self.saved = (self.time_ms, stream_end);

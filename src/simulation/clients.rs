@@ -6,7 +6,7 @@ use super::server::Server;
 use super::writes::{self, REGISTERS, WriteId};
 use crate::base::register_history::{self, RegisterRequest};
 
-/// The replies to the two commands that follow each request.
+/// The replies to `SELECT 0` and `PING`, which [`send`] appends to each request.
 const LAST_REPLY: &[u8] = b"+OK\r\n+PONG\r\n";
 
 /// Sends command lines on a new connection.

@@ -21,11 +21,11 @@ const SCRIPT_SEEDS: u64 = 4;
 const RANDOM_SEEDS: u64 = 4;
 /// Number of combinations of a machine, a kind of crash and a durability.
 const CASES: u64 = 8;
-/// Distance between two crashes of one case, in events. It is a prime number that exceeds the number of events. So the
-/// first seeds reach all parts of the script, and later seeds reach each event.
+/// Distance between two crashes of one case, in events, modulo the number of events. It is a prime number above that
+/// number. So the first seeds reach all parts of the script, and later seeds reach each event.
 const EVENT_STRIDE: u64 = 10_007;
 const RANDOM_STEPS: usize = 120;
-/// The share of the steps from `random_timed_step`. The seeds take turns.
+/// Percentage of the steps that come from `random_timed_step`. The seed selects one of these values.
 const TIMED_PERCENTS: [u64; 3] = [40, 0, 80];
 const DURABILITIES: [Durability; 2] = [Durability::Default, Durability::ReplicaAcks];
 const CRASHES: [Crash; 2] = [Crash::Kill, Crash::PowerFailure];
@@ -217,7 +217,7 @@ fn random_timed_step(rng: &mut Rng, machine_count: usize, primary: MachineId) ->
     }
 }
 
-/// Returns `step`, and often the first steps of a sequence that would be rare otherwise.
+/// Returns `step`, often followed by related steps. Random choice alone would rarely produce these sequences.
 fn with_next_steps(rng: &mut Rng, step: Step, primary: MachineId) -> Vec<Step> {
     let next = match step {
         Step::Write(_, WriteKind::Bulk) => vec![step; 2],

@@ -37,7 +37,7 @@ use crate::persistence::simulation::host::Host;
 use crate::persistence::simulation::run_full_sync;
 
 const WORKERS: usize = 2;
-/// The runtime is idle after this many turns without a poll. In the first turn, it can learn of new input.
+/// The runtime is idle after this many turns without a poll. The first turn may only detect new input.
 const IDLE_TURNS: usize = 2;
 
 pub struct Server {

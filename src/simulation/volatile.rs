@@ -1,6 +1,6 @@
-//! The requests for keys that expire soon, and for which clients wait. These keys have their own database, in the slots
-//! of the other keys. They have no marks, because a server can change them without a request. There are few of them, so
-//! that requests often meet.
+//! The requests for *volatile* keys: keys that expire soon, and on which clients block. These keys have their own
+//! database, but the same slots as the other keys. They have no marks (see `writes.rs`), because a server can change
+//! them without a request. There are few of them, so that requests often use the same key.
 
 use super::writes::{self, TAGS};
 use crate::base::random::Rng;
@@ -9,7 +9,7 @@ use crate::store::DbIndex;
 pub const DATABASE: DbIndex = writes::DATABASES as DbIndex;
 /// Maximum time until a key expires, or until a wait with a time limit ends.
 pub const LIFETIME_MS_MAX: u64 = 200;
-/// The name of a key is its type.
+/// The types of the keys. The name of a key is a hash tag and its type, for example `{a}list`.
 const TYPES: [&str; 8] = ["string", "hash", "hash", "list", "set", "zset", "stream", "stream"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,8 +29,8 @@ fn pick<'a>(rng: &mut Rng, choices: &[&'a str]) -> &'a str {
     choices[rng.below(choices.len() as u64) as usize]
 }
 
-/// Replaces the words in lower case: `key` and `other` have this type and different slots, `item` is one of three
-/// names, and `ms` and `seconds` are short times.
+/// Returns the commands of `templates`, with these words replaced: `key` and `other` by keys of the type `kind` in
+/// different slots, `item` by one of three names, and `ms` and `seconds` by short times.
 fn fill(rng: &mut Rng, kind: &str, templates: &[&str]) -> Vec<String> {
     let (first, item) = (rng.below(2) as usize, pick(rng, &["1", "2", "3"]));
     let mut word = |word: &str| match word {

@@ -53,7 +53,8 @@ pub enum Step {
     Unpause(MachineId),
     /// A command of the operator runs in the middle of other work of the primary.
     Interrupt(Work, Interruption),
-    /// The first machine syncs with the primary, and gets REPLICAOF in the middle: with the second machine, or NO ONE.
+    /// The first machine gets REPLICAOF while it syncs with the primary. The second machine is its new primary, and
+    /// `None` means NO ONE.
     InterruptReplica(MachineId, Option<MachineId>),
     /// A replica without a link begins an attempt to sync.
     Connect(MachineId),

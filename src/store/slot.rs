@@ -524,8 +524,8 @@ impl SlotGuard<'_> {
         next
     }
 
-    /// Unlocks the slot after one step of a background job. If another thread waits for the slot, sleeps until this
-    /// thread has it.
+    /// Unlocks the slot after one step of a background job. If another thread waits for the slot, sleeps until that
+    /// thread has it, but only for some milliseconds.
     pub fn hand_over(self) {
         let lock = &self.slot.lock;
         let is_wanted = lock.is_wanted();

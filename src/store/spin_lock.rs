@@ -4,8 +4,8 @@
 //! of the cache line to the slot's data. A waiting thread spins briefly and then yields the processor, so that a
 //! preempted holder can run.
 //!
-//! The lock is not fair. So a job that takes it again and again would keep it from a thread that has yielded. Such a
-//! job calls [`SpinLock::offer`] between its steps.
+//! The lock is not fair. If a job unlocks and locks it in a loop, a waiting thread that has yielded may never get it.
+//! So such a job calls [`SpinLock::offer`] between its steps.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
@@ -51,7 +51,8 @@ impl SpinLock {
         matches!(self.0.load(Ordering::Relaxed), LOCKED | WANTED)
     }
 
-    /// Returns true if a thread has yielded the processor since the holder has taken the lock.
+    /// Returns true if another thread has failed to get the lock by spinning, since the holder took it. That thread
+    /// probably still waits, so the holder can call [`SpinLock::offer`] after it unlocks.
     #[inline]
     pub fn is_wanted(&self) -> bool {
         self.0.load(Ordering::Relaxed) == WANTED
@@ -63,7 +64,8 @@ impl SpinLock {
         self.0.store(UNLOCKED, Ordering::Release);
     }
 
-    /// Sleeps until another thread has taken the lock, but only for some milliseconds. The caller has just released it.
+    /// Reserves the lock for a waiting thread, and sleeps until such a thread takes it, but only for some milliseconds.
+    /// The caller has just released the lock.
     #[cold]
     pub fn offer(&self) {
         if !self.change(UNLOCKED, OFFERED) {

@@ -166,7 +166,7 @@ fn partition(network: &Network, kind: Partition, nodes: &[Node], random: &mut Ra
     if !matches!(kind, Partition::MutePrimary) {
         cuts.push(network.cut(&others, &side));
     }
-    // The other clients wait for the old primary. These requests also find a new primary.
+    // The normal clients are stuck on the old primary. So send extra requests to each node of the shard.
     let probe = || replicas.iter().chain([&primary]).for_each(|at| counters.probe(nodes[*at].server.port()));
     let id = nodes[side[0]].id();
     wait_until("the other side notices the partition", || {

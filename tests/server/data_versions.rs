@@ -76,8 +76,8 @@ fn version_1_of_the_stored_stream_is_read() {
     assert!(client.read_raw(70_063) == first_commands());
 }
 
-/// The server was killed, so its last write is only in a queue. The position counts only in the same run of the
-/// operating system, so the test reads the files without a server.
+/// The server was killed, so its last write is only in a queue. Such a position is valid only until the machine
+/// reboots, so the test reads the files without a server.
 #[test]
 fn version_2_of_the_stored_stream_is_read() {
     let directory = Directory::new();

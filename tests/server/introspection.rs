@@ -153,7 +153,7 @@ fn info_values() {
     let used: u64 = after["used_memory"].parse().expect("a number");
     let peak: u64 = after["used_memory_peak"].parse().expect("a number");
     assert!(used > 0 && peak >= used / 2);
-    // Another worker may still have the connection with which the test has waited for the start.
+    // The test has used an earlier connection to wait for the start. Its worker may not have closed it yet.
     wait_until("one client is connected", || info(&mut client, "clients")["connected_clients"] == "1");
     check(&mut client, "CONFIG RESETSTAT => +OK");
     let reset = info(&mut client, "everything");

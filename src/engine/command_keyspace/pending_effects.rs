@@ -40,7 +40,7 @@ impl<'a> PendingEffects<'a> {
         self.propagator
     }
 
-    /// Sets the receivers of effects, if there were none when the command began.
+    /// Sets the receivers of effects. Does nothing if the command already has receivers.
     pub fn ensure_propagator(&mut self, propagator: Option<Propagator<'a>>) {
         self.propagator = self.propagator.or(propagator);
     }
@@ -135,8 +135,8 @@ impl CommandKeyspace<'_> {
         self.pending_effects.add_replica_command(database, arguments);
     }
 
-    /// Like [`CommandKeyspace::add_effect`], for the removal of expired data. Replicas get it even after
-    /// `redis.set_repl`, because they never remove such data themselves.
+    /// Like [`CommandKeyspace::add_effect`], for the removal of expired data. Replicas get this effect even if a script
+    /// has turned replication off with `redis.set_repl`, because they never remove such data themselves.
     pub(super) fn add_own_removal(&mut self, id: SlotId, database: DbIndex, arguments: &[&[u8]]) {
         if let Some(propagator) = self.pending_effects.propagator {
             propagator.note_own_removal(id, database, arguments);

@@ -30,7 +30,7 @@ use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 
 /// Time between two checks if a writer that waits must stop.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
-/// Time between two checks if the delay of a full sync is over.
+/// Interval at which [`FullSyncs::wait_for_due`] checks if the delay of a full sync is over.
 const DELAY_POLL: Duration = Duration::from_millis(100);
 
 struct SyncStart {
@@ -206,7 +206,7 @@ impl FullSync {
 pub struct FullSyncs {
     open: Mutex<Vec<Arc<FullSync>>>,
     schedule: Mutex<SyncSchedule>,
-    /// Wakes the thread in [`FullSyncs::wait_for_due`]. It belongs to the mutex of `open`.
+    /// Wakes the thread in [`FullSyncs::wait_for_due`], which waits with the mutex `open`.
     changed: Condvar,
 }
 
@@ -245,8 +245,8 @@ impl FullSyncs {
             .cloned()
     }
 
-    /// Like [`FullSyncs::take_due`], but waits for a full sync. Returns `None` if `is_stopping` returns true.
-    /// [`FullSyncs::cancel_all`] makes this method call it again.
+    /// Like [`FullSyncs::take_due`], but waits until a full sync is due. Returns `None` if `is_stopping` returns true.
+    /// [`FullSyncs::cancel_all`] wakes this method, so that it calls `is_stopping` again.
     pub fn wait_for_due(&self, is_stopping: impl Fn() -> bool) -> Option<Arc<FullSync>> {
         let mut open = self.open.lock();
         while !is_stopping() {

@@ -46,7 +46,7 @@ fn read_text(storage: &dyn Storage, name: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Returns the line that names a loss of the stream that ends at `end`. All lines have the same length.
+/// Returns the line for the file `reported-loss`. `end` is the end of the stream. All lines have the same length.
 fn loss_line(loss: Loss, end: &StreamPoint) -> String {
     let start = if let Loss::From(offset) = loss { offset } else { end.offset };
     format!("{:40} {start:020} {:020}\n", end.id, end.offset)
@@ -73,7 +73,7 @@ impl UnsharedWrites {
         self.state.lock().last_file.clone()
     }
 
-    /// Returns true if [`Engine::note_reported_loss`] had these arguments. So a repeated sync writes no second file.
+    /// Returns true if [`Engine::note_reported_loss`] has stored this loss. Then a repeated sync writes no second file.
     pub fn is_reported(&self, loss: Loss, end: &StreamPoint) -> bool {
         self.state.lock().reported == Some(loss_line(loss, end))
     }
@@ -134,7 +134,7 @@ impl Engine {
         self.replication.unshared_writes.state.lock().last_file = Some(file);
     }
 
-    /// Remembers that the operator knows of a loss. `end` is the end of the stream of this server.
+    /// Remembers that the server log has a warning for this loss. `end` is the end of the stream of this server.
     pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
         let line = loss_line(loss, end);
         self.effect_sink().inspect(|log| log.write_file(LOSS_FILE_NAME, line.as_bytes()));

@@ -39,7 +39,7 @@ impl SharedRun {
 type FinishedPart = (Vec<CommandFailure>, TransactionBuffer);
 
 pub struct ApplyThreads {
-    /// The runner of the link's worker. It also gets the records of the other threads.
+    /// The runner of the link's worker. It also collects the records of the other threads.
     runner: PartRunner,
     inboxes: Vec<SyncSender<Arc<SharedRun>>>,
     finished_parts: Receiver<FinishedPart>,
@@ -76,7 +76,7 @@ impl ApplyThreads {
     /// returns.
     pub fn begin(&self, run: &Arc<SharedRun>) {
         for inbox in self.inboxes.iter().take(run.plan.parts.len() - 1) {
-            // A full inbox has an earlier run, for which the thread has not woken yet. That thread misses this run.
+            // If the inbox is full, its thread has not woken for an earlier run yet. That thread skips this run.
             let _ = inbox.try_send(run.clone());
         }
     }

@@ -170,7 +170,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             if self.cx.keyspace.slots.lock_extra_slot(slot, || lock_timeout.keep_waiting()) {
                 return Ok(());
             }
-            // The client that has the slot may wait for the bus.
+            // End the delay of the bus. The client that holds the slot may wait for the bus, which would be a deadlock.
             self.cx.bus_delay = None;
             // While this reservation exists, no other client can start to use the slot.
             reservation.get_or_insert_with(|| {
@@ -370,7 +370,7 @@ impl ScriptHost for ScriptContext<'_, '_> {
 impl ScriptContext<'_, '_> {
     #[cold]
     fn register_busy_script(&mut self, took_ms: u64) {
-        // The script may never end, and the other nodes need answers meanwhile.
+        // End the delay of the bus. The script may never end, and the other nodes need answers meanwhile.
         self.cx.bus_delay = None;
         let (name, is_function) = match self.runnable {
             Runnable::Script(script) => (script.sha.clone(), false),

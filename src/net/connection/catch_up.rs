@@ -15,7 +15,7 @@ use crate::resp::parser::PartialRequest;
 
 /// Minimum length of the input from which a replica counts as lagging.
 const LAG_BYTES_MIN: usize = 3 * READ_BUFFER_BYTES;
-/// Size of the input buffer after a full read.
+/// Size of the input buffer after a read has filled its buffer.
 const INPUT_BYTES: usize = 2 * RUN_BYTES_MAX;
 
 /// State of the link to a primary, on a server with several workers.
@@ -34,7 +34,7 @@ impl CatchUp {
 }
 
 impl Connection {
-    /// Records that a read of `count` bytes has happened. `free_bytes` is the space that it has left unused.
+    /// Records a read of `count` bytes. `free_bytes` is the space that is still free in the buffer of this read.
     #[inline]
     pub(super) fn note_read(&mut self, count: usize, free_bytes: usize) {
         if let Some(catch_up) = &mut self.catch_up {
@@ -75,7 +75,7 @@ impl Connection {
         }
         let length = input.len().min(catch_up.serial_bytes);
         if length < input.len() {
-            // The parser may have seen more of the first request than it gets now.
+            // `partial_request` may describe bytes after `length`, which the parser does not get in this call.
             self.partial_request = PartialRequest::default();
         }
         let result = self.run_requests(cx, shared, &input[..length], true);

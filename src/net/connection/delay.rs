@@ -28,8 +28,8 @@ impl Connection {
         let over = match delay {
             RequestDelay::Throttle(timer) | RequestDelay::Slots(Some(timer)) => timer.is_over(cx),
             RequestDelay::Slots(None) => self.session.slot_reservation.as_mut().is_none_or(|own| own.can_run()),
-            // After CLIENT UNPAUSE, a shorter pause can remain, such as that of a failover. Its end wakes no client. So
-            // the request must start again, and gets a new timer.
+            // After CLIENT UNPAUSE, a shorter pause can remain, such as that of a failover. No client is woken when
+            // that pause ends. So the request must start again, to get a timer for the earlier deadline.
             RequestDelay::Pause { deadline_ms, timer } => {
                 timer.is_over(cx) || worker.engine.pause.current().is_none_or(|(_, until_ms)| until_ms < *deadline_ms)
             }

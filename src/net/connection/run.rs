@@ -36,7 +36,7 @@ impl RunResult {
         RunResult::stopped(data.len(), None)
     }
 
-    /// Returns a result after which more requests may be complete.
+    /// Returns the result for a stop after `consumed` bytes. The rest of the input may contain complete requests.
     pub fn stopped(consumed: usize, delay_reason: Option<DelayReason>) -> RunResult {
         RunResult { consumed, needed: 0, argument_at: 0, delay_reason }
     }

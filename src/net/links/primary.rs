@@ -48,8 +48,8 @@ const FAILOVER_POLL: Duration = Duration::from_millis(10);
 const RESUME_POLL: Duration = Duration::from_millis(100);
 /// Maximum length of a line that the primary sends before the replication stream.
 const LINE_BYTES_MAX: u64 = 4096;
-/// A large buffer receives the stream even while this replica is slow. Otherwise the bytes wait in the kernel of the
-/// primary, and can be lost if the primary is killed.
+/// Size of the receive buffer of the link. A large buffer receives the stream even while this replica is slow.
+/// Otherwise the bytes wait in the kernel of the primary, and can be lost if the primary is killed.
 const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 

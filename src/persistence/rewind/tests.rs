@@ -203,13 +203,14 @@ fn a_kill_at_any_read_leaves_the_old_data_set() {
     assert_eq!((replica.check_whole(), replica.is_electable()), ((NEW, true), true));
     let mut states: Vec<_> = killed.take().iter().map(|disk| Replica::start(Some(disk)).check_whole()).collect();
     states.dedup();
-    // The last reads copy the missed commands to the stream.
+    // The last reads copy the missed commands to the stream. A kill during them loses the position.
     assert_eq!(states, [(OLD, true), (OLD, false)]);
     assert_eq!(Replica::start(Some(&disk.after_kill())).check_whole(), (NEW, true));
     assert_eq!(Replica::start(Some(&disk.after_crash(0))).values(), NEW);
 }
 
-/// Lets the disk fail from each operation of one kind on. Then kills the server, or turns off the power.
+/// Runs one rewind for each operation of this kind, in which the disk fails from that operation on. Then kills the
+/// server, or turns off the power.
 fn fail_at_each(operation: DiskOperation) {
     for skip in 0.. {
         let disk = new_disk();

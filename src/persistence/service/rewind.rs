@@ -1,7 +1,7 @@
 //! Runs a rewind beside the other work of the service, and opens a log that has the marker file `rewinding`.
 //!
-//! Earlier versions created this file before a rewind, and removed it afterwards. So a log with it has no whole data
-//! set. The server then removes all keys, and needs a full sync.
+//! Earlier versions of Cairn create this file for the duration of a rewind. So a log with this file has an incomplete
+//! data set. The server then removes all keys, and needs a full sync.
 
 use std::fs::File;
 use std::io;

@@ -8,8 +8,8 @@ use crate::engine::replicas::full_sync::FullSync;
 use crate::persistence::full_sync::run_full_sync;
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 
-/// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait for
-/// it, and because keys that change meanwhile wait in a temporary file.
+/// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait
+/// for the full sync, and because the old values of changed keys fill a temporary file meanwhile.
 const FULL_SYNC_PERCENT: u64 = 50;
 
 impl PersistenceService {

@@ -4,7 +4,8 @@
 //! [`SimulatedDisk`]. This holds while a thread has entered the host, so other tests use real files.
 //!
 //! A host counts *events*. Each change that this thread makes to a file is an event, and the simulation adds others. A
-//! crash takes an image of the disks at an event. The server may run on, but the next server gets the image.
+//! crash takes an image of the disks at an event. The crashed server may continue for a moment, but the next server
+//! starts with the image.
 
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -20,7 +21,7 @@ use crate::log::simulated_disk::{CacheLoss, SimulatedDisk};
 use crate::log::storage::Storage;
 use crate::persistence::log_store::LogSizes;
 
-/// The real file in a directory that has the number of its simulated disk.
+/// Name of the real file in each log directory that holds the number of its simulated disk.
 const DISK_NUMBER_FILE: &str = "simulated-disk";
 const FILE_BYTES_MAX: usize = 4 << 20;
 
@@ -104,8 +105,8 @@ impl Host {
         &self.path
     }
 
-    /// Runs `work` with the disks, the clock and the boot id of this host. No time slice ends meanwhile, so the events
-    /// are the same in each run.
+    /// Runs `work` with the disks, the clock and the boot id of this host. `clock::raw_ticks` stands still meanwhile.
+    /// So no time slice ends, and the events are the same in each run.
     pub(crate) fn enter<R>(self: &Rc<Host>, work: impl FnOnce() -> R) -> R {
         ENTERED.set(Some(self.clone()));
         process::SIMULATED_BOOT.set(Some(self.state.borrow().boot));
@@ -123,7 +124,7 @@ impl Host {
         self.state.borrow().event_count
     }
 
-    /// Plans a crash, before which `events` more events happen.
+    /// Plans a crash after `events` more events.
     pub(crate) fn plan_crash(&self, crash: Crash, events: u64) {
         let mut state = self.state.borrow_mut();
         state.plan = Some((crash, state.event_count + events));

@@ -45,7 +45,7 @@ struct Write {
 struct Server {
     disk: SimulatedDisk,
     writer: StreamWriter,
-    /// With `Queued`, some writes are `Direct`.
+    /// The origin of the writes. With `Queued`, a write is `Direct` if its queue has no room.
     origin: WriteOrigin,
     /// The end of the last write, and the end of the backlog.
     reserved: u64,

@@ -20,7 +20,7 @@ impl World {
 
     pub(super) fn plan_crash(&mut self, id: MachineId, crash: Crash, events: u64) {
         if self.durability == Durability::ReplicaAcks && crash == Crash::PowerFailure {
-            // One machine keeps its data.
+            // At least one other machine must keep its data.
             let is_safe = |other: MachineId| other != id && !self.machines[other].has_lost_data;
             if !self.ids().any(is_safe) {
                 return;

@@ -13,7 +13,7 @@ impl World {
     pub(super) fn write(&mut self, id: MachineId, kind: WriteKind) -> Option<Version> {
         self.primary_server(id).filter(|_| self.checks.pending_write(id).is_none())?;
         if kind == WriteKind::AllDatabases && self.durability == Durability::ReplicaAcks {
-            // The histories of the registers have no removals.
+            // The check for linearizability cannot handle the removal of a register.
             return self.write(id, WriteKind::WholeDatabase);
         }
         self.last_write += 1;

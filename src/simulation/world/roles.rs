@@ -22,7 +22,7 @@ impl World {
         self.durability == Durability::Default || !self.machines[id].has_lost_data
     }
 
-    /// Returns the machine and those from which it gets the stream.
+    /// Returns the machine, then its primary, then the primary of that machine, and so on.
     pub(super) fn chain(&self, id: MachineId) -> impl Iterator<Item = MachineId> {
         std::iter::successors(Some(id), |id| self.machines[*id].upstream).take(self.machines.len())
     }

@@ -136,7 +136,7 @@ fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), String>
     let failed = |error: std::io::Error| format!("{}: {error}", path.display());
     let mut file = fs::File::options().create(true).read(true).append(true).open(&path).map_err(failed)?;
     let (old, line) = (std::io::read_to_string(&file).map_err(failed)?, format!("{NAME} {count}"));
-    // The last line of a directive counts.
+    // If a directive appears several times, its last line counts. So appending is enough.
     if old.lines().last() != Some(&line) {
         let separator = if old.is_empty() || old.ends_with('\n') { "" } else { "\n" };
         writeln!(file, "{separator}{line}").map_err(failed)?;

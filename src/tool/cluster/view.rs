@@ -96,7 +96,7 @@ impl NodeReport {
         Ok(NodeReport { view: read(client)?, info: client.text(&["INFO"])? })
     }
 
-    /// Returns true if the node has `replica-acks`.
+    /// Returns true if `replica-acks` is above 0 on the node. Only then does its INFO have this field.
     pub fn needs_acks(&self) -> bool {
         !Client::field(&self.info, "clients_waiting_for_acks").is_empty()
     }

@@ -19,7 +19,7 @@ fn restart(chain: &mut [Peer; 3], at: usize, stop: Stop) {
     let mut full_syncs = chain.each_ref().map(Peer::full_syncs);
     full_syncs[at] = 0;
     let end = if stop == Stop::Kill { Server::kill } else { Server::terminate };
-    // The snapshot of Redis and Valkey has no backlog. So their replicas must be level at the stop.
+    // The snapshot of Redis and Valkey has no backlog. So their replicas must have all writes at the stop.
     let needs_quiet = program != Cairn && stop == Stop::Terminate;
     let acknowledged = while_writing(chain[0].server.client(), || {
         wait_for_rounds(&chain[0], 30);

@@ -43,7 +43,7 @@ fn a_replica_can_miss_one_minute_of_20_000_writes_a_second() {
     assert_eq!((primary.full_syncs(), primary.info("sync_partial_ok")), (0, "1".into()));
 }
 
-/// The promise needs a healthy link, so each kill comes in a burst.
+/// Only a healthy link loses no write. So each kill comes during a burst that fits into the replica's receive buffer.
 /// The servers swap their roles after each kill. CAIRN_RESTART_ROUNDS sets the number of kills.
 #[test]
 #[ignore = "`make replication-peers` runs it"]

@@ -292,7 +292,7 @@ fn each_way_to_write_to_a_replica_costs_its_position() {
         wait_until_equal(&primary.server, &replica.server);
     }
 
-    // The client has blocked before the last full sync.
+    // A client that has blocked before a full sync takes an element after it. This is a write to the replica, too.
     let (mut client, mut blocked) = (replica.server.client(), replica.server.client());
     check(&mut client, "CONFIG SET replica-read-only no");
     blocked.send_line("BLPOP queue 0");

@@ -225,7 +225,7 @@ fn attempts_that_a_kill_ends_leave_one_file_of_discarded_writes() {
         wait_until("the rewind has begun", || is_loading(&old));
         assert_discarded(&old, "SELECT 0\nINCR a");
         old.kill();
-        // As after a kill just after the file has got its name.
+        // This is the state after a kill that comes just after the file of discarded writes has got its name.
         std::fs::remove_file(directory.path("cairn-log/reported-loss")).unwrap();
         old = Server::start_on(&directory, OPTIONS);
         check(&mut old.client(), next_write);

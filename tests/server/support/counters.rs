@@ -14,11 +14,11 @@ const KEYS: [&str; 6] = ["bar", "c", "foo", "b", "{c}2", "a"];
 const PIPELINE: usize = 50;
 /// Number of the other keys that [`Load::Saturating`] writes.
 const FILLER_KEYS: usize = 50_000;
-/// Most increments of each counter in a burst. They add 1.5 MB to the replication stream, which fits into the receive
-/// buffer of a replica.
+/// Maximum number of increments of each counter in a burst. They add 1.5 MB to the replication stream, which fits into
+/// the receive buffer of a replica.
 const BURST: i64 = 2000;
-/// Most increments of each counter between two waits of the test. Without a limit, a slow restart would cause a long
-/// log, and so a slower restart.
+/// Maximum number of increments of each counter between two waits of the test. Without a limit, a slow restart would
+/// cause a long log, and so a slower restart.
 const WRITES_MAX: i64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,8 +83,8 @@ impl Counters {
         self.wait_for_writes(&nodes.iter().map(|node| node.server.port()).collect::<Vec<_>>(), 10);
     }
 
-    /// Holds the clients while `prepare` lets the replicas catch up. Then starts a burst, and returns while it runs.
-    /// So the links are healthy even if the replicas get no core.
+    /// Pauses the clients while `prepare` lets the replicas catch up. Then allows a *burst* of [`BURST`] increments,
+    /// and returns while it runs. So the links are healthy even if the replicas get no core.
     pub fn begin_burst(&self, prepare: impl FnOnce()) {
         self.limits.iter().for_each(|limit| limit.store(0, Ordering::SeqCst));
         prepare();

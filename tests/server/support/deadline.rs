@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Stopwatch;
 
-/// Most waits end within this time. They need no stopwatch, which reads many files.
+/// Time after which a wait starts its stopwatch. Most waits end earlier, and a stopwatch reads many files.
 const PLAIN_TIME: Duration = Duration::from_secs(1);
 /// Ends a wait if the machine is so busy that the stopwatch counts almost no time.
 const WAIT_MAX: Duration = Duration::from_secs(180);
@@ -49,7 +49,7 @@ pub fn wait_within(limit: Duration, what: &str, mut condition: impl FnMut() -> b
 }
 
 impl Stopwatch {
-    /// Polls until `condition` returns true. Panics with `what` if this takes until `limit` after the start.
+    /// Polls until `condition` returns true. Panics with `what` if the stopwatch reaches `limit` first.
     pub fn wait_within(&mut self, limit: Duration, what: &str, mut condition: impl FnMut() -> bool) {
         wait_within(WAIT_MAX, what, || {
             let is_met = condition();

@@ -7,7 +7,8 @@ use std::process::Command;
 
 /// This variable is set for the process in the namespace.
 const INSIDE: &str = "CAIRN_TEST_IN_NAMESPACES";
-/// The rule for local addresses moves behind the rules of the cuts.
+/// The script that sets up the network. It gives the routing rule for local addresses a lower priority than the rules
+/// of the cuts.
 const PREPARE: &str = "ip link set lo up
     ip address add 10.77.0.1/24 dev lo
     ip link add lost arp off type veth peer name unread
@@ -19,7 +20,7 @@ const PREPARE: &str = "ip link set lo up
 
 pub struct Network(());
 
-/// Packets are lost until this is dropped.
+/// A cut of the network. Its packets are lost until this value is dropped.
 #[must_use]
 pub struct Cut {
     rules: Vec<String>,

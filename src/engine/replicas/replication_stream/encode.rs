@@ -1,7 +1,7 @@
 //! Encodes the writes of this server for the stream.
 //!
-//! A write is measured first, because it must reserve its offsets. Then it is encoded once, directly into its queue or
-//! block. The same function does both, with different outputs.
+//! A write needs its length first, to reserve its offsets. Then it is encoded directly into its queue or block.
+//! [`Encode::encode`] does both steps: in the first step, its output only counts the bytes.
 
 use crate::base::number::DecimalText;
 use crate::log::stream_file::Databases;
@@ -14,7 +14,7 @@ pub(super) const SELECT_BYTES_MAX: usize = b"*2\r\n$6\r\nSELECT\r\n$5\r\n65535\r
 pub trait Output: Sized {
     fn put(&mut self, bytes: &[u8]);
 
-    /// Writes the line that begins an array or a string. Short lines have constant lengths, which makes them fast.
+    /// Writes the line that begins an array or a string. For speed, counts below 1,000 use arrays of a fixed size.
     #[inline(always)]
     fn put_head(&mut self, kind: u8, count: usize) {
         let digit = |number: usize| b'0' + number as u8;
@@ -84,7 +84,7 @@ pub(super) fn select_length(db: DbIndex) -> usize {
 pub trait Encode {
     fn databases(&self) -> Databases;
 
-    /// Writes the commands for a stream that has selected their first database.
+    /// Writes the commands. The stream must already have selected the database of the first command.
     fn encode(&self, to: &mut impl Output);
 
     #[inline(always)]

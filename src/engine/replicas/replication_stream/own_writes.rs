@@ -1,4 +1,4 @@
-//! How the writes of this server enter the stream. A write of normal size takes no lock that other writes take.
+//! Appends the writes of this server to the stream. A write of normal size takes no lock that other writes take.
 //!
 //! ```text
 //! worker:  reserve offsets --> encode into the queue of the lane --> append to the log --> publish
@@ -22,8 +22,8 @@ use crate::log::stream_file::{
     LaneEntry, QUEUED_BYTES_MAX, QueuePosition, StreamFile, StreamWrite, WriteOrigin, WriteQueue, WriteQueues,
 };
 
-/// Number of bytes after which a merge commits. So each block gets a mark, and one commit never fills the ring on the
-/// disk, even if this ring is small.
+/// A merge commits the stored stream after this number of bytes. So each block gets a mark, and one commit never fills
+/// the ring on the disk, even if this ring is small.
 const COMMIT_BYTES: u64 = BLOCK_BYTES as u64 / 2;
 
 /// The lane of the calling thread. One thread at a time uses a lane, for one write at a time.
@@ -180,7 +180,7 @@ impl ReplicationStream {
         }
     }
 
-    /// Merges, and asks for a wake-up: the next write that is published wakes the cursors and the threads that wait.
+    /// Merges, and sets `has_waiter`. So the next published write wakes the cursors and the waiting threads.
     pub(super) fn merge_and_request_wake(&self, state: &mut BacklogState) {
         // Either the write sees the flag after it is published, or the merge sees the write.
         self.has_waiter.store(true, Ordering::SeqCst);

@@ -13,7 +13,7 @@ use crate::store::DbIndex;
 /// Number of lower bits of the word that hold [`CLOSED`], [`NOT_SELECTED`] or the code of a database.
 const CODE_BITS: u32 = 17;
 const CODE_MASK: u64 = (1 << CODE_BITS) - 1;
-/// The stream takes no writes of this server.
+/// The code that forbids reservations, because the stream accepts no writes of this server.
 const CLOSED: u64 = 0;
 const NOT_SELECTED: u64 = 1;
 
@@ -26,7 +26,7 @@ fn code_of(db: DbIndex) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reservation {
     pub start: u64,
-    /// Includes the SELECT.
+    /// Length in bytes, including the SELECT if there is one.
     pub length: usize,
     /// The database that the write must select first.
     pub select: Option<DbIndex>,

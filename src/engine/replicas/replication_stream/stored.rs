@@ -27,8 +27,8 @@ impl BacklogState {
         let _ = writer.file().clear();
     }
 
-    /// Stores and commits the bytes in memory from the offset `start` on. If `lane` is set, they are one write that the
-    /// log does not have yet, and this lane must close the write.
+    /// Writes the bytes from the offset `start` on to the stored stream, and commits them. If `lane` is set, they are
+    /// one write that the log does not have yet. The caller must close the entry of this lane when the log has it.
     pub(super) fn commit_own(&mut self, start: u64, lane: Option<usize>) {
         let (blocks, database) = (std::mem::take(&mut self.blocks), self.database);
         let skipped = (start - self.start) as usize;

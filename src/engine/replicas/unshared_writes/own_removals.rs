@@ -1,8 +1,8 @@
 //! Remembers which commands in the stream of a primary remove expired or evicted data.
 //!
 //! In the stream, such a command equals the DEL or HDEL of a client. But the file of discarded writes must leave it
-//! out, because the key can be in use on the new primary. The notes are only in memory, and are dropped when the
-//! replicas have their commands. Several mutexes guard them, each for a part of the slots.
+//! out, because the key can be in use on the new primary. The notes are only in memory. A note is dropped when all
+//! connected replicas have its command. Several mutexes guard the notes, each for a part of the slots.
 
 use std::collections::{HashMap, VecDeque};
 

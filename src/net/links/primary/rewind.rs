@@ -38,7 +38,7 @@ impl ConnectAttempt<'_> {
     ) -> Result<(), LinkError> {
         let (engine, offset, slots) = (&self.link.engine, plan.branch.point.offset, plan.copied.len());
         tracing::info!("Rewinding to the offset {offset}. Slots to copy: {slots}");
-        // The primary expects acknowledgements since PSYNC, which has already acknowledged this offset.
+        // After PSYNC, the primary closes a link without acknowledgements. So repeat the offset that PSYNC has sent.
         let _keepalive = Keepalive::start(socket.get_ref(), ack_command(offset, 0)).map_err(LinkError::Socket)?;
         let outcome = self.run_rewind(socket, Rewind::start(plan.clone(), id)).await;
         engine.end_rewind(self.generation, outcome)
