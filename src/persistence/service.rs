@@ -369,7 +369,7 @@ impl PersistenceService {
         if let Some(log) = &log {
             log.journal.set_fsync_policy(fsync_policy(&config));
             if log.journal.state() == JournalState::Full {
-                self.engine.feeds.replication_stream.forget_position("the log needs its disk space");
+                self.engine.feeds.replication_stream.free_ring_for_log();
             }
             let is_idle = self.is_idle(log);
             self.update_log_status(Some(log));

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::replication::wait_for_link;
 use crate::support::{Client, DataDirectory, Random, Reply, Server, check, encode_command, wait_until};
 
 const IMAGE_BYTES: u64 = 96 << 20;
@@ -301,7 +302,8 @@ fn a_server_stops_on_a_full_disk() {
 fn a_replica_with_many_workers_syncs_on_a_small_disk() {
     let Some(disk) = small_disk("a_replica_with_many_workers_syncs_on_a_small_disk", 128 << 20) else { return };
     let (primary, messages, path) = (Server::start(), DataDirectory::new(), disk.path(""));
-    let replica = Server::start_on(&messages, &["--dir", path.to_str().expect("UTF-8"), "--io-threads", "32"]);
+    let options = ["--dir", path.to_str().expect("UTF-8"), "--io-threads", "32"];
+    let replica = Server::start_on(&messages, &options);
     let (mut at_primary, mut at_replica) = (primary.client(), replica.client());
     // The log cannot compress these values.
     let mut random = Random::new(1);
@@ -310,11 +312,22 @@ fn a_replica_with_many_workers_syncs_on_a_small_disk() {
         assert_eq!(at_primary.command(&[&b"SET"[..], number.to_string().as_bytes(), &value]), Reply::ok());
     }
     wait_until("the journal has its space", || path.join("cairn-log/spare-0000000000000000").exists());
+    // Open files keep their space. So the new journal must wait until the test closes the files of the old log.
+    let entries = fs::read_dir(path.join("cairn-log")).expect("a directory");
+    let old_files: Vec<_> = entries.flatten().flat_map(|entry| fs::File::open(entry.path())).collect();
     disk.fill_up_to(24 << 20);
     check(&mut at_replica, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for_link(&mut at_replica);
+    wait_until("the new journal has no space", || at_replica.info("persistence", "aof_last_write_status") == "err");
+    drop(old_files);
     check(&mut at_primary, "WAIT 1 19000 => :1\nSET later 1\nWAIT 1 19000 => :1");
     check(&mut at_replica, "DBSIZE => :41");
     assert_eq!(at_primary.info("stats", "sync_full"), "1");
+
+    let port = primary.port().to_string();
+    let replica = replica.kill_and_restart(&messages, &[&options[..], &["--replicaof", "127.0.0.1", &port]].concat());
+    wait_for_link(&mut replica.client());
+    assert_eq!(at_primary.info("stats", "sync_full"), "1", "{}", replica.log());
 }
 
 /// Each full sync costs the primary a snapshot. So a replica asks for the next one only when it has more space.

@@ -121,6 +121,16 @@ impl ReplicationStream {
         }
     }
 
+    /// Frees the disk space of the ring, and gives up the position. Does nothing if the ring has no blocks. For example,
+    /// the disk can be full for a moment after a full sync, until the old log is removed.
+    pub fn free_ring_for_log(&self) {
+        self.change(|state| {
+            if state.writer.as_ref().is_some_and(|writer| !writer.ring_offsets().is_empty()) {
+                state.forget_position("the log needs its disk space");
+            }
+        });
+    }
+
     pub fn store_ids(&self, ids: Vec<u8>) {
         self.change(|state| state.with_writer(|writer| writer.set_ids(ids)));
     }

@@ -131,6 +131,18 @@ fn a_primary_s_bytes_are_relayed_as_they_are() {
 }
 
 #[test]
+fn a_full_disk_costs_the_position_only_if_the_ring_has_blocks() {
+    let (stream, disk) = (Arc::new(ReplicationStream::new(LANES)), SimulatedDisk::new(0, 1 << 20));
+    stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), 1000);
+    store(&stream, &disk, 2);
+    for (length, is_stored) in [(100, true), (BLOCK_BYTES, false)] {
+        stream.relay(&vec![b'\n'; length], 0);
+        stream.free_ring_for_log();
+        assert_eq!(stream.is_stored(), is_stored, "{length}");
+    }
+}
+
+#[test]
 fn a_write_needs_no_mutex() {
     let (stream, disk) = (Arc::new(ReplicationStream::new(LANES)), SimulatedDisk::new(0, 1 << 20));
     let cursor = stream.start_with_cursor(1000);
