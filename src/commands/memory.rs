@@ -32,7 +32,7 @@ pub struct MemoryStats {
     pub startup_bytes: u64,
     /// Buffers of all clients except replicas.
     pub clients_bytes: u64,
-    /// Buffers of replicas, and the part of the replication stream that exceeds the backlog.
+    /// Buffers of replicas, and the blocks of the replication stream that only replicas need.
     pub replicas_bytes: u64,
     /// Size of the buffered replication stream, including the backlog.
     pub stream_bytes: u64,
@@ -48,16 +48,13 @@ impl MemoryStats {
         let engine = cx.engine();
         let allocator = memory::allocator_stats();
         engine.set_used_memory(used_bytes);
-        // The backlog itself can begin in one more block. Without replicas, this block belongs to no client.
-        let has_replicas = engine.replication.replicas.count() > 0;
-        let surplus_bytes = if has_replicas { engine.feeds.replication_stream.bytes_over_backlog() } else { 0 };
-        let (mut clients_bytes, mut replicas_bytes) = (0, surplus_bytes);
+        let stream = engine.feeds.replication_stream.backlog_info().unwrap_or_default();
+        let (mut clients_bytes, mut replicas_bytes) = (0, stream.cursor_bytes);
         engine.clients.for_each(|client| {
             let of_class = if client.has_flag(flag::REPLICA) { &mut replicas_bytes } else { &mut clients_bytes };
             *of_class += client.memory_bytes() as u64;
         });
         let resident = process::resident_memory();
-        let stream_bytes = engine.feeds.replication_stream.backlog_info().map_or(0, |backlog| backlog.bytes);
         let dbs = counts.iter().copied().enumerate().filter(|(_, counts)| counts.keys > 0).collect();
         MemoryStats {
             used_bytes,
@@ -68,8 +65,8 @@ impl MemoryStats {
             startup_bytes: engine.memory.startup_bytes.load(Ordering::Relaxed),
             clients_bytes,
             replicas_bytes,
-            stream_bytes,
-            backlog_bytes: stream_bytes - surplus_bytes.min(stream_bytes),
+            stream_bytes: stream.bytes,
+            backlog_bytes: stream.bytes - stream.cursor_bytes,
             dbs,
         }
     }

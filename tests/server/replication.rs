@@ -295,6 +295,30 @@ fn a_slow_replica_is_disconnected() {
     assert_eq!(client.info("stats", "sync_partial_err"), "1");
 }
 
+#[test]
+fn the_stream_for_a_stopped_replica_evicts_no_keys() {
+    let server = Server::start_with(&["--repl-backlog-size", "16kb", "--maxmemory-policy", "allkeys-random"]);
+    let mut client = server.client();
+    // The log and these statistics allocate memory, too.
+    check(&mut client, "CONFIG SET appendonly no slowlog-log-slower-than -1 latency-tracking no => +OK");
+    check(&mut client, "CONFIG SET repl-diskless-sync-delay 0 => +OK");
+    let replica = start_redis_replica(&server);
+    wait_for_link(&mut replica.client());
+    let write = ["SET", "key", &"v".repeat(4000)];
+    assert_eq!(client.command(&write), Reply::ok());
+    check(&mut client, "WAIT 1 0 => :1");
+    let memory = |client: &mut Client, field| client.info("memory", field).parse::<u64>().expect("a number");
+    let counted_bytes = memory(&mut client, "used_memory") - memory(&mut client, "mem_not_counted_for_evict");
+    check(&mut client, &format!("CONFIG SET maxmemory {} => +OK", counted_bytes + (40 << 10)));
+    replica.signal("STOP");
+    wait_until("the primary keeps 40 MB for the replica", || {
+        (0..500).for_each(|_| assert_eq!(client.command(&write), Reply::ok()));
+        memory(&mut client, "mem_clients_slaves") > 40 << 20
+    });
+    assert_eq!(client.info("stats", "evicted_keys"), "0");
+    replica.signal("CONT");
+}
+
 /// A replica sends no acknowledgement while it loads a full sync. Its empty lines must prevent the timeout.
 #[test]
 fn empty_lines_of_a_replica_reset_its_lag() {

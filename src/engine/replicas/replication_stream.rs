@@ -45,6 +45,8 @@ use crate::store::DbIndex;
 const READ_BYTES_MAX: usize = 16 << 10;
 /// Length of each block except the last.
 const BLOCK_BYTES: usize = 64 << 10;
+/// The part of the lists of blocks and marks that counts for `maxmemory`. It is enough for a backlog of the default size.
+const COUNTED_LIST_BYTES: usize = 2 << 10;
 
 /// The source of the bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +89,7 @@ struct BacklogState {
     start: u64,
     /// Offset after the last byte in the blocks. Later writes are in the queues.
     end: u64,
-    /// The memory of the blocks beyond the backlog. `maxmemory` does not include it.
+    /// See [`ReplicationStream::bytes_over_backlog`].
     bytes_over_backlog: Arc<AtomicU64>,
     backlog_bytes: u64,
     /// Offsets of the last commands in a row that change no data.
@@ -121,6 +123,19 @@ struct CursorState {
     client: Option<Arc<ClientHandle>>,
 }
 
+/// Returns the memory of a list after it has grown to at least `length` items.
+fn list_bytes<T>(list: &VecDeque<T>, length: usize) -> usize {
+    size_of::<T>() * if length > list.capacity() { 2 * list.capacity() } else { list.capacity() }
+}
+
+/// Frees the unused memory of a list that was much longer.
+fn shrink_list<T>(list: &mut VecDeque<T>) {
+    let capacity = (2 * list.len()).next_power_of_two().max(16);
+    if list.capacity() > 2 * capacity {
+        list.shrink_to(capacity);
+    }
+}
+
 impl BacklogState {
     #[inline]
     fn write_to_memory(&mut self, mut bytes: &[u8]) {
@@ -140,7 +155,7 @@ impl BacklogState {
     #[cold]
     fn add_block(&mut self) {
         // Count the block before it is allocated. Otherwise another worker could evict keys because of it.
-        self.count_blocks(self.blocks.len() + 1);
+        self.count_memory(self.blocks.len() + 1, self.marks.len());
         self.blocks.push_back(Vec::with_capacity(BLOCK_BYTES));
     }
 
@@ -167,9 +182,11 @@ impl BacklogState {
         self.unlogged_starts.first().copied().unwrap_or(self.end)
     }
 
-    /// Updates `bytes_over_backlog` for this number of blocks.
-    fn count_blocks(&self, count: usize) {
-        let bytes = ((count * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64);
+    /// Updates `bytes_over_backlog` for these numbers of blocks and marks.
+    fn count_memory(&self, blocks: usize, marks: usize) {
+        let of_blocks = ((blocks * BLOCK_BYTES) as u64).saturating_sub(self.backlog_bytes + BLOCK_BYTES as u64);
+        let of_lists = list_bytes(&self.blocks, blocks) + list_bytes(&self.marks, marks);
+        let bytes = of_blocks + of_lists.saturating_sub(COUNTED_LIST_BYTES) as u64;
         if self.bytes_over_backlog.load(Ordering::Relaxed) != bytes {
             self.bytes_over_backlog.store(bytes, Ordering::SeqCst);
         }
@@ -203,17 +220,23 @@ impl BacklogState {
         }
     }
 
-    /// Frees the blocks that neither the backlog nor a cursor needs. Keeps the bytes that the ring does not have yet.
+    /// Returns the number of blocks that nothing but a cursor before `offset` can need. The last block and the bytes
+    /// that the ring does not have yet must stay in memory.
+    fn blocks_before(&self, offset: u64) -> usize {
+        let ring_end = self.writer.as_ref().map_or(u64::MAX, |writer| writer.ring_offsets().end);
+        let bytes = offset.min(ring_end).saturating_sub(self.start) as usize;
+        (bytes / BLOCK_BYTES).min(self.blocks.len().saturating_sub(1))
+    }
+
+    /// Frees the blocks that neither the backlog nor a cursor needs.
     fn free_old_blocks(&mut self) {
         if self.start + BLOCK_BYTES as u64 > self.backlog_start() {
             return;
         }
-        let ring_end = self.writer.as_ref().map_or(u64::MAX, |writer| writer.ring_offsets().end);
-        let needed = self.kept_start().min(ring_end);
-        while self.blocks.len() > 1 && self.start + BLOCK_BYTES as u64 <= needed {
-            self.blocks.pop_front();
-            self.start += BLOCK_BYTES as u64;
-        }
+        let count = self.blocks_before(self.kept_start());
+        self.blocks.drain(..count);
+        self.start += (count * BLOCK_BYTES) as u64;
+        shrink_list(&mut self.blocks);
     }
 }
 
@@ -224,6 +247,8 @@ pub struct BacklogInfo {
     pub end: u64,
     /// Memory of the blocks.
     pub bytes: u64,
+    /// The part of `bytes` that only cursors keep.
+    pub cursor_bytes: u64,
 }
 
 impl Default for ReplicationStream {
@@ -267,7 +292,7 @@ impl ReplicationStream {
         if state.writer.is_none() && self.is_stored() {
             self.is_stored.store(false, Ordering::Relaxed);
         }
-        state.count_blocks(state.blocks.len());
+        state.count_memory(state.blocks.len(), state.marks.len());
     }
 
     /// Returns true if effects must be appended. The value does not change while the caller holds the global lock.
@@ -317,10 +342,12 @@ impl ReplicationStream {
             start: state.first_offset(),
             end: state.end,
             bytes,
+            cursor_bytes: (state.blocks_before(state.backlog_start()) * BLOCK_BYTES) as u64,
         })
     }
 
-    /// Returns the memory beyond the backlog, which is needed only for slow replicas.
+    /// Returns the memory that does not count for `maxmemory`: the blocks beyond the size of the backlog and one more
+    /// block, and the growth of the lists of blocks and marks.
     #[inline]
     pub fn bytes_over_backlog(&self) -> u64 {
         self.bytes_over_backlog.load(Ordering::Relaxed)
@@ -473,6 +500,10 @@ impl ReplicationCursor {
         let count = bytes.len().min(READ_BYTES_MAX).min((limit - offset) as usize);
         to.extend_from_slice(&bytes[..count]);
         state.cursors[at].offset += count as u64;
+        if (into + count).is_multiple_of(BLOCK_BYTES) {
+            state.free_old_blocks();
+            self.stream.publish(state);
+        }
         Some(CursorRead::Copied(count))
     }
 }

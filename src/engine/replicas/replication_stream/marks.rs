@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{BacklogState, ReplicationCursor, ReplicationSource, ReplicationStream};
+use super::{BacklogState, ReplicationCursor, ReplicationSource, ReplicationStream, shrink_list};
 use crate::log::stream_file::{BLOCK_BYTES, StreamMark};
 
 impl BacklogState {
@@ -26,6 +26,9 @@ impl BacklogState {
     fn add_mark(&mut self) {
         let (mark, first_offset) = (self.mark_at_end(), self.first_offset());
         self.marks.drain(..self.marks.partition_point(|mark| mark.offset < first_offset));
+        shrink_list(&mut self.marks);
+        // Count the list before it grows, as in `add_block`.
+        self.count_memory(self.blocks.len(), self.marks.len() + 1);
         self.marks.push_back(mark);
         self.with_writer(|writer| writer.add_mark(mark));
     }

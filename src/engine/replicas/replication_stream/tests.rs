@@ -4,6 +4,7 @@ use std::thread;
 
 use super::*;
 use crate::base::key_slot::SLOT_COUNT;
+use crate::base::memory;
 use crate::base::random::Rng;
 use crate::log::simulated_disk::SimulatedDisk;
 use crate::log::stream_file::{QUEUED_BYTES_MAX, StoredStream, StreamHeader};
@@ -104,6 +105,34 @@ fn what_a_cursor_needs_is_kept_and_no_more_than_the_backlog_beyond() {
     assert!(stream.turn_off());
     assert_eq!((stream.backlog_info(), stream.end()), (None, end), "offsets never go back");
     assert_eq!(stream.start_with_cursor(1).offset(), Some(end));
+}
+
+#[test]
+fn a_block_belongs_to_cursors_only_if_the_backlog_does_not_need_it() {
+    let stream = Arc::new(ReplicationStream::default());
+    stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), 1000);
+    let cursor = stream.start_with_cursor(1000);
+    let blocks =
+        || stream.backlog_info().map(|info| [info.bytes, info.cursor_bytes].map(|bytes| bytes as usize / BLOCK_BYTES));
+    stream.relay(&vec![b'\n'; 3 * BLOCK_BYTES + 10], 0);
+    assert_eq!(blocks(), Some([4, 2]));
+    read_all(&cursor);
+    assert_eq!(blocks(), Some([2, 0]));
+}
+
+#[test]
+fn the_memory_for_maxmemory_does_not_grow_with_the_lag_of_a_cursor() {
+    let (stream, block) = (Arc::new(ReplicationStream::default()), vec![b'\n'; BLOCK_BYTES]);
+    stream.begin_relay(Some(StreamMark { offset: 0, database: 0 }), 1000);
+    let (cursor, before) = (stream.start_with_cursor(1000), memory::thread_bytes());
+    let allowed_bytes = 1000 + COUNTED_LIST_BYTES as i64;
+    for _ in 0..300 {
+        stream.relay(&block, 0);
+        assert!(memory::thread_bytes() - before - stream.bytes_over_backlog() as i64 <= allowed_bytes);
+    }
+    drop(cursor);
+    stream.relay(&block, 0);
+    assert!(memory::thread_bytes() - before <= allowed_bytes, "the lists shrink again");
 }
 
 #[test]
