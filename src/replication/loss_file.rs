@@ -52,6 +52,7 @@ impl LossFile {
         format!("{seconds:020} {word:40} {first:020} {second:020}\n")
     }
 
+    /// Returns `None` unless [`LossFile::encode`] writes exactly this line for some file.
     pub fn decode(line: &str) -> Option<LossFile> {
         let [seconds, word, first, second] = line.split_whitespace().collect::<Vec<_>>()[..] else { return None };
         let (first, second) = (first.parse().ok()?, second.parse().ok()?);
@@ -59,7 +60,8 @@ impl LossFile {
             LOG_WORD => SavedWrites::FromLog { since_ms: first, records: second },
             id => SavedWrites::FromBacklog { start: first, end: StreamPoint { id: id.to_owned(), offset: second } },
         };
-        Some(LossFile { seconds: seconds.parse().ok()?, writes }).filter(|_| line.len() == LINE_BYTES)
+        let file = LossFile { seconds: seconds.parse().ok()?, writes };
+        (line.len() == LINE_BYTES && LossFile::encode(Some(&file)) == line).then_some(file)
     }
 }
 

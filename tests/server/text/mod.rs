@@ -9,6 +9,8 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 
 use cairn::config::directive::DirectiveKind;
+use cairn::replication::history::StreamPoint;
+use cairn::replication::loss_file::{LossFile, SavedWrites};
 
 use crate::support::{Client, DataDirectory, Random, Reply, Server, seed_from_environment, start_cluster, wait_until};
 
@@ -84,6 +86,32 @@ fn changed_files_are_refused_or_read_back_equal() {
         }
         assert!((50..950).contains(&accepted), "{accepted} changes of {file}");
     }
+}
+
+#[test]
+fn lines_of_loss_files_are_refused_or_read_back_equal() {
+    assert!(round_trips::loss_file(round_trips::LOSS_FILE.as_bytes()));
+    let (mut random, mut accepted) = (seeded(), 0);
+    for _ in 0..2000 {
+        let [seconds, first, second] = [0; 3].map(|_| random.next() >> random.below(64));
+        let end = StreamPoint { id: format!("{:040x}", random.next()), offset: second };
+        let writes = match random.chance(50) {
+            true => SavedWrites::FromBacklog { start: first, end },
+            false => SavedWrites::FromLog { since_ms: first, records: second },
+        };
+        let file = LossFile { seconds, writes };
+        let line = LossFile::encode(Some(&file));
+        assert_eq!(LossFile::decode(&line), Some(file));
+        assert_eq!(LossFile::decode(&line[..random.below(line.len())]), None);
+        // Keep the length, because the parser refuses all other lengths.
+        let (mut text, piece) = (line.into_bytes(), random.pick(PIECES));
+        let removed_at = random.below(text.len() - piece.len());
+        text.drain(removed_at..removed_at + piece.len());
+        let at = if random.chance(50) { removed_at } else { random.below(text.len()) };
+        text.splice(at..at, piece.iter().copied());
+        accepted += usize::from(round_trips::loss_file(&text));
+    }
+    assert!((50..1900).contains(&accepted), "{accepted}");
 }
 
 #[test]

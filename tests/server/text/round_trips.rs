@@ -9,6 +9,7 @@ use cairn::cluster::node::flag;
 use cairn::cluster::{ClusterState, Settings};
 use cairn::config::{self, CommandLine, Config, ConfigFile, CurrentUsers, LoadError, RewriteOptions};
 use cairn::execution::acl_check::{describe_user_line, rule_context};
+use cairn::replication::loss_file::LossFile;
 
 pub const CONFIGURATION: &str = "\
     # comment\nbind 127.0.0.1 -::1\nreplicaof host 6379\nrequirepass \"a b\"\nsave 1 2\nsave \"3 4\"\nmaxmemory 1gb\n\
@@ -22,6 +23,8 @@ pub const NODES_FILE: &str = "\
     connected 0-100 [7->-2222222222222222222222222222222222222222]\n\
     2222222222222222222222222222222222222222 ::1:7000@17000,,nodename=two master,fail - 0 0 4 disconnected 200\n\
     vars currentEpoch 4 lastVoteEpoch 0\n";
+pub const LOSS_FILE: &str =
+    "00000000001700000000 1111111111111111111111111111111111111111 00000000000000000085 00000000000000000109\n";
 
 fn load_configuration(mut text: &[u8]) -> Result<Config, LoadError> {
     config::load(&CommandLine { from_stdin: true, ..CommandLine::default() }, &mut text).map(|loaded| loaded.config)
@@ -104,5 +107,13 @@ pub fn nodes_file(text: &[u8]) -> bool {
             .collect()
     };
     assert_eq!(read(&written).map(|again| nodes(&again)), Ok(nodes(&state)), "{written}");
+    true
+}
+
+/// The line of `last-loss-file` keeps its length and its values when it is written again.
+pub fn loss_file(text: &[u8]) -> bool {
+    let Some(file) = LossFile::decode(&String::from_utf8_lossy(text)) else { return false };
+    let written = LossFile::encode(Some(&file));
+    assert_eq!((written.len(), LossFile::decode(&written)), (LOSS_FILE.len(), Some(file)), "{}", text.escape_ascii());
     true
 }
