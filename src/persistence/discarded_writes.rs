@@ -11,7 +11,8 @@
 //!
 //! A file from the backlog leaves out the expiries and evictions of this process, because no client has sent them.
 //!
-//! A file gets its name only when it is complete. `replication::loss_file` decides if it replaces the last file.
+//! A file gets its name only when it is complete. `replication::loss_file` decides if it replaces the last file. Otherwise
+//! an empty file claims a new name just before the rename, because servers without a log can share a directory.
 
 use std::collections::BTreeSet;
 use std::fmt::{Display, Write as _};
@@ -81,13 +82,16 @@ fn path_of(directory: &Path, seconds: u64) -> PathBuf {
     directory.join(format!("discarded-writes-{seconds}.aof"))
 }
 
-/// Returns the current Unix time in seconds, or the next later one that no file has in its name.
-fn unused_seconds(directory: &Path) -> u64 {
+/// Returns the current Unix time in seconds, or the next later one that no file has in its name. Creates an empty file
+/// with this name, so that no other server can choose it.
+fn claim_seconds(directory: &Path) -> io::Result<u64> {
     let mut seconds = clock::unix_ms() / 1000;
-    while path_of(directory, seconds).exists() {
-        seconds += 1;
+    loop {
+        match File::create_new(path_of(directory, seconds)) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
+            created => return created.map(|_| seconds),
+        }
     }
-    seconds
 }
 
 impl DiscardedWrites<'_> {
@@ -221,9 +225,9 @@ impl DiscardedWrites<'_> {
             Some(last) => {
                 let path = path_of(self.directory, last.seconds);
                 self.remarks.insert(format!("Take care: {} can have some of them, too", path.display()));
-                unused_seconds(self.directory)
+                claim_seconds(self.directory)?
             }
-            None => unused_seconds(self.directory),
+            None => claim_seconds(self.directory)?,
         };
         engine.note_loss_file(LossFile { seconds, writes });
         let path = path_of(self.directory, seconds);
@@ -324,6 +328,18 @@ fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, sinc
 mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
+
+    #[test]
+    fn two_servers_choose_different_names_before_either_renames_its_file() {
+        let directory = std::env::temp_dir().join(format!("cairn-discarded-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        clock::SIMULATED_MS.set(Some(7000));
+        fs::write(path_of(&directory, 8), "writes").unwrap();
+        assert_eq!([(); 2].map(|()| claim_seconds(&directory).unwrap()), [7, 9]);
+        assert_eq!(fs::read(path_of(&directory, 8)).unwrap(), b"writes");
+        fs::remove_dir_all(&directory).unwrap();
+        assert!(claim_seconds(&directory).is_err());
+    }
 
     /// Otherwise the next attempt would only cut the stream, although the operator has asked for a full sync.
     #[test]
