@@ -73,6 +73,8 @@ pub trait EffectSink: Send + Sync {
 pub trait MemorySink: Send + Sync {
     fn collect(&self, change: &SlotChange<'_>);
     fn collect_transaction(&self, parts: &TransactionBuffer);
+    /// Called before each use of a ticket. Panics if no user of this receiver may wait for the disk.
+    fn check_ticket_use(&self) {}
 }
 
 impl<T: MemorySink> EffectSink for T {
@@ -99,14 +101,17 @@ impl<T: MemorySink> EffectSink for T {
     }
 
     fn ticket(&self) -> u64 {
+        self.check_ticket_use();
         0
     }
 
     fn is_durable(&self, _: u64) -> bool {
+        self.check_ticket_use();
         true
     }
 
     fn wake_when_durable(&self, _: u64, waker: &Waker) {
+        self.check_ticket_use();
         waker.wake_by_ref();
     }
 

@@ -57,6 +57,8 @@ pub(super) struct AtomicChange<'a> {
     growing_logs: BTreeMap<SlotId, (Box<GrowingLog>, u64)>,
     batch: PausedBatch,
     checkpointer: Option<Checkpointer>,
+    /// The digest of the function libraries when the change began.
+    libraries: u64,
 }
 
 /// Returns true if each slot in memory has exactly the changes of its slot log.
@@ -88,6 +90,7 @@ impl<'a> AtomicChange<'a> {
             growing_logs: BTreeMap::new(),
             batch: PausedBatch::default(),
             checkpointer,
+            libraries: engine.scripting.libraries.current().digest(),
         })
     }
 
@@ -101,6 +104,8 @@ impl<'a> AtomicChange<'a> {
 
     /// Writes all records to the disk, so that `publish` is fast. After an error, the change must be undone.
     pub fn write_all(&mut self) -> io::Result<()> {
+        let libraries = self.engine.scripting.libraries.current().digest();
+        assert_eq!(libraries, self.libraries, "no command changes the function libraries");
         let batch = self.write_records()?;
         batch.write_back_job()()?;
         self.batch = batch.pause();

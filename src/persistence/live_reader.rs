@@ -202,7 +202,7 @@ impl LiveReader {
                 self.memory.measure(|| self.scan(id, &mut slot, &mut progress, STEP_BYTES));
                 is_scanned = progress.next == SCAN_END;
                 drop(progress);
-                slot.hand_over();
+                slot.unlock_fair();
                 self.write_queue(&self.small_keys, pacer, write)?;
                 while let Some(value) = self.next_large_value() {
                     self.write_large_value(keyspace, &value, pacer, write)?;
@@ -234,7 +234,7 @@ impl LiveReader {
             let mut progress = self.progress_of(value.slot).expect("the value is in a slot of this reader").lock();
             let is_complete = self.memory.measure(|| self.advance(&mut slot, &mut progress, value, STEP_BYTES));
             drop(progress);
-            slot.hand_over();
+            slot.unlock_fair();
             is_complete
         };
         while encoder.needs_item_bytes(key) && !step() {

@@ -41,7 +41,7 @@ impl LiveSlots for EngineSlots {
                     break;
                 }
             }
-            slot.hand_over();
+            slot.unlock_fair();
             pacer.pause();
         }
         true

@@ -100,8 +100,12 @@ impl AckRequests {
     /// returns the end of the stream, or `None` if the stream must not grow.
     #[inline]
     pub fn claim(&self, offset: u64, stream_end: impl FnOnce() -> Option<u64>) -> bool {
-        offset >= self.unrequested.load(Ordering::Relaxed)
-            && stream_end().inspect(|end| _ = self.unrequested.fetch_max(end + 1, Ordering::Relaxed)).is_some()
+        if offset < self.unrequested.load(Ordering::Relaxed) {
+            return false;
+        }
+        let Some(end) = stream_end() else { return false };
+        self.unrequested.fetch_max(end + 1, Ordering::Relaxed);
+        true
     }
 }
 

@@ -13,7 +13,8 @@
 use std::fmt;
 use std::ops::Range;
 
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::log::record::{self, Record, RecordFault, RecordReadResult};
 use crate::store::DbIndex;
 
@@ -22,7 +23,6 @@ pub const CAPABILITY: &str = "cairn-slot-copy";
 /// The first bytes of a slot copy.
 pub const MAGIC: [u8; 8] = *b"CAIRNCPY";
 const HEADER_BYTES: usize = 16;
-const SLOT_BITMAP_BYTES: usize = SLOT_COUNT / 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -140,9 +140,8 @@ fn frame(kind: FrameKind, content: &[u8]) -> Vec<u8> {
 
 /// Returns the first bytes of a copy: [`MAGIC`] and the start frame.
 pub fn encode_start(start: &CopyStart) -> Vec<u8> {
-    let mut bitmap = [0; SLOT_BITMAP_BYTES];
-    start.slots.iter().for_each(|slot| bitmap[slot.index() / 8] |= 1 << (slot.index() % 8));
-    let content = [&start.offset.to_le_bytes()[..], &start.selected_db.to_le_bytes(), &bitmap].concat();
+    let mut content = [&start.offset.to_le_bytes()[..], &start.selected_db.to_le_bytes()].concat();
+    start.slots.iter().copied().collect::<SlotSet>().write_to(&mut content);
     [&MAGIC[..], &frame(FrameKind::Start, &content)].concat()
 }
 
@@ -184,7 +183,7 @@ enum CopyState {
     Magic,
     Start,
     Content {
-        slot_bitmap: Vec<u8>,
+        slots: Box<SlotSet>,
         frames: u64,
     },
     Complete,
@@ -234,17 +233,17 @@ impl CopyDecoder {
     fn decode_content(&mut self, kind: FrameKind, content: Vec<u8>) -> Result<Frame, CopyError> {
         match (&mut self.state, kind) {
             (CopyState::Start, FrameKind::Start) => {
-                let (start, bitmap) = decode_start(&content).ok_or(CopyError::InvalidFrame)?;
-                self.state = CopyState::Content { slot_bitmap: bitmap.to_vec(), frames: 0 };
+                let start = decode_start(&content).ok_or(CopyError::InvalidFrame)?;
+                self.state = CopyState::Content { slots: Box::new(start.slots.iter().copied().collect()), frames: 0 };
                 Ok(Frame::Start(start))
             }
             (CopyState::Content { frames, .. }, FrameKind::Library) => {
                 *frames += 1;
                 Ok(Frame::Library(content))
             }
-            (CopyState::Content { frames, slot_bitmap }, FrameKind::Records) => {
+            (CopyState::Content { frames, slots }, FrameKind::Records) => {
                 *frames += 1;
-                Ok(Frame::Records(Records { runs: find_runs(&content, slot_bitmap)?, bytes: content }))
+                Ok(Frame::Records(Records { runs: find_runs(&content, slots)?, bytes: content }))
             }
             (CopyState::Content { frames, .. }, FrameKind::End) if content == frames.to_le_bytes() => {
                 self.state = CopyState::Complete;
@@ -267,21 +266,16 @@ fn decode_header(bytes: &[u8]) -> Result<FrameHeader, CopyError> {
     Ok(FrameHeader { kind, content_bytes: header as u64 >> 8, content_checksum: (header >> 64) as u32 })
 }
 
-/// Returns the content of a start frame, and its bitmap of slots.
-fn decode_start(content: &[u8]) -> Option<(CopyStart, &[u8])> {
+fn decode_start(content: &[u8]) -> Option<CopyStart> {
     let (offset, rest) = content.split_first_chunk()?;
-    let (selected_db, bitmap) = rest.split_first_chunk().filter(|(_, bitmap)| bitmap.len() == SLOT_BITMAP_BYTES)?;
+    let (selected_db, bitmap) = rest.split_first_chunk()?;
     let (offset, selected_db) = (u64::from_le_bytes(*offset), DbIndex::from_le_bytes(*selected_db));
-    let slots = SlotId::all().filter(|slot| has_slot(bitmap, *slot)).collect();
-    Some((CopyStart { offset, selected_db, slots }, bitmap))
-}
-
-fn has_slot(bitmap: &[u8], slot: SlotId) -> bool {
-    bitmap[slot.index() / 8] & 1 << (slot.index() % 8) != 0
+    let slots = SlotSet::from_bytes(bitmap.try_into().ok()?).iter().collect();
+    Some(CopyStart { offset, selected_db, slots })
 }
 
 /// Checks the headers of the records. Returns the runs of records that belong to the same slot.
-fn find_runs(bytes: &[u8], slot_bitmap: &[u8]) -> Result<Vec<(SlotId, Range<usize>)>, CopyError> {
+fn find_runs(bytes: &[u8], slots: &SlotSet) -> Result<Vec<(SlotId, Range<usize>)>, CopyError> {
     let (mut runs, mut at) = (Vec::<(SlotId, Range<usize>)>::new(), 0);
     while at < bytes.len() {
         let (header, length) = record::read_header(&bytes[at..]).ok_or(CopyError::Record(RecordFault::Header))?;
@@ -292,7 +286,7 @@ fn find_runs(bytes: &[u8], slot_bitmap: &[u8]) -> Result<Vec<(SlotId, Range<usiz
         }
         match runs.last_mut() {
             Some((last, range)) if *last == slot => range.end += length,
-            _ if has_slot(slot_bitmap, slot) => runs.push((slot, at..at + length)),
+            _ if slots.contains(slot) => runs.push((slot, at..at + length)),
             _ => return Err(CopyError::ForeignSlot(slot)),
         }
         at += length;

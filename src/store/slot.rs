@@ -526,7 +526,7 @@ impl SlotGuard<'_> {
 
     /// Unlocks the slot after one step of a background job. If another thread waits for the slot, sleeps until that
     /// thread has it, but only for some milliseconds.
-    pub fn hand_over(self) {
+    pub fn unlock_fair(self) {
         let lock = &self.slot.lock;
         let is_wanted = lock.is_wanted();
         drop(self);

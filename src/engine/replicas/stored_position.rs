@@ -22,6 +22,7 @@ use crate::log::storage::Storage;
 use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, block_start};
 use crate::replication::history::History;
 use crate::replication::ids::ReplicationIds;
+use crate::replication::psync::Exactness;
 use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
 use crate::replication::rewind::RewindState;
 
@@ -75,7 +76,7 @@ impl Engine {
 
     /// Returns true if this server is a replica whose data set differs from its stream.
     pub fn is_inexact_copy(&self) -> bool {
-        self.is_replica() && *self.replication.rewind.lock() == RewindState::NoExactCopy
+        self.is_replica() && self.replication.rewind.lock().exactness() == Exactness::Inexact
     }
 
     /// Removes the stream of this replica after `end`, and takes the ids of `history`. The stored position then belongs

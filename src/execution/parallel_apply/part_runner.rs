@@ -190,4 +190,8 @@ impl MemorySink for RecordCollector {
     fn collect_transaction(&self, parts: &TransactionBuffer) {
         self.0.lock().extend(parts);
     }
+
+    fn check_ticket_use(&self) {
+        unreachable!("no command of a run waits for the disk");
+    }
 }

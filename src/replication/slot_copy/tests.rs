@@ -1,6 +1,7 @@
 //! Seeded property tests of slot copies.
 
 use super::*;
+use crate::base::key_slot::SLOT_COUNT;
 use crate::base::random::{Rng, entropy_u64};
 use crate::log::record::{RecordHeader, RecordKind};
 
