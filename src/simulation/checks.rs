@@ -148,9 +148,17 @@ impl Checks {
         }
         let saved = take_discarded_writes(directory);
         if !self.sync_reasons.may_lack_common_id() {
-            assert_eq!(saved, lost, "machine {machine}: the file of discarded writes is not exact");
+            assert_eq!(saved, lost, "machine {machine}: the files of discarded writes are not exact");
             self.discard_count += 1;
         }
+    }
+
+    /// Checks and removes the files that no loss of writes has explained. Call it after healing, before the reasons for
+    /// a full sync are reset. A server without a common id saves all writes that it may lose, even if it loses none.
+    pub fn check_remaining_files(&self, machine: MachineId, directory: &Path) {
+        let saved = take_discarded_writes(directory);
+        let is_allowed = saved.is_empty() || self.sync_reasons.may_lack_common_id();
+        assert!(is_allowed, "machine {machine} has kept the writes {saved:?}, but a file has them as discarded");
     }
 
     /// Notes that the process of a machine ends. The server may have run a little longer than its disk.
@@ -206,12 +214,12 @@ impl Checks {
     }
 }
 
-/// Removes the files of discarded writes. Returns the marks in the newest file. An older file is left by an attempt that
-/// has failed.
+/// Removes the files of discarded writes. Returns the marks in all of them, as an operator would repeat them.
 fn take_discarded_writes(directory: &Path) -> Vec<WriteId> {
     let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
-    let files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
-    let newest = files.iter().max().map(|path| fs::read(path).expect("a file"));
+    let mut files: Vec<_> = paths.filter(|path| path.extension().is_some_and(|extension| extension == "aof")).collect();
+    files.sort();
+    let bytes: Vec<u8> = files.iter().flat_map(|path| fs::read(path).expect("a file")).collect();
     files.iter().for_each(|path| fs::remove_file(path).expect("a file"));
-    writes::marks_in(&newest.unwrap_or_default())
+    writes::marks_in(&bytes)
 }

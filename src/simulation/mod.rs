@@ -21,7 +21,8 @@
 //! | a kill or a stop loses no change of this server | at each start |
 //! | a replica with a healthy link gets all acknowledged writes | at each kill or stop of a primary |
 //! | the primary has all acknowledged writes. Without `replica-acks`, only planned steps count | after each step |
-//! | the file of discarded writes has exactly the writes that a server has lost | after each rewind and full sync |
+//! | the files of discarded writes have exactly the writes that a server has lost, each once | after each rewind and full sync |
+//! | a server that has lost no writes has no such file, unless it may lack a common id | after healing |
 //! | a full sync has one of the reasons in `docs/replication.md` | at each full sync |
 //! | all servers get the same keys, a write succeeds, and only blocked clients wait | after healing |
 //! | with `replica-acks`, reads and writes are linearizable | at the end |

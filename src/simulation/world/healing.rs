@@ -34,6 +34,7 @@ impl World {
             for id in self.ids() {
                 assert_eq!(Some(self.checks.version(id)), version, "machine {id} has other keys than the primary");
                 assert_eq!(position(id), position(self.primary), "machine {id} has another position than the primary");
+                self.checks.check_remaining_files(id, self.host(id).path());
             }
             self.checks.sync_reasons = SyncReasons::default();
             return;
