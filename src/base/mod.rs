@@ -27,6 +27,7 @@ pub(crate) mod register_history;
 pub mod sha1;
 pub mod slot_set;
 pub mod supervisor;
+pub mod tcp;
 pub mod time_slice;
 pub mod timestamp;
 pub mod version;

@@ -11,6 +11,10 @@
 //! majority of voters, at least one node has the list from the running process. The primary announces each change of
 //! the list at once.
 //!
+//! A current replica has a healthy link: the primary sends it each write before the reply. If the link falls behind or
+//! ends, replies wait until the primary has announced this (`engine/replicas/live_links.rs`). The limit for the lag
+//! finds a link that has failed unnoticed.
+//!
 //! If the primary is cut off, its announcement does not arrive. Therefore the primary pings its current replicas
 //! several times a second. A replica considers itself current only after a recent ping, or if the primary has closed
 //! the connection normally. After a normal close, the replica has missed no message. This second case is needed because
@@ -52,6 +56,8 @@ pub struct AckedLink {
     pub node_id: Option<NodeId>,
     pub address: (String, u16),
     pub offset: u64,
+    /// True if no write is acknowledged before it is on its way to the replica.
+    pub is_healthy: bool,
 }
 
 impl AckedLink {
@@ -124,8 +130,12 @@ impl ClusterState {
     /// Returns the offset that a replica has acknowledged. Returns `None` unless the replica is linked to this process
     /// and has completed its sync.
     pub(super) fn acked_offset(&self, replica: &Node) -> Option<u64> {
+        self.link_of(replica).map(|link| link.offset)
+    }
+
+    fn link_of(&self, replica: &Node) -> Option<&AckedLink> {
         // After a restart of the replica, its old link can still be open. The newest link is the last.
-        self.replica_progress.links.iter().rfind(|link| link.belongs_to(replica)).map(|link| link.offset)
+        self.replica_progress.links.iter().rfind(|link| link.belongs_to(replica))
     }
 
     /// Returns true if a link has no node id, and its address matches no known replica.
@@ -146,6 +156,7 @@ impl ClusterState {
         let is_current = |(_, node, offset): &(NodeKey, &Node, u64)| {
             let lag_ms = if before.current_replicas.contains(&node.id) { LAG_MS_MAX } else { RETURN_LAG_MS_MAX };
             *offset >= self.replica_progress.written_at(now_ms.saturating_sub(lag_ms))
+                && self.link_of(node).is_some_and(|link| link.is_healthy)
         };
         let announcement = Announcement {
             replication_id: self.environment.replication_id.filter(|_| self.environment.data == ShardData::Synced),

@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     /// Carries out all actions that wait. The caller must not hold a lock of this struct.
-    fn run_actions(&self) {
+    pub fn run_actions(&self) {
         if let Some(driver) = self.driver.get() {
             let _guard = self.driver_lock.lock();
             let actions = std::mem::take(&mut *self.actions.lock());
@@ -252,7 +252,8 @@ impl Engine {
             let offset = replica.progress().acked_offset()?;
             let node_id = *replica.node_id.lock();
             let address = if node_id.is_none() { replica.address() } else { Default::default() };
-            Some(AckedLink { node_id, address, offset })
+            let is_healthy = self.replication.replicas.live_links.prove(&replica.client, offset);
+            Some(AckedLink { node_id, address, offset, is_healthy })
         })
     }
 

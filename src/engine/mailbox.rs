@@ -160,6 +160,11 @@ impl MessageBuffer {
 /// A client's socket for writing. Writes do not block.
 pub trait SocketWriter: Send + Sync {
     fn try_write(&self, bytes: &[u8]) -> std::io::Result<usize>;
+
+    /// Returns true if the socket has taken bytes that it cannot send yet.
+    fn is_congested(&self) -> bool {
+        false
+    }
 }
 
 /// Says which threads may write to the client's socket.

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
+use crate::base::tcp::is_congested;
 use crate::engine::mailbox::SocketWriter;
 
 /// The two halves of a socket. Only the connection reads. Other threads can write if the connection allows it.
@@ -22,6 +23,10 @@ pub enum ClientSocket {
 impl SocketWriter for tcp::OwnedWriteHalf {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         tcp::OwnedWriteHalf::try_write(self, bytes)
+    }
+
+    fn is_congested(&self) -> bool {
+        is_congested(self.as_ref().as_raw_fd())
     }
 }
 

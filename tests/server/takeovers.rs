@@ -40,11 +40,34 @@ fn a_replica_without_the_last_writes_leaves_the_shard_to_its_restarted_primary()
     assert_eq!(nodes[0].run("SET bar 1"), Reply::ok());
     wait_for_current_replicas(&nodes[0], 0);
     nodes[0].server.kill();
+    assert_primary_returns(&mut nodes, "1");
+}
+
+/// Starts the killed first node again. Asserts that its replica has not replaced it, and that `bar` has this value.
+fn assert_primary_returns(nodes: &mut [Node], value: &str) {
     // A current replica would take over in this time.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    nodes[0].restart();
-    nodes[0].server.client().wait_for("GET bar", &Reply::bulk("1"));
     assert!(!nodes[3].is_primary());
+    nodes[0].restart();
+    nodes[0].server.client().wait_for("GET bar", &Reply::bulk(value));
+    assert!(!nodes[3].is_primary());
+}
+
+#[test]
+fn a_replica_is_no_longer_current_when_the_first_reply_leaves_it_out() {
+    let mut nodes = start_cluster("cccc", 3);
+    let large = format!("SETRANGE {{bar}}large 0 {}", "x".repeat(1 << 20));
+    // The kernel can buffer 32 MB for a stopped replica.
+    for (value, commands) in [("closed", vec!["CLIENT KILL TYPE replica"]), ("full", vec![large.as_str(); 40])] {
+        wait_for_current_replicas(&nodes[0], 1);
+        let mut client = nodes[0].server.client();
+        nodes[3].server.signal("STOP");
+        commands.iter().for_each(|command| assert!(matches!(client.run(command), Reply::Integer(1..))));
+        assert_eq!(client.run(&format!("SET bar {value}")), Reply::ok());
+        nodes[0].server.kill();
+        nodes[3].server.signal("CONT");
+        assert_primary_returns(&mut nodes, value);
+    }
 }
 
 #[test]

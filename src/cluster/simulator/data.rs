@@ -4,6 +4,7 @@
 //! - The stream of a new process is off until its first full sync begins. Writes then do not change the offset.
 //! - A full sync begins after a delay, and takes some time. A partial sync is immediate.
 //! - A replica acknowledges its offset once a second, and if the stream asks for it.
+//! - A primary notices a full socket at its next write. The bytes that wait in the primary are lost if it is killed.
 //! - A replica notices the end of a link only if the network between both machines works.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -50,6 +51,8 @@ pub struct Feed {
     full_sync_ms: Option<u64>,
     chunks: VecDeque<Chunk>,
     pub acked_offset: Option<u64>,
+    /// The offset after the last write whose reply has not waited for this link.
+    unsent_offset: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -207,7 +210,8 @@ impl World {
     }
 
     fn can_replicate(&self, primary: MachineId, replica: MachineId) -> bool {
-        !self.is_cut(primary, replica) && !self.machines[replica].drops_replication
+        let Machine { drops_replication, has_full_socket, .. } = self.machines[replica];
+        !self.is_cut(primary, replica) && !drops_replication && !has_full_socket
     }
 
     // ---- the primary --------------------------------------------------------------------------------------------
@@ -226,7 +230,8 @@ impl World {
     pub fn acknowledgements(&self, id: MachineId) -> Option<Acknowledgements> {
         let Machine { data, is_paused, .. } = &self.machines[id];
         let link = |feed: &Feed| {
-            Some(AckedLink { node_id: Some(feed.node_id), address: (String::new(), 0), offset: feed.acked_offset? })
+            let (offset, address) = (feed.acked_offset?, (String::new(), 0));
+            Some(AckedLink { node_id: Some(feed.node_id), address, offset, is_healthy: offset >= feed.unsent_offset })
         };
         let links = data.feeds.values().filter_map(link).collect();
         (data.primary.is_none() && !is_paused)
@@ -246,6 +251,9 @@ impl World {
         for (replica, feed) in feeds.iter_mut().filter(|(_, feed)| feed.full_sync_ms.is_none()) {
             let arrival_ms = self.now_ms + self.machines[*replica].lag_ms;
             feed.chunks.push_back(Chunk { arrival_ms, content, offset, wants_ack });
+            if self.machines[*replica].has_full_socket {
+                feed.unsent_offset = self.machines[id].data.written_offset;
+            }
         }
         self.machines[id].data.feeds = feeds;
     }
@@ -297,8 +305,8 @@ impl World {
             self.machines[id].data.link = Link::Down { retry_ms: self.now_ms + PERIOD_MS };
             return;
         }
-        let mut feed = Feed { node_id, full_sync_ms: None, chunks: VecDeque::new(), acked_offset: None };
-        let Data { content, offset, id: replication_id, .. } = source.data;
+        let Data { content, offset, id: replication_id, written_offset: unsent_offset, .. } = source.data;
+        let mut feed = Feed { node_id, full_sync_ms: None, chunks: VecDeque::new(), acked_offset: None, unsent_offset };
         let can_continue = self.machines[id].data.can_continue(&source.data);
         let arrival_ms = self.now_ms + self.machines[id].lag_ms;
         let data = &mut self.machines[id].data;

@@ -183,7 +183,9 @@ impl World {
     /// Ends all interruptions. The messages that were stalled arrive now.
     pub fn repair_network(&mut self) {
         self.network.cut.clear();
-        self.machines.iter_mut().for_each(|machine| (machine.lag_ms, machine.drops_replication) = (0, false));
+        for machine in &mut self.machines {
+            (machine.lag_ms, machine.drops_replication, machine.has_full_socket) = (0, false, false);
+        }
         for (from, messages) in std::mem::take(&mut self.network.stalled) {
             if let Some(to) = self.network.peers.get(&from).copied() {
                 messages.into_iter().for_each(|message| self.deliver(from, to, message));

@@ -73,12 +73,13 @@ fn random_fault(world: &mut World) -> String {
             return replace_soon(world, id);
         }
         15 => {
-            let (lag_ms, is_dropped) = (world.rng.below(LAG_MS_MAX), world.rng.below(2) == 0);
+            let (lag_ms, kind) = (world.rng.below(LAG_MS_MAX), world.rng.below(4));
+            let (is_dropped, is_full) = (kind < 2, kind == 2);
             let is_slow = |other: MachineId| other % 2 == id % 2;
             for (_, machine) in world.machines.iter_mut().enumerate().filter(|(other, _)| is_slow(*other)) {
-                (machine.lag_ms, machine.drops_replication) = (lag_ms, is_dropped);
+                (machine.lag_ms, machine.drops_replication, machine.has_full_socket) = (lag_ms, is_dropped, is_full);
             }
-            log_fault(world, &format!("replicas lag by {lag_ms} ms, their packets are dropped: {is_dropped}"));
+            log_fault(world, &format!("replicas lag by {lag_ms} ms, packets dropped: {is_dropped}, full: {is_full}"));
             return replace_soon(world, id);
         }
         _ => {

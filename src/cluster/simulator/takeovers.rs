@@ -99,6 +99,31 @@ fn a_replica_that_gets_no_stream_waits_for_the_restart_of_its_primary() {
 }
 
 #[test]
+fn a_replica_with_a_full_socket_waits_for_the_restart_of_its_primary() {
+    for (seed, full_ms) in SEEDS.zip([110, 150, 200, 300, 390]) {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.machines[3].has_full_socket = true;
+        world.run(full_ms);
+        let acknowledged = content(&world, 0);
+        restart(&mut world, 0, 3000);
+        assert_served_by(&mut world, 0, acknowledged);
+    }
+}
+
+#[test]
+fn the_failover_is_fast_again_after_a_full_socket() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.run(5000);
+    for has_full_socket in [true, false] {
+        world.machines[3].has_full_socket = has_full_socket;
+        world.run(500);
+    }
+    world.kill(0);
+    world.run_until(800, |world| world.accepts_writes(3));
+}
+
+#[test]
 fn a_slow_replica_waits_for_the_restart_of_its_primary_but_can_take_a_handover() {
     let mut world = small_cluster(1, &settings(TIMEOUT_MS));
     world.machines[3].lag_ms = 1000;

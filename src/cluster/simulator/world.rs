@@ -62,6 +62,8 @@ pub struct Machine {
     pub lag_ms: u64,
     /// True if the network drops the packets of the replication link of this machine. The cluster bus still works.
     pub drops_replication: bool,
+    /// True if the socket from the primary to this machine takes no more bytes.
+    pub has_full_socket: bool,
     /// Time at which the machine last lost its disk, and became another node.
     pub lost_disk_ms: Option<u64>,
     /// Set after SIGTERM.
@@ -141,6 +143,7 @@ impl World {
                 data: Data::default(),
                 lag_ms: 0,
                 drops_replication: false,
+                has_full_socket: false,
                 lost_disk_ms: None,
                 stop: None,
                 unreachable_ms: 0,

@@ -4,16 +4,22 @@
 //! The connection of a replica gives its cursor and its socket to this list, and takes them back when the link falls
 //! behind. `replication::link_health` decides when. One mutex guards the links. A worker locks it once for all clients
 //! that it has just served. If another thread has already sent their writes, the worker needs no lock. Lock this mutex
-//! before the mutex of the stream.
+//! after the state of the cluster, and before the mutex of the stream.
+//!
+//! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so no reply may leave it out.
+//! Replies therefore also wait for a congested socket. And if the link of such a replica falls behind or ends, they wait
+//! for its *withdrawal*: the bus tells the other nodes that the replica is no longer current.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::replication_stream::ReplicationCursor;
 use crate::base::clock;
+use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::mailbox::SocketWriter;
 use crate::metrics::WorkerStats;
@@ -21,8 +27,39 @@ use crate::replication::link_health::{LinkCondition, LinkHealth};
 
 /// The stream is read until a chunk has this size.
 const CHUNK_BYTES: usize = 48 << 10;
-/// Time until the next attempt, if the next bytes belong to a write that is not in the log yet.
+/// Time until the next attempt, if no event tells when to try again: the next bytes belong to a write that is not in
+/// the log yet, or the socket is congested.
 const RETRY_MS: u64 = 1;
+
+/// What the cluster knows about a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    /// Cluster mode is off.
+    NoCluster,
+    /// Replies have not waited for this link up to this offset. The replica must acknowledge it first.
+    Unproven {
+        offset: u64,
+    },
+    /// The replica may be announced as current.
+    Proven,
+    Withdrawn,
+}
+
+/// When a link can send again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextSend {
+    /// When the stream has new bytes.
+    NewBytes,
+    /// When the socket takes more bytes, or at the deadline.
+    SocketReady {
+        deadline_ms: u64,
+    },
+    Retry {
+        deadline_ms: u64,
+    },
+    /// The link has fallen behind.
+    Never,
+}
 
 /// The cursor and the socket of a replica that has caught up.
 pub struct LiveLink {
@@ -33,7 +70,10 @@ pub struct LiveLink {
     /// Bytes that the cursor has read, but the socket has not taken.
     pub unsent: Vec<u8>,
     /// The socket has taken the stream up to this offset.
+    taken_offset: u64,
+    /// Replies up to this offset need not wait for the link. Less than `taken_offset` while the socket is congested.
     sent_offset: u64,
+    standing: Standing,
 }
 
 impl LiveLink {
@@ -44,7 +84,9 @@ impl LiveLink {
         cursor: ReplicationCursor,
         health: LinkHealth,
     ) -> Option<LiveLink> {
-        Some(LiveLink { sent_offset: cursor.offset()?, client, socket, cursor, health, unsent: Vec::new() })
+        let (offset, standing) = (cursor.offset()?, Standing::NoCluster);
+        let unsent = Vec::new();
+        Some(LiveLink { client, socket, cursor, health, unsent, taken_offset: offset, sent_offset: offset, standing })
     }
 
     fn is_healthy(&self) -> bool {
@@ -54,7 +96,13 @@ impl LiveLink {
     /// Sends the stream at least up to `end`, or until the socket is full. Wakes the connection if it must act.
     fn send(&mut self, end: u64, stats: &WorkerStats) {
         let before = self.health.condition();
-        match self.write_until(end, stats) {
+        let mut result = self.write_until(end, stats);
+        if self.standing != Standing::NoCluster && self.sent_offset < self.taken_offset && self.socket.is_congested() {
+            result = result.and(Err(io::ErrorKind::WouldBlock.into()));
+        } else {
+            self.sent_offset = self.taken_offset;
+        }
+        match result {
             Ok(()) => self.health.on_sent(clock::steady_ms),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.health.on_full(clock::steady_ms()),
             Err(_) => {
@@ -64,6 +112,17 @@ impl LiveLink {
         }
         if self.health.condition() != before {
             self.client.wake();
+        }
+    }
+
+    fn next_send(&self) -> NextSend {
+        match self.health.condition() {
+            LinkCondition::Level => NextSend::NewBytes,
+            LinkCondition::Full { .. } if self.unsent.is_empty() => {
+                NextSend::Retry { deadline_ms: clock::steady_ms() + RETRY_MS }
+            }
+            LinkCondition::Full { deadline_ms } => NextSend::SocketReady { deadline_ms },
+            LinkCondition::Behind => NextSend::Never,
         }
     }
 
@@ -83,7 +142,7 @@ impl LiveLink {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
                 self.unsent.drain(..count);
-                self.sent_offset += count as u64;
+                self.taken_offset += count as u64;
                 self.client.output_bytes_total.fetch_add(count as u64, Ordering::Relaxed);
                 stats.net_output_bytes.add(count as u64);
                 stats.writes_processed.add(1);
@@ -91,7 +150,7 @@ impl LiveLink {
             if !has_more {
                 return Ok(());
             }
-            if self.sent_offset >= end {
+            if self.taken_offset >= end {
                 // A cursor wakes its connection only at the end of the stream. So wake the connection for the rest.
                 self.client.wake();
                 return Ok(());
@@ -102,11 +161,12 @@ impl LiveLink {
 
 #[derive(Default)]
 pub struct LiveLinks {
-    /// True if `LinkList::links` is not empty.
-    has_links: AtomicBool,
-    /// The sockets of all healthy links have taken the stream up to this offset.
+    /// True if the list has a link, or a withdrawal is pending.
+    can_delay_replies: AtomicBool,
+    /// Replies up to this offset need not wait.
     sent_offset: AtomicU64,
     list: Mutex<LinkList>,
+    withdrawal_needed: Notify,
 }
 
 #[derive(Default)]
@@ -114,16 +174,24 @@ struct LinkList {
     links: Vec<LiveLink>,
     /// Clients to wake when `LiveLinks::sent_offset` increases.
     waiting_clients: Vec<Arc<ClientHandle>>,
+    /// For each pending withdrawal, the last `sent_offset` of its link. The oldest is first.
+    withdrawals: Vec<u64>,
 }
 
 impl LiveLinks {
     #[inline]
-    pub fn has_links(&self) -> bool {
-        self.has_links.load(Ordering::Relaxed)
+    pub fn can_delay_replies(&self) -> bool {
+        self.can_delay_replies.load(Ordering::Relaxed)
     }
 
-    pub fn add(&self, link: LiveLink) {
-        let mut list = self.list.lock();
+    pub fn add(&self, mut link: LiveLink, engine: &Engine) {
+        let (mut list, is_in_cluster) = (self.list.lock(), engine.cluster.is_enabled());
+        // First stop the replies. Then no write after the offset below is acknowledged without this link.
+        self.sent_offset.fetch_min(link.sent_offset, Ordering::SeqCst);
+        self.can_delay_replies.store(true, Ordering::SeqCst);
+        if is_in_cluster {
+            link.standing = Standing::Unproven { offset: engine.feeds.replication_stream.written_offset() };
+        }
         list.links.push(link);
         self.publish(&mut list);
     }
@@ -132,54 +200,98 @@ impl LiveLinks {
     pub fn remove(&self, replica: &ClientHandle) -> Option<LiveLink> {
         let mut list = self.list.lock();
         let at = list.links.iter().position(|link| link.client.id == replica.id)?;
-        let link = list.links.swap_remove(at);
+        let mut link = list.links.swap_remove(at);
+        self.withdraw(&mut link, &mut list.withdrawals);
         self.publish(&mut list);
         Some(link)
     }
 
-    /// Sends the stream up to `end` on the link of this replica. Returns the new condition of the link.
-    pub fn send_to(&self, replica: &ClientHandle, end: u64, stats: &WorkerStats) -> LinkCondition {
+    /// Sends the stream up to `end` on the link of this replica.
+    pub fn send_to(&self, replica: &ClientHandle, end: u64, stats: &WorkerStats) -> NextSend {
         let mut list = self.list.lock();
-        let link = list.links.iter_mut().find(|link| link.client.id == replica.id);
-        let Some(link) = link.filter(|link| link.is_healthy()) else { return LinkCondition::Behind };
+        let Some(link) = list.healthy_link(replica) else { return NextSend::Never };
         link.send(end, stats);
-        let condition = link.health.condition();
+        let next = link.next_send();
         self.publish(&mut list);
-        condition
+        next
     }
 
-    /// Sends the stream up to `offset` on all healthy links. If a link cannot take all bytes yet, returns the time of
-    /// the next attempt as the error. This time is a value of `clock::steady_ms`. If the links make progress before
-    /// this time, `client` is woken.
+    /// Sends the stream up to `offset` on all healthy links. If replies must still wait, returns the time of the next
+    /// attempt as the error. This time is a value of `clock::steady_ms`, and `None` means no limit. If the links make
+    /// progress before this time, `client` is woken.
     #[inline]
-    pub fn send_to_all(&self, offset: u64, client: &Arc<ClientHandle>, stats: &WorkerStats) -> Result<(), u64> {
-        if !self.has_links() || self.sent_offset.load(Ordering::Acquire) >= offset {
+    pub fn send_to_all(&self, offset: u64, client: &Arc<ClientHandle>, stats: &WorkerStats) -> Result<(), Option<u64>> {
+        if !self.can_delay_replies() || self.sent_offset.load(Ordering::Acquire) >= offset {
             return Ok(());
         }
         let mut list = self.list.lock();
         let lacks_bytes = |link: &LiveLink| link.is_healthy() && link.sent_offset < offset;
         list.links.iter_mut().filter(|link| lacks_bytes(link)).for_each(|link| link.send(offset, stats));
-        self.publish(&mut list);
+        if self.publish(&mut list) >= offset {
+            return Ok(());
+        }
         let retry_ms = |link: &LiveLink| match link.health.condition() {
             LinkCondition::Full { deadline_ms } => deadline_ms,
             LinkCondition::Level | LinkCondition::Behind => clock::steady_ms() + RETRY_MS,
         };
-        let Some(retry_ms) = list.links.iter().filter(|link| lacks_bytes(link)).map(retry_ms).min() else {
-            return Ok(());
-        };
         list.waiting_clients.push(client.clone());
-        Err(retry_ms)
+        Err(list.links.iter().filter(|link| lacks_bytes(link)).map(retry_ms).min())
     }
 
-    /// Updates `sent_offset` and `has_links`. If `sent_offset` has increased, wakes the waiting clients.
-    fn publish(&self, list: &mut LinkList) {
-        let healthy = list.links.iter().filter(|link| link.is_healthy());
-        let sent_offset = healthy.map(|link| link.sent_offset).min().unwrap_or(u64::MAX);
+    /// Returns true if the replica has or will get each acknowledged write. This then holds until its withdrawal. The
+    /// caller must hold the state of the cluster, so that the withdrawal cannot come before this result.
+    pub fn prove(&self, replica: &ClientHandle, acked_offset: u64) -> bool {
+        let mut list = self.list.lock();
+        let Some(link) = list.healthy_link(replica) else { return false };
+        if matches!(link.standing, Standing::Unproven { offset } if offset <= acked_offset) {
+            link.standing = Standing::Proven;
+        }
+        link.standing == Standing::Proven
+    }
+
+    /// Waits for withdrawals, and returns their number. The caller must send the new announcement of this primary, and
+    /// then call [`LiveLinks::complete_withdrawals`].
+    pub async fn next_withdrawals(&self) -> usize {
+        self.withdrawal_needed.notified().await;
+        self.list.lock().withdrawals.len()
+    }
+
+    pub fn complete_withdrawals(&self, count: usize) {
+        let mut list = self.list.lock();
+        list.withdrawals.drain(..count);
+        self.publish(&mut list);
+    }
+
+    /// Begins the withdrawal of a link for which replies no longer wait, if the replica may be current.
+    fn withdraw(&self, link: &mut LiveLink, withdrawals: &mut Vec<u64>) {
+        if link.standing == Standing::Proven {
+            link.standing = Standing::Withdrawn;
+            withdrawals.push(link.sent_offset);
+            self.withdrawal_needed.notify_one();
+        }
+    }
+
+    /// Begins the withdrawals that are due, and updates the atomic fields. If `sent_offset` has increased, wakes the
+    /// waiting clients. Returns `sent_offset`.
+    fn publish(&self, list: &mut LinkList) -> u64 {
+        for link in list.links.iter_mut().filter(|link| !link.is_healthy()) {
+            self.withdraw(link, &mut list.withdrawals);
+        }
+        let healthy = list.links.iter().filter(|link| link.is_healthy()).map(|link| link.sent_offset);
+        let sent_offset = healthy.chain(list.withdrawals.iter().copied()).min().unwrap_or(u64::MAX);
         if self.sent_offset.swap(sent_offset, Ordering::AcqRel) < sent_offset {
             list.waiting_clients.drain(..).for_each(|client| client.wake());
         }
-        if self.has_links() == list.links.is_empty() {
-            self.has_links.store(!list.links.is_empty(), Ordering::Relaxed);
+        let can_delay_replies = !list.links.is_empty() || !list.withdrawals.is_empty();
+        if self.can_delay_replies() != can_delay_replies {
+            self.can_delay_replies.store(can_delay_replies, Ordering::Relaxed);
         }
+        sent_offset
+    }
+}
+
+impl LinkList {
+    fn healthy_link(&mut self, replica: &ClientHandle) -> Option<&mut LiveLink> {
+        self.links.iter_mut().find(|link| link.client.id == replica.id && link.is_healthy())
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::Replica;
 use super::full_sync::FullSync;
-use super::live_links::LiveLink;
+use super::live_links::{LiveLink, NextSend};
 use super::replication_stream::ReplicationCursor;
 use crate::base::clock;
 use crate::engine::mailbox::SocketWriter;
@@ -172,7 +172,8 @@ impl ReplicaFeed {
         let Some(link) = self.cursor.take().and_then(new_link) else { return FeedStep::Close };
         // The live link has its own buffer.
         *chunk = Vec::new();
-        engine.replication.replicas.live_links.add(link);
+        engine.replication.replicas.live_links.add(link, engine);
+        engine.report_acknowledgements();
         FeedStep::Send
     }
 
@@ -180,9 +181,10 @@ impl ReplicaFeed {
     fn send_on_live_link(&mut self, worker: &Worker, chunk: &mut Vec<u8>) -> FeedStep {
         let (links, client) = (&worker.engine.replication.replicas.live_links, &self.replica.client);
         match links.send_to(client, worker.engine.feeds.replication_stream.end(), &worker.stats) {
-            LinkCondition::Level => FeedStep::Wait { deadline_ms: None },
-            LinkCondition::Full { deadline_ms } => FeedStep::WaitForSocket { deadline_ms },
-            LinkCondition::Behind => {
+            NextSend::NewBytes => FeedStep::Wait { deadline_ms: None },
+            NextSend::SocketReady { deadline_ms } => FeedStep::WaitForSocket { deadline_ms },
+            NextSend::Retry { deadline_ms } => FeedStep::Wait { deadline_ms: Some(deadline_ms) },
+            NextSend::Never => {
                 let link = links.remove(client).expect("only this feed removes its link");
                 (self.cursor, self.health, *chunk) = (Some(link.cursor), link.health, link.unsent);
                 FeedStep::Send

@@ -64,7 +64,7 @@ impl Connection {
     pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
         let engine = &worker.engine;
         let is_replicated = has_changed
-            && engine.replication.replicas.live_links.has_links()
+            && engine.replication.replicas.live_links.can_delay_replies()
             && engine.feeds.replication_stream.accepts_effects();
         if is_replicated || !self.session.unacknowledged.replies.is_empty() {
             self.hold(worker);
@@ -120,7 +120,7 @@ impl Connection {
         }
         // After a change of the role, the stream can have lower offsets.
         let offset = held.offset.min(stream.end());
-        engine.replication.replicas.live_links.send_to_all(offset, &self.handle, &worker.stats).map_err(Some)?;
+        engine.replication.replicas.live_links.send_to_all(offset, &self.handle, &worker.stats)?;
         if let (Some(first), Some(last)) = (first, last) {
             match stream.acks.poll(last, &self.handle) {
                 AckStatus::Acknowledged if first.term == last.term => {}

@@ -23,7 +23,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::base::{clock, process, supervisor};
+use crate::base::{clock, supervisor, tcp};
 use crate::cluster::ClusterState;
 use crate::engine::Engine;
 use crate::engine::mailbox::Message;
@@ -216,7 +216,7 @@ impl ConnectAttempt<'_> {
             .map_err(|_| LinkError::ConnectTimeout)?
             .map_err(LinkError::Connect)?;
         stream.set_nodelay(true).map_err(LinkError::Connect)?;
-        if let Err(error) = process::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
+        if let Err(error) = tcp::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
             tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
         }
         Ok(tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream))

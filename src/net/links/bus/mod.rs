@@ -131,7 +131,7 @@ pub fn start(engine: &Arc<Engine>, tasks: mpsc::UnboundedReceiver<LinkTask>) -> 
 }
 
 async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tasks: mpsc::UnboundedReceiver<LinkTask>) {
-    let links = Links::new(engine.clone());
+    let (links, live_links) = (Links::new(engine.clone()), &engine.replication.replicas.live_links);
     for listener in listeners {
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
@@ -150,9 +150,21 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
             }
             Some(task) = tasks.recv() => {
                 links.run(task);
-                // Take all waiting tasks. Otherwise the readers could add tasks faster than this loop takes them.
-                (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
+                // Otherwise the readers could add tasks faster than this loop takes them.
+                run_waiting_tasks(&links, &mut tasks);
+            }
+            count = live_links.next_withdrawals() => {
+                engine.report_acknowledgements();
+                // Another thread may have changed the announcement, and not sent it yet.
+                engine.cluster.run_actions();
+                run_waiting_tasks(&links, &mut tasks);
+                links.write_control_messages().await;
+                live_links.complete_withdrawals(count);
             }
         }
     }
+}
+
+fn run_waiting_tasks(links: &Links, tasks: &mut mpsc::UnboundedReceiver<LinkTask>) {
+    (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
 }
