@@ -149,8 +149,8 @@ impl ClusterState {
         self.replicas_of(self.myself).filter_map(|(key, node)| Some((key, node, self.acked_offset(node)?)))
     }
 
-    /// Sends the announcement to all nodes if the current replicas or the replication id have changed. The announcement
-    /// also shows whether a replica can serve reads.
+    /// Sends the announcement to all nodes if the current replicas or the replication id have changed. Also sends it if
+    /// the offset of this replica is no longer 0, because only then do the other nodes offer it to readers.
     pub(super) fn update_announcement(&mut self) {
         let (now_ms, before) = (self.environment.now_ms, &self.myself().announcement);
         let is_current = |(_, node, offset): &(NodeKey, &Node, u64)| {
@@ -162,8 +162,11 @@ impl ClusterState {
             replication_id: self.environment.replication_id.filter(|_| self.environment.data == ShardData::Synced),
             current_replicas: self.replicas_with_offsets().filter(is_current).map(|(_, node, _)| node.id).collect(),
         };
-        if announcement != *before {
-            self.node_mut(self.myself).announcement = announcement;
+        let offset = self.environment.announced_offset();
+        let has_first_offset = self.myself().is_replica() && self.myself().offset == 0 && offset > 0;
+        if announcement != *before || has_first_offset {
+            let myself = self.node_mut(self.myself);
+            (myself.announcement, myself.offset) = (announcement, offset);
             self.broadcast_pong(|_, _| true);
         }
     }

@@ -169,6 +169,24 @@ fn a_primary_that_needs_seconds_to_end_is_replaced_within_a_second() {
 
 /// The machines 3 and 6 are the replicas.
 #[test]
+fn all_nodes_learn_at_once_that_a_replica_has_its_first_write() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.run(5000);
+    restart(&mut world, 0, 50);
+    world.machines[0].writes_paused_until_ms = u64::MAX;
+    world.run(12_000);
+    let id = world.id_of(3);
+    let offer_count = |world: &World| {
+        let others = world.running().filter(|(other, _)| *other != 3);
+        others.filter(|(_, state)| state.find(&id).is_some_and(|key| state.node(key).offset > 0)).count()
+    };
+    assert_eq!(offer_count(&world), 0);
+    world.machines[0].writes_paused_until_ms = 0;
+    world.run(500);
+    assert_eq!(offer_count(&world), 5);
+}
+
+#[test]
 fn only_one_of_two_manual_failovers_succeeds() {
     for (seed, gap_ms) in SEEDS.zip([0, 3, 10, 30, 90]) {
         let mut world = World::new(seed, 9, &settings(TIMEOUT_MS));
