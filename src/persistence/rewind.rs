@@ -237,7 +237,7 @@ fn give_up_position(engine: &Engine) {
 
 /// Removes all keys after an incomplete rewind. The server must be in the loading state, and no other thread may use
 /// the background lane. If the log fails, the keys are removed only from memory.
-pub(super) fn discard_data_set(engine: &Engine) -> io::Result<()> {
+fn discard_data_set(engine: &Engine) -> io::Result<()> {
     tracing::warn!("A rewind has changed only a part of the data set. All keys are removed, and a full sync follows.");
     give_up_position(engine);
     empty_slots(engine, &SlotSet::all())

@@ -214,15 +214,12 @@ impl PersistenceService {
             Some(ImportSource::AppendOnly(_)) => import::keep_foreign_snapshot(&self.directory, config, None),
             _ => {}
         }
-        let is_rewinding = rewind::is_interrupted(&self.engine, &locked)?;
         functions::load_all(&self.engine, &locked)?;
         let log = Arc::new(LogStore::open(&locked, &self.engine, &log_options(&self.engine, config))?);
         let sink: Arc<dyn EffectSink> = log.journal.clone();
         self.engine.change_feeds(|feeds| feeds.set_log(Some(sink)));
         if let (Some(origin), Some(new)) = (source, new) {
             import::import_into_log(origin, &self.directory, config, &log, new, &self.engine)?;
-        } else if is_rewinding {
-            rewind::discard_loaded_data(&self.engine, &log)?;
         } else if is_fresh {
             tracing::info!("There is no data set yet. Created a new log in {}.", locked.path.display());
         } else {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{PersistenceService, log_options, rewind};
+use super::{PersistenceService, log_options};
 use crate::base::{clock, directory, memory};
 use crate::engine::Engine;
 use crate::engine::replicas::full_sync::unlinked_file;
@@ -205,13 +205,7 @@ impl PersistenceService {
         let options =
             LogOptions { last_fsync_round: old.log.journal.ticket(), ..log_options(engine, &engine.config.load()) };
         let directory = &old.log.directory;
-        let opened = match rewind::is_interrupted(engine, directory) {
-            Ok(false) => {
-                functions::load_all(engine, directory).and_then(|()| LogStore::open(directory, engine, &options))
-            }
-            Ok(true) | Err(_) => Err("a rewind may have changed only a part of it".into()),
-        };
-        match opened {
+        match functions::load_all(engine, directory).and_then(|()| LogStore::open(directory, engine, &options)) {
             Ok(log) => {
                 let is_exact = !engine.slots.has_refused() && engine.keyspace.sequences() == old.sequences;
                 engine.change_feeds(|feeds| {

@@ -239,21 +239,6 @@ fn attempts_that_a_kill_ends_leave_one_file_of_discarded_writes() {
 }
 
 #[test]
-fn a_log_with_the_marker_of_an_earlier_version_gets_a_full_sync() {
-    let directory = DataDirectory::new();
-    let (mut old, new) = start_branches(&directory, "MSET a 1 b 1");
-    old.kill();
-    std::fs::write(directory.path("cairn-log/rewinding"), "").unwrap();
-    let mut as_primary = Server::spawn_on(&directory, OPTIONS);
-    assert!(!as_primary.wait_ready_or_exit() && as_primary.log().contains("its data set is incomplete"));
-    old = start_replica(&directory, &new, &["--masterauth", "wrong"]);
-    assert!(old.wait_ready_or_exit());
-    check(&mut old.client(), "DBSIZE => :0\nCONFIG SET masterauth \"\"");
-    assert_equal(&new, &old);
-    assert_eq!(full_syncs(&new), 1);
-}
-
-#[test]
 fn the_old_primary_of_a_shard_rewinds_while_clients_write() {
     let mut nodes = start_cluster("cc", 1);
     check(&mut nodes[0].server.client(), "MSET {a}1 1 {a}2 1\nSET b 1\nWAIT 1 0 => :1");
