@@ -15,7 +15,7 @@ const ORPHANED_MS: u64 = 5000;
 impl ClusterState {
     pub(super) fn consider_replica_migration(&mut self) {
         let my_primary = self.my_primary().filter(|_| self.is_ok && self.settings.allow_replica_migration);
-        // The wait counts only while this node watches a working primary. After a gap, it begins again.
+        // Time counts only while this node and the other primary work. After an interruption, the wait begins again.
         for node in
             self.nodes.values_mut().filter(|node| my_primary.is_none() || !node.is_primary() || node.is_failed())
         {

@@ -174,7 +174,7 @@ impl StreamFile {
         storage.file_names()?.iter().filter(is_ours).try_for_each(|name| storage.remove(name))
     }
 
-    /// Keeps the position of the earlier process under another name. It counts instead of a new file `replication`
+    /// Renames the position file of the earlier process. A start uses that file instead of a new file `replication`
     /// until [`StreamFile::remove_old_position`]. So a kill during the start loses no position.
     pub fn keep_old_position(storage: &dyn Storage) -> io::Result<()> {
         if has_file(storage, OLD_POSITION_FILE_NAME)? {

@@ -9,7 +9,7 @@
 //! | the backlog | it has the offset at which both streams branch | exactly the discarded writes, in their order |
 //! | the log | otherwise, on a former primary | all changes since it last had a replica, slot by slot |
 //!
-//! A file from the backlog leaves out the expiries and evictions of this process, because no client has sent them.
+//! A file from the backlog leaves out the expiries and evictions that `OwnRemovals` still has: no client has sent them.
 //!
 //! A file gets its name only when it is complete. `replication::loss_file` decides if it replaces the last file. Otherwise
 //! an empty file claims a new name just before the rename, because servers without a log can share a directory.

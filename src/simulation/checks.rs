@@ -161,7 +161,8 @@ impl Checks {
         assert!(is_allowed, "machine {machine} has kept the writes {saved:?}, but a file has them as discarded");
     }
 
-    /// Notes that the process of a machine ends. The server may have run a little longer than its disk.
+    /// Notes that the process of a machine ends. The server may have continued after the crash took the image of its
+    /// disk.
     pub fn note_end(&mut self, machine: MachineId, seen: &Observation) {
         self.cancel_write(machine);
         self.recoveries[machine] = match self.recoveries[machine] {

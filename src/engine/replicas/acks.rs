@@ -128,7 +128,7 @@ impl Acks {
 
     pub fn status(&self, dependency: Dependency) -> AckStatus {
         let is_current = || self.term.load(Ordering::Acquire) == dependency.term;
-        // The copy of the watermark counts only if the term is the same before and after the read.
+        // The offset that is read without the mutex is valid only if the term is the same before and after the read.
         let copied = is_current().then(|| self.is_acknowledged(dependency.offset)).filter(|_| is_current());
         let status = match copied {
             Some(true) => AckStatus::Acknowledged,

@@ -32,7 +32,7 @@ pub struct ReplicaFeed {
     health: LinkHealth,
 }
 
-/// The task of the connection after [`ReplicaFeed::next`]. Deadlines are values of `clock::steady_ms`.
+/// What the connection must do after [`ReplicaFeed::next`]. Deadlines are values of `clock::steady_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeedStep {
     /// Send the chunk, which can be empty. Then ask for the next one.

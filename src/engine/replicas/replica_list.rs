@@ -142,8 +142,8 @@ impl Replicas {
     /// Returns true if [`Replicas::count_good`] is at least `count`. Each write can call this. While the result is
     /// true, the list is locked only once in each millisecond.
     pub fn has_good(&self, count: usize, now_ms: u64, lag_max_s: u64) -> bool {
-        // The stored lag and count are cut to their bits, so the stored count can be too low. The last line then counts
-        // again.
+        // The cache limits the lag to 12 bits and the count to 8, so its count can be too low. Then the last line counts
+        // exactly.
         let stored_lag_s = lag_max_s.min(0xfff);
         let (key, mut stored) = (now_ms << 20 | stored_lag_s << 8, self.good_count.load(Ordering::Relaxed));
         if stored & !0xff != key {

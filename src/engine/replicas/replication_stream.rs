@@ -288,7 +288,7 @@ impl ReplicationStream {
     /// Updates the values that threads read without the mutex. Call it after each change of the blocks or the writer.
     fn publish(&self, state: &BacklogState) {
         self.reservations.set_backlog_end(state.end);
-        // Each write reads the other values. A store of the same value would take their cache line from all workers.
+        // Store these values only if they change: each store removes their cache line from all workers.
         if state.writer.is_none() && self.is_stored() {
             self.is_stored.store(false, Ordering::Relaxed);
         }

@@ -67,7 +67,7 @@ impl Engine {
     }
 
     /// Notes that this server removes expired or evicted data. The stream of a replica lacks such a removal. So a
-    /// replica gives up its position, whatever the cause is. The log must get the removal after this call.
+    /// replica gives up its position. Call this before the log gets the removal.
     pub(in crate::engine) fn note_removal_on_replica(&self) {
         if self.is_replica() {
             self.note_inexact_copy("this replica evicts or expires data that its primary may have");

@@ -140,7 +140,7 @@ impl<'a> LaneEntry<'a> {
         self.set(RECORDS, self.get(NEXT_RECORDS));
     }
 
-    /// Ends the open write, and the doubt about it.
+    /// Marks the write as finished, and clears `IN_DOUBT`.
     #[inline]
     pub fn close(self) {
         self.set(OPEN, 0);

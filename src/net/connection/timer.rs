@@ -46,7 +46,7 @@ pub(super) fn wake_at(timer: &mut Option<Timer>, cx: &mut Context<'_>, deadline_
     timer.take_if(|timer| timer.deadline_ms > deadline_ms);
     let timer = timer.get_or_insert_with(|| Timer::at(deadline_ms, now_ms));
     if timer.is_over(cx) {
-        // The clock of the timer can be slightly ahead of that clock.
+        // The timer can end slightly before `deadline_ms`.
         *timer = Timer::at(deadline_ms.max(now_ms + 1), now_ms);
         cx.waker().wake_by_ref();
     }
