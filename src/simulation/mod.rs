@@ -23,7 +23,7 @@
 //! | the primary has all acknowledged writes. Without `replica-acks`, only planned steps count | after each step |
 //! | the files of discarded writes have exactly the writes that a server has lost, each once | after each rewind and full sync |
 //! | a server that has lost no writes has no such file, unless it may lack a common id | after healing |
-//! | a full sync has one of the reasons in `docs/replication.md` | at each full sync |
+//! | a full sync has one of the reasons in `docs/sync.md` | at each full sync |
 //! | all servers get the same keys, a write succeeds, and only blocked clients wait | after healing |
 //! | with `replica-acks`, reads and writes are linearizable | at the end |
 //!

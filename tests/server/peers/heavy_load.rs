@@ -14,7 +14,7 @@ fn assert_same_digest(primary: &Peer, replica: &Peer) {
 fn a_replica_can_miss_one_minute_of_20_000_writes_a_second() {
     const WRITES: usize = 60 * 20_000;
     const PIPELINE: usize = 1000;
-    // With this value, each command has about 200 bytes, as in docs/replication.md.
+    // With this value, each command has about 200 bytes, as in docs/sync.md.
     let value = "v".repeat(160);
     let mut primary = Peer::start(Program::Cairn);
     let mut replica = Peer::start_replica(Program::Cairn, &primary);
