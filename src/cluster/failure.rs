@@ -188,3 +188,19 @@ pub(super) fn has_ended(node: &Node, now_ms: u64) -> bool {
         now_ms.saturating_sub(since_ms) >= REFUSED_MS && node.inbound_link.is_none() && node.data_received_ms < since_ms
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+
+    #[test]
+    fn a_message_that_is_read_after_the_first_refusal_only_delays_the_verdict() {
+        let mut node = Node::new(NodeId::random(&mut Rng::from_seed(1)), flag::PRIMARY, 0);
+        node.set_refused(1000);
+        node.data_received_ms = 1050;
+        assert!(!has_ended(&node, 2000));
+        [1100, 1200].into_iter().for_each(|now_ms| node.set_refused(now_ms));
+        assert_eq!([1099, 1100].map(|ms| has_ended(&node, ms + REFUSED_MS)), [false, true]);
+    }
+}

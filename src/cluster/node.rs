@@ -242,6 +242,8 @@ impl Node {
 
     /// Records that the process of the node does not listen at its address.
     pub fn set_refused(&mut self, now_ms: u64) {
+        // The last messages of a process can be read after its end. Then only a later refusal shows the end.
+        self.refused_since_ms.take_if(|since_ms| *since_ms <= self.data_received_ms);
         let since_ms = *self.refused_since_ms.get_or_insert(now_ms);
         if !self.is_failed() {
             self.ended_ms = since_ms;
