@@ -49,8 +49,10 @@ pub trait EffectSink: Send + Sync {
     /// disk, while preallocated space is left.
     fn reserve_for_rest(&self, lane: usize, bytes: usize) -> Result<(), JournalError>;
     /// Overwrites the start of a small file in the directory of the log. The new content must survive if the process is
-    /// killed. If the write fails, the error is ignored and the log continues. Logs without files do nothing.
-    fn write_file(&self, _name: &str, _bytes: &[u8]) {}
+    /// killed. If the write fails, returns false, and the log continues. Logs without files do nothing.
+    fn write_file(&self, _name: &str, _bytes: &[u8]) -> bool {
+        true
+    }
     /// Returns the size of the file system of the log, or `None` if the log has no files.
     fn disk_bytes(&self) -> Option<u64> {
         None
@@ -192,10 +194,9 @@ impl EffectSink for Journal {
         Journal::reserve_for_rest(self, lane, bytes)
     }
 
-    fn write_file(&self, name: &str, bytes: &[u8]) {
-        if let Err(error) = Journal::write_file(self, name, bytes) {
-            tracing::debug!("The file {name} of the log cannot be written: {error}");
-        }
+    fn write_file(&self, name: &str, bytes: &[u8]) -> bool {
+        let report = |error: &std::io::Error| tracing::debug!("The file {name} of the log cannot be written: {error}");
+        Journal::write_file(self, name, bytes).inspect_err(report).is_ok()
     }
 
     fn disk_bytes(&self) -> Option<u64> {

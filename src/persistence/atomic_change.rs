@@ -222,8 +222,8 @@ impl EffectSink for RecordBuffer {
         self.journal.wake_when_durable(ticket, waker);
     }
 
-    fn write_file(&self, name: &str, bytes: &[u8]) {
-        EffectSink::write_file(&*self.journal, name, bytes);
+    fn write_file(&self, name: &str, bytes: &[u8]) -> bool {
+        EffectSink::write_file(&*self.journal, name, bytes)
     }
 
     fn disk_bytes(&self) -> Option<u64> {

@@ -24,6 +24,8 @@ pub struct ReplicatedTime {
     keep_since_ms: u64,
     /// The time in the file, and the end of the stream when the file was written.
     saved: (Option<u64>, u64),
+    /// True if the file may differ from `saved`, for example because the disk was full.
+    has_save_failed: bool,
 }
 
 impl ReplicatedTime {
@@ -65,10 +67,19 @@ impl ReplicatedTime {
         saved_ms.is_none_or(|saved_ms| now_ms.abs_diff(saved_ms) >= SAVE_PERIOD_MS && saved_end != stream_end)
     }
 
+    /// Notes that the result of [`ReplicatedTime::take_unsaved`] could not be written.
+    pub fn on_save_failed(&mut self) {
+        self.has_save_failed = true;
+    }
+
+    pub fn has_save_failed(&self) -> bool {
+        self.has_save_failed
+    }
+
     /// Returns the number that the caller must write to the file: the time, or 0 for none. Returns `None` if the file
     /// already has this number.
     pub fn take_unsaved(&mut self, stream_end: u64) -> Option<u64> {
-        (self.time_ms != self.saved.0).then(|| {
+        (std::mem::take(&mut self.has_save_failed) || self.time_ms != self.saved.0).then(|| {
             self.saved = (self.time_ms, stream_end);
             self.time_ms.unwrap_or(0)
         })
@@ -104,5 +115,7 @@ mod tests {
         assert_eq!(time.take_unsaved(7), Some(5000));
         time.on_sync();
         assert_eq!(time.take_unsaved(7), Some(0));
+        time.on_save_failed();
+        assert_eq!([time.take_unsaved(7), time.take_unsaved(7)], [Some(0), None]);
     }
 }

@@ -114,9 +114,23 @@ fn links_of_the_bus_count_as_clients() {
 fn the_cluster_configuration_is_written_after_a_lack_of_files() {
     let nodes = start_cluster("c", 1);
     let (server, mut client) = (&nodes[0].server, nodes[0].server.client());
+    // The server needs a file to accept the connection.
+    assert!(!client.run("PING").is_error());
     set_file_limit(server, 3);
     assert_eq!(client.run("CLUSTER DELSLOTS 0"), Reply::ok());
     wait_until("the file cannot be replaced", || server.log().contains("Can't write the cluster configuration"));
     set_file_limit(server, 1024);
     wait_until("the file is replaced", || fs::read_to_string(server.path("nodes.conf")).unwrap().contains(" 1-16383"));
+}
+
+#[test]
+fn the_time_of_a_promotion_is_stored_after_a_lack_of_files() {
+    let server = Server::start_with(&["--replicaof", "127.0.0.1", &crate::support::free_port().to_string()]);
+    let (mut client, file) = (server.client(), server.path("cairn-log/replicated-at"));
+    assert!(!client.run("PING").is_error());
+    set_file_limit(&server, 3);
+    assert_eq!(client.run("REPLICAOF NO ONE"), Reply::ok());
+    assert!(!file.exists());
+    set_file_limit(&server, 1024);
+    wait_until("the file has a time", || fs::read_to_string(&file).is_ok_and(|text| text.contains('1')));
 }

@@ -92,7 +92,8 @@ impl Engine {
         let _ = storage.remove(OLD_FILE_NAME);
     }
 
-    /// Notes the time if this server is a primary and a replica receives its stream. Called several times a second.
+    /// Notes the time if this server is a primary and a replica receives its stream. Repeats a write of the file that
+    /// has failed. Called several times a second.
     pub fn check_replicated_time(&self) {
         let replicas = self.replication.replicas.all();
         if let Some(offset) = replicas.iter().filter_map(|replica| replica.progress().acked_offset()).min() {
@@ -100,11 +101,12 @@ impl Engine {
         }
         let (stream, now_ms) = (&self.feeds.replication_stream, clock::unix_ms());
         let mut state = self.replication.unshared_writes.state.lock();
-        if !stream.accepts_effects() || self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) == 0 {
-            return;
+        let has_replica =
+            stream.accepts_effects() && self.replication.replicas.count_good(clock::steady_ms(), ACK_AGE_MAX_S) > 0;
+        if has_replica {
+            state.time.on_replicated(now_ms);
         }
-        state.time.on_replicated(now_ms);
-        if state.time.is_save_due(now_ms, stream.end()) {
+        if state.time.has_save_failed() || has_replica && state.time.is_save_due(now_ms, stream.end()) {
             self.save_replicated_time(&mut state);
         }
     }
@@ -130,14 +132,18 @@ impl Engine {
 
     /// Remembers a file of discarded writes. Call this before the file gets its name.
     pub fn note_loss_file(&self, file: LossFile) {
-        self.effect_sink().inspect(|log| log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(Some(&file)).as_bytes()));
+        if let Some(log) = self.effect_sink() {
+            log.write_file(LAST_FILE_NOTE_NAME, LossFile::encode(Some(&file)).as_bytes());
+        }
         self.replication.unshared_writes.state.lock().last_file = Some(file);
     }
 
     /// Remembers that the server log has a warning for this loss. `end` is the end of the stream of this server.
     pub fn note_reported_loss(&self, loss: Loss, end: &StreamPoint) {
         let line = loss_line(loss, end);
-        self.effect_sink().inspect(|log| log.write_file(LOSS_FILE_NAME, line.as_bytes()));
+        if let Some(log) = self.effect_sink() {
+            log.write_file(LOSS_FILE_NAME, line.as_bytes());
+        }
         self.replication.unshared_writes.state.lock().reported = Some(line);
     }
 
@@ -162,8 +168,9 @@ impl Engine {
     fn save_replicated_time(&self, state: &mut UnsharedState) {
         if let Some(log) = self.effect_sink()
             && let Some(time_ms) = state.time.take_unsaved(self.feeds.replication_stream.end())
+            && !log.write_file(FILE_NAME, format!("{time_ms:014}\n").as_bytes())
         {
-            log.write_file(FILE_NAME, format!("{time_ms:014}\n").as_bytes());
+            state.time.on_save_failed();
         }
     }
 }
