@@ -11,9 +11,10 @@
 //! majority of voters, at least one node has the list from the running process. The primary announces each change of
 //! the list at once.
 //!
-//! A current replica has a healthy link: the primary sends it each write before the reply. If the link falls behind or
-//! ends, replies wait until the primary has announced this (`engine/replicas/live_links.rs`). The limit for the lag
-//! finds a link that has failed unnoticed.
+//! The primary sends each write to a current replica before the reply. If the link falls behind or ends, replies wait
+//! for the *withdrawal* of the replica: it is announced as not current, and enough nodes have confirmed this. The limit
+//! for the lag finds a link that has failed unnoticed. The replica itself asks for votes only after it has run the
+//! stream up to the end of its link.
 //!
 //! If the primary is cut off, its announcement does not arrive. Therefore the primary pings its current replicas
 //! several times a second. A replica considers itself current only after a recent ping, or if the primary has closed
@@ -56,8 +57,8 @@ pub struct AckedLink {
     pub node_id: Option<NodeId>,
     pub address: (String, u16),
     pub offset: u64,
-    /// True if no write is acknowledged before it is on its way to the replica.
-    pub is_healthy: bool,
+    /// True if each acknowledged write has reached the replica, or is on its way.
+    pub is_proven: bool,
 }
 
 impl AckedLink {
@@ -77,6 +78,14 @@ pub(super) struct ReplicaProgress {
     writes: VecDeque<(u64, u64)>,
     /// The value of `written_offset` at the last request for acknowledgements.
     requested_offset: u64,
+    withdrawals: Vec<Withdrawal>,
+}
+
+/// A replica that is no longer current, and the time of the pings that have announced this.
+#[derive(Clone, Copy, Debug)]
+struct Withdrawal {
+    replica: NodeId,
+    since_ms: u64,
 }
 
 impl ReplicaProgress {
@@ -156,7 +165,7 @@ impl ClusterState {
         let is_current = |(_, node, offset): &(NodeKey, &Node, u64)| {
             let lag_ms = if before.current_replicas.contains(&node.id) { LAG_MS_MAX } else { RETURN_LAG_MS_MAX };
             *offset >= self.replica_progress.written_at(now_ms.saturating_sub(lag_ms))
-                && self.link_of(node).is_some_and(|link| link.is_healthy)
+                && self.link_of(node).is_some_and(|link| link.is_proven)
         };
         let announcement = Announcement {
             replication_id: self.environment.replication_id.filter(|_| self.environment.data == ShardData::Synced),
@@ -165,10 +174,41 @@ impl ClusterState {
         let offset = self.environment.announced_offset();
         let has_first_offset = self.myself().is_replica() && self.myself().offset == 0 && offset > 0;
         if announcement != *before || has_first_offset {
+            let withdrawn = before.current_replicas.iter().filter(|id| !announcement.current_replicas.contains(id));
+            let withdrawals = withdrawn.map(|id| Withdrawal { replica: *id, since_ms: now_ms }).collect();
             let myself = self.node_mut(self.myself);
             (myself.announcement, myself.offset) = (announcement, offset);
             self.broadcast_pong(|_, _| true);
+            self.begin_withdrawals(withdrawals);
         }
+    }
+
+    /// Asks the voters and the replicas for a confirmation. None is needed if the list does not decide elections.
+    fn begin_withdrawals(&mut self, new: Vec<Withdrawal>) {
+        if new.is_empty() || !self.settings.has_log || self.settings.replica_acks > 0 {
+            return;
+        }
+        let pending = self.replica_progress.withdrawals.iter().filter(|withdrawal| self.is_pending(withdrawal));
+        self.replica_progress.withdrawals = pending.copied().chain(new).collect();
+        for link in self.connected_links(|_, node| node.is_voter() || node.primary == Some(self.myself)) {
+            self.send_heartbeat(link, HeartbeatKind::Ping);
+        }
+    }
+
+    /// Returns true if a replica that is no longer current might still win an early election. Replies that leave it out
+    /// must wait meanwhile.
+    pub fn is_withdrawing(&self) -> bool {
+        self.replica_progress.withdrawals.iter().any(|withdrawal| self.is_pending(withdrawal))
+    }
+
+    /// A withdrawal is complete if the replica knows of it, if too few voters are left that do not know of it, or if
+    /// the last announcement that the replica can have is too old.
+    fn is_pending(&self, &Withdrawal { replica, since_ms }: &Withdrawal) -> bool {
+        let knows = |node: &Node| node.is_cairn && node.answered_ping_ms >= since_ms;
+        let unaware = self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && !knows(node));
+        self.environment.now_ms <= since_ms + ANNOUNCEMENT_AGE_MS_MAX
+            && !self.find(&replica).is_some_and(|key| knows(self.node(key)))
+            && unaware.count() >= self.majority()
     }
 
     /// Forgets what was true only for the old role of this node.

@@ -19,7 +19,7 @@ use super::message::{Body, Header, Message, message_flag};
 use super::node::{Node, NodeKey, flag};
 use super::position::ShardData;
 use super::state::ClusterState;
-use super::step::{Action, LinkId};
+use super::step::{Action, LinkId, PrimaryLink};
 
 /// Delay of the vote request for each other replica with more data. A quarter of the node timeout is used instead if
 /// that is shorter.
@@ -124,10 +124,12 @@ impl ClusterState {
         let is_too_old = settings.replica_validity_factor > 0 && self.environment.replication_age_ms > allowed_ms;
         let silent_since_ms = self.node(primary).data_received_ms.max(self.started_ms);
         let has_waited = self.started_ms > 0 && self.environment.now_ms > silent_since_ms + settings.node_timeout_ms;
+        // A promotion drops the commands that wait on the link. A primary with a log still has them when it returns.
+        let may_drop_commands = self.environment.primary_link != PrimaryLink::Drained && !self.node(primary).has_no_log;
         let may_ask = match self.environment.data {
             ShardData::Missing => false,
             ShardData::Earlier => has_waited,
-            ShardData::Synced => has_waited || self.may_take_over_early(self.myself()),
+            ShardData::Synced => has_waited || self.may_take_over_early(self.myself()) && !may_drop_commands,
         };
         let is_old = is_too_old || !may_ask;
         if is_old && !self.election.has_logged_old_data {

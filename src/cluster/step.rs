@@ -49,6 +49,8 @@ pub enum PrimaryLink {
     /// There is no link, or the replica waits for the start of a full sync.
     #[default]
     Down,
+    /// Like `Down`. The primary has ended the last link, and this replica has run all commands that arrived on it.
+    Drained,
     ReceivingFullSync,
     Up,
 }

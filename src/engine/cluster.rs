@@ -40,7 +40,7 @@ use crate::cluster::topology::SlotOwner;
 use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings, SlotSet, Topology};
 use crate::config::Config;
 use crate::metrics::counter::SharedCounter;
-use crate::replication::link_to_primary::LinkState;
+use crate::replication::link_to_primary::{LinkEnd, LinkState};
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::{EntryRef, SlotState};
@@ -119,7 +119,7 @@ impl Cluster {
     }
 
     /// Carries out all actions that wait. The caller must not hold a lock of this struct.
-    pub fn run_actions(&self) {
+    fn run_actions(&self) {
         if let Some(driver) = self.driver.get() {
             let _guard = self.driver_lock.lock();
             let actions = std::mem::take(&mut *self.actions.lock());
@@ -200,10 +200,11 @@ impl Engine {
             Some(status) if !self.persistence.is_loading() => status.data,
             _ => ShardData::Missing,
         };
-        let primary_link = match status.map(|status| status.link_state) {
-            Some(LinkState::Connected) => PrimaryLink::Up,
-            Some(LinkState::Sync(_)) => PrimaryLink::ReceivingFullSync,
-            None | Some(LinkState::Connect | LinkState::Connecting | LinkState::Handshake) => PrimaryLink::Down,
+        let primary_link = match status.map(|status| (status.link_state, status.link_end)) {
+            Some((LinkState::Connected, _)) => PrimaryLink::Up,
+            Some((LinkState::Sync(_), _)) => PrimaryLink::ReceivingFullSync,
+            Some((_, LinkEnd::Drained)) => PrimaryLink::Drained,
+            Some((_, LinkEnd::Unknown)) | None => PrimaryLink::Down,
         };
         Environment {
             now_ms: clock::steady_ms(),
@@ -247,13 +248,14 @@ impl Engine {
         }
     }
 
+    /// Returns the links for the cluster state, which must be locked. Updates their standing.
     fn acked_links(&self) -> impl Iterator<Item = AckedLink> {
         self.replication.replicas.all().into_iter().filter_map(|replica| {
             let offset = replica.progress().acked_offset()?;
             let node_id = *replica.node_id.lock();
             let address = if node_id.is_none() { replica.address() } else { Default::default() };
-            let is_healthy = self.replication.replicas.live_links.prove(&replica.client, offset);
-            Some(AckedLink { node_id, address, offset, is_healthy })
+            let is_proven = self.replication.replicas.live_links.update_standing(&replica.client, offset);
+            Some(AckedLink { node_id, address, offset, is_proven })
         })
     }
 

@@ -20,7 +20,7 @@ use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::incoming_sync::{ClientAccess, SyncError};
 use crate::replication::link_to_primary::{
-    IncomingSyncProgress, LinkFault, LinkToPrimary, PrimaryAddress, ReplicaStatus, Role,
+    IncomingSyncProgress, LinkEnd, LinkFault, LinkToPrimary, PrimaryAddress, ReplicaStatus, Role,
 };
 use crate::replication::psync::{Exactness, SourceState};
 use crate::replication::replica::ack_command;
@@ -370,11 +370,11 @@ impl Engine {
     }
 
     /// Called when a connection to a primary has closed.
-    pub fn detach_link(&self, connection: &ClientHandle) {
+    pub fn detach_link(&self, connection: &ClientHandle, end: LinkEnd) {
         let mut state = self.replication.role.state.lock();
         let is_this = |link: &&mut Link| link.connection().is_some_and(|held| held.id == connection.id);
         if let Some(link) = state.link_mut().filter(is_this) {
-            link.on_lost(connection.last_active_ms.load(Ordering::Relaxed), clock::steady_ms());
+            link.on_lost(end, connection.last_active_ms.load(Ordering::Relaxed), clock::steady_ms());
             self.persistence.set_restriction(restriction::PRIMARY_DOWN, true);
             drop(state);
             tracing::warn!("Connection with primary lost.");
@@ -427,7 +427,7 @@ mod tests {
         assert!(engine.attach_link(target.generation, &link));
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA);
         engine.feeds.replication_stream.relay(b"1234567890", 0);
-        engine.detach_link(&link);
+        engine.detach_link(&link, LinkEnd::Unknown);
         assert_eq!(engine.persistence.restrictions(), restriction::IS_REPLICA | restriction::PRIMARY_DOWN);
         assert!(engine.continue_relay(target.generation, Some("def")));
         engine.feeds.replication_stream.relay(b"12345", 0);

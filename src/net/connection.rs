@@ -45,6 +45,7 @@ use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::{Engine, Session};
 use crate::execution::dispatch::CLIENT_TIME_SLICE_NS;
 use crate::replication::acks::Dependency;
+use crate::replication::link_to_primary::LinkEnd;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::PartialRequest;
 
@@ -83,6 +84,8 @@ pub struct Connection {
     replica_sender: Option<ReplicaSender>,
     /// If the client is the primary, and there are several workers: applies its stream in parallel.
     catch_up: Option<Box<CatchUp>>,
+    /// Only used if the client is the primary.
+    link_end: LinkEnd,
     /// The other connections of the worker must run next.
     must_yield: bool,
     /// Other threads may write messages to the socket until the next poll.
@@ -149,6 +152,7 @@ impl Connection {
             is_waker_set: false,
             replica_sender: None,
             catch_up: None,
+            link_end: LinkEnd::Unknown,
             must_yield: false,
             is_socket_shared: false,
         }
@@ -207,7 +211,7 @@ impl Connection {
                 Ok(true) => {}
                 Ok(false) | Err(_) => {
                     // The client has closed its side. It still gets the replies to its requests.
-                    self.session.close_mode = CloseMode::CloseAfterReply;
+                    (self.session.close_mode, self.link_end) = (CloseMode::CloseAfterReply, LinkEnd::Drained);
                 }
             }
             if self.handle.has_flag(flag::CLOSE_ASAP) {
@@ -342,7 +346,7 @@ impl Drop for Connection {
             blocked_client.on_disconnect(&engine);
         }
         if self.session.relay_buffer.is_some() {
-            engine.detach_link(&self.handle);
+            engine.detach_link(&self.handle, self.link_end);
         }
         if self.held.as_ref().is_some_and(HeldReplies::waits_for_acks) {
             engine.feeds.replication_stream.acks.remove_client(&self.handle);

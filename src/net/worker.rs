@@ -20,6 +20,7 @@ use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
 use crate::engine::{Engine, Worker, lock_timeout};
 use crate::execution::{CommandLookup, Executor};
+use crate::replication::link_to_primary::LinkEnd;
 
 /// Size of the read buffer that all connections of a worker share. Each connection has its own buffer for incomplete
 /// requests.
@@ -243,7 +244,7 @@ impl WorkerThread {
             }
             Err(error) => {
                 tracing::warn!("Error registering a client's socket: {error}");
-                self.engine.detach_link(&guard.handle);
+                self.engine.detach_link(&guard.handle, LinkEnd::Unknown);
             }
         }
     }

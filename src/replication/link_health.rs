@@ -8,6 +8,12 @@
 //! ```
 //! Replies wait for links that are `Level` or `Full`. So the link stays healthy during a large value or a short pause
 //! of the replica. The time in the state `Full` is limited, so a slow replica slows its primary down only a little.
+//!
+//! In a cluster, a link that replies wait for also has a [`Standing`]. Only a replica with a proven link can be current.
+//!
+//! ```text
+//! Unproven --the replica has all writes from before--> Proven --the link falls behind or ends--> Withdrawn
+//! ```
 
 /// Maximum time in the state `Full` in each period of [`PERIOD_MS`].
 const FULL_MS_MAX: u64 = 50;
@@ -23,6 +29,30 @@ pub enum LinkCondition {
     Full {
         deadline_ms: u64,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// Replies have not waited for this link up to this offset.
+    Unproven {
+        offset: u64,
+    },
+    /// Each acknowledged write has reached the replica, or is on its way.
+    Proven,
+    Withdrawn,
+}
+
+impl Standing {
+    pub fn on_ack(&mut self, acked_offset: u64) {
+        if matches!(*self, Standing::Unproven { offset } if offset <= acked_offset) {
+            *self = Standing::Proven;
+        }
+    }
+
+    /// Returns true if the replica may be current. Then replies must wait until the cluster knows that it is not.
+    pub fn withdraw(&mut self) -> bool {
+        std::mem::replace(self, Standing::Withdrawn) == Standing::Proven
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +106,17 @@ impl LinkHealth {
 mod tests {
     use super::LinkCondition::{Behind, Full, Level};
     use super::*;
+
+    #[test]
+    fn only_a_proven_link_needs_a_withdrawal() {
+        for (acked_offset, is_needed) in [(99, false), (100, true)] {
+            let mut standing = Standing::Unproven { offset: 100 };
+            standing.on_ack(acked_offset);
+            assert_eq!(standing.withdraw(), is_needed);
+            standing.on_ack(200);
+            assert!(!standing.withdraw());
+        }
+    }
 
     #[test]
     fn the_waits_of_a_period_share_one_limit() {

@@ -81,6 +81,16 @@ pub enum ShardData {
     Synced,
 }
 
+/// How the last connection to the primary has ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LinkEnd {
+    /// The replica has run all commands that arrived before the primary or its kernel closed the connection.
+    Drained,
+    /// The replica may have dropped commands, or it has not lost a connection since its last sync.
+    #[default]
+    Unknown,
+}
+
 /// The reason why a replica does not receive the changes of its primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkFault {
@@ -102,6 +112,7 @@ pub struct ReplicaStatus {
     /// Bytes of the replication stream that have arrived, but whose commands have not run yet.
     pub unapplied_bytes: u64,
     pub data: ShardData,
+    pub link_end: LinkEnd,
 }
 
 /// The link to one primary. `C` is the handle of a connection.
@@ -115,6 +126,7 @@ pub struct LinkToPrimary<C> {
     /// Time of the last data on the previous connection. A broken connection can stay open for long after this time.
     last_received_ms: u64,
     data: ShardData,
+    end: LinkEnd,
     fault: Option<LinkFault>,
     /// The pause after the last failed full sync, with its start. A sync that succeeds removes it.
     pause: Option<(SyncPause, u64)>,
@@ -129,6 +141,7 @@ impl<C> LinkToPrimary<C> {
             down_since_ms: now_ms,
             last_received_ms: 0,
             data: ShardData::Missing,
+            end: LinkEnd::Unknown,
             fault: None,
             pause: None,
         }
@@ -155,6 +168,7 @@ impl<C> LinkToPrimary<C> {
             last_received_ms: self.last_received_ms,
             unapplied_bytes: 0,
             data: self.data,
+            link_end: self.end,
         }
     }
 
@@ -208,7 +222,7 @@ impl<C> LinkToPrimary<C> {
     /// Ends an attempt that has succeeded. The data set is now at a position in the stream of the primary.
     pub fn on_synced(&mut self, connection: C) {
         assert!(self.connection.replace(connection).is_none(), "a replica has one link");
-        (self.data, self.fault, self.pause) = (ShardData::Synced, None, None);
+        (self.data, self.end, self.fault, self.pause) = (ShardData::Synced, LinkEnd::Unknown, None, None);
         self.enter(LinkState::Connected);
     }
 
@@ -217,9 +231,9 @@ impl<C> LinkToPrimary<C> {
         self.fault = Some(fault);
     }
 
-    pub fn on_lost(&mut self, last_received_ms: u64, now_ms: u64) {
+    pub fn on_lost(&mut self, end: LinkEnd, last_received_ms: u64, now_ms: u64) {
         assert!(self.connection.take().is_some(), "only a connection can be lost");
-        (self.last_received_ms, self.down_since_ms) = (last_received_ms, now_ms);
+        (self.end, self.last_received_ms, self.down_since_ms) = (end, last_received_ms, now_ms);
         self.enter(LinkState::Connect);
     }
 
@@ -302,12 +316,15 @@ mod tests {
         assert_eq!((link.state.name(), link.data, link.fault().is_some()), ("sync", ShardData::Missing, true));
         link.on_synced("socket");
         assert_eq!((link.state, link.data, link.fault()), (LinkState::Connected, ShardData::Synced, None));
-        link.on_lost(30, 40);
+        link.on_lost(LinkEnd::Drained, 30, 40);
         let ReplicaStatus { link_state, last_received_ms, down_since_ms, data, .. } = link.status();
         assert_eq!(
             (link_state, last_received_ms, down_since_ms, data),
             (LinkState::Connect, 30, 40, ShardData::Synced)
         );
+        assert_eq!(link.status().link_end, LinkEnd::Drained);
+        link.on_synced("socket");
+        assert_eq!(link.status().link_end, LinkEnd::Unknown);
     }
 
     #[test]
@@ -325,7 +342,7 @@ mod tests {
             [Some(2), None, Some(4)]
         );
         link.on_synced("socket");
-        link.on_lost(0, 0);
+        link.on_lost(LinkEnd::Unknown, 0, 0);
         assert_eq!(fail(&mut link, invalid()), Some(2));
     }
 

@@ -71,6 +71,17 @@ fn a_replica_is_no_longer_current_when_the_first_reply_leaves_it_out() {
 }
 
 #[test]
+fn a_paused_replica_runs_the_received_writes_before_it_takes_over() {
+    let mut nodes = start_cluster("cccc", 3);
+    wait_for_current_replicas(&nodes[0], 1);
+    assert_eq!(nodes[3].run("CLIENT PAUSE 1000 WRITE"), Reply::ok());
+    assert_eq!(nodes[0].run("SET bar 1"), Reply::ok());
+    nodes[0].server.kill();
+    wait_within(SILENT_TIMEOUT, "the replica has taken over", || nodes[3].is_primary());
+    nodes[3].server.client().wait_for("GET bar", &Reply::bulk("1"));
+}
+
+#[test]
 fn a_primary_that_stops_first_sends_a_delayed_full_sync() {
     // Without the log, only the replica can keep the data. It would get its full sync only after an hour.
     let mut primary = Server::start_with(&["--appendonly", "no", "--repl-diskless-sync-delay", "3600"]);

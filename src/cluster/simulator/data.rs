@@ -76,6 +76,10 @@ pub struct Data {
     pub primary: Option<MachineId>,
     pub shard_data: ShardData,
     pub link: Link,
+    /// The last chunk that has arrived from a primary that has closed the link, if this machine has not run it yet.
+    unapplied: Option<Chunk>,
+    /// True if the primary has ended the last link, and this machine has run all chunks that arrived.
+    pub is_drained: bool,
     /// Time when a primary last sent something to this process.
     pub received_ms: Option<u64>,
     pub feeds: BTreeMap<MachineId, Feed>,
@@ -96,6 +100,8 @@ impl Default for Data {
             primary: None,
             shard_data: ShardData::Missing,
             link: Link::Down { retry_ms: 0 },
+            unapplied: None,
+            is_drained: false,
             received_ms: None,
             feeds: BTreeMap::new(),
         }
@@ -165,13 +171,17 @@ impl World {
         for replica in self.machines[id].data.feeds.keys().copied().collect::<Vec<_>>() {
             if self.machines[replica].data.primary == Some(id) && self.can_replicate(id, replica) {
                 self.receive(replica, id);
+                let chunks = &self.machines[id].data.feeds[&replica].chunks;
+                let arrived = chunks.iter().take_while(|chunk| chunk.arrival_ms <= self.now_ms).last().copied();
+                let data = &mut self.machines[replica].data;
+                data.unapplied = arrived.filter(|_| matches!(data.link, Link::Up { .. }));
             }
         }
         self.drop_held_replies(id);
         let data = &mut self.machines[id].data;
         data.feeds.clear();
         data.key_offsets.clear();
-        data.link = Link::Down { retry_ms: 0 };
+        (data.link, data.unapplied, data.is_drained) = (Link::Down { retry_ms: 0 }, None, false);
     }
 
     pub fn follow(&mut self, id: MachineId, primary: Option<MachineId>, is_same_shard: bool) {
@@ -231,7 +241,7 @@ impl World {
         let Machine { data, is_paused, .. } = &self.machines[id];
         let link = |feed: &Feed| {
             let (offset, address) = (feed.acked_offset?, (String::new(), 0));
-            Some(AckedLink { node_id: Some(feed.node_id), address, offset, is_healthy: offset >= feed.unsent_offset })
+            Some(AckedLink { node_id: Some(feed.node_id), address, offset, is_proven: offset >= feed.unsent_offset })
         };
         let links = data.feeds.values().filter_map(link).collect();
         (data.primary.is_none() && !is_paused)
@@ -289,7 +299,15 @@ impl World {
         match self.machines[id].data.link {
             Link::Down { retry_ms } if self.now_ms < retry_ms => {}
             Link::Down { .. } => self.connect_to_primary(id, primary),
-            _ if !is_open => self.machines[id].data.link = Link::Down { retry_ms: 0 },
+            _ if self.machines[id].delays_stream => {}
+            link if !is_open => {
+                let data = &mut self.machines[id].data;
+                if let Some(chunk) = data.unapplied.take() {
+                    (data.content, data.offset) = (chunk.content, chunk.offset);
+                }
+                data.is_drained |= matches!(link, Link::Up { .. });
+                data.link = Link::Down { retry_ms: 0 };
+            }
             _ if self.machines[primary].is_paused => {}
             _ => self.receive(id, primary),
         }
@@ -327,7 +345,8 @@ impl World {
         let now_ms = self.now_ms;
         let Ok([replica, source]) = self.machines.get_disjoint_mut([id, primary]) else { return };
         let (data, Some(feed)) = (&mut replica.data, source.data.feeds.get_mut(&id)) else { return };
-        if replica.is_paused || feed.full_sync_ms.is_some() || matches!(data.link, Link::Down { .. }) {
+        let is_held = replica.is_paused || replica.delays_stream;
+        if is_held || feed.full_sync_ms.is_some() || matches!(data.link, Link::Down { .. }) {
             return;
         }
         if data.link == Link::WaitingForFullSync {

@@ -112,6 +112,50 @@ fn a_replica_with_a_full_socket_waits_for_the_restart_of_its_primary() {
 }
 
 #[test]
+fn a_replica_runs_the_received_writes_before_it_takes_over() {
+    for seed in SEEDS {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.machines[3].delays_stream = true;
+        world.run(150);
+        let acknowledged = content(&world, 0);
+        world.kill(0);
+        world.run(1000);
+        world.machines[3].delays_stream = false;
+        world.run_until(500, |world| world.accepts_writes(3));
+        assert_served_by(&mut world, 3, acknowledged);
+    }
+}
+
+#[test]
+fn a_replica_that_has_closed_its_link_waits_for_the_restart_of_its_primary() {
+    for seed in SEEDS {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.close_replication_links(3);
+        world.write(0, None);
+        let acknowledged = content(&world, 0);
+        restart(&mut world, 0, 3000);
+        assert_served_by(&mut world, 0, acknowledged);
+    }
+}
+
+#[test]
+fn a_withdrawal_ends_with_the_answers_of_enough_nodes_or_after_a_second() {
+    let is_withdrawing = |world: &World| world.machines[0].state.as_ref().is_some_and(|state| state.is_withdrawing());
+    for (paused, must_wait) in [(&[1, 2][..], false), (&[1, 3], false), (&[1, 2, 3], true)] {
+        let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+        world.run(5000);
+        paused.iter().for_each(|id| world.machines[*id].is_paused = true);
+        world.machines[3].has_full_socket = true;
+        world.run(300);
+        assert_eq!(is_withdrawing(&world), must_wait, "{paused:?}");
+        world.run(1000);
+        assert!(!is_withdrawing(&world));
+    }
+}
+
+#[test]
 fn the_failover_is_fast_again_after_a_full_socket() {
     let mut world = small_cluster(1, &settings(TIMEOUT_MS));
     world.run(5000);

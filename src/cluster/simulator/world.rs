@@ -64,6 +64,8 @@ pub struct Machine {
     pub drops_replication: bool,
     /// True if the socket from the primary to this machine takes no more bytes.
     pub has_full_socket: bool,
+    /// True if this machine receives the stream, but does not run it, as after CLIENT PAUSE.
+    pub delays_stream: bool,
     /// Time at which the machine last lost its disk, and became another node.
     pub lost_disk_ms: Option<u64>,
     /// Set after SIGTERM.
@@ -144,6 +146,7 @@ impl World {
                 lag_ms: 0,
                 drops_replication: false,
                 has_full_socket: false,
+                delays_stream: false,
                 lost_disk_ms: None,
                 stop: None,
                 unreachable_ms: 0,
@@ -242,6 +245,7 @@ impl World {
             data: data.shard_data,
             has_lost_data: data.shard_data == ShardData::Missing,
             primary_link: match data.link {
+                Link::Down { .. } | Link::WaitingForFullSync if data.is_drained => PrimaryLink::Drained,
                 Link::Down { .. } | Link::WaitingForFullSync => PrimaryLink::Down,
                 Link::ReceivingFullSync => PrimaryLink::ReceivingFullSync,
                 Link::Up { .. } => PrimaryLink::Up,

@@ -8,7 +8,7 @@
 //!
 //! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so no reply may leave it out.
 //! Replies therefore also wait for a congested socket. And if the link of such a replica falls behind or ends, they wait
-//! for its *withdrawal*: the bus tells the other nodes that the replica is no longer current.
+//! until the bus has withdrawn it.
 
 use std::io;
 use std::sync::Arc;
@@ -23,27 +23,13 @@ use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::mailbox::SocketWriter;
 use crate::metrics::WorkerStats;
-use crate::replication::link_health::{LinkCondition, LinkHealth};
+use crate::replication::link_health::{LinkCondition, LinkHealth, Standing};
 
 /// The stream is read until a chunk has this size.
 const CHUNK_BYTES: usize = 48 << 10;
 /// Time until the next attempt, if no event tells when to try again: the next bytes belong to a write that is not in
 /// the log yet, or the socket is congested.
 const RETRY_MS: u64 = 1;
-
-/// What the cluster knows about a link.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
-    /// Cluster mode is off.
-    NoCluster,
-    /// Replies have not waited for this link up to this offset. The replica must acknowledge it first.
-    Unproven {
-        offset: u64,
-    },
-    /// The replica may be announced as current.
-    Proven,
-    Withdrawn,
-}
 
 /// When a link can send again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +59,8 @@ pub struct LiveLink {
     taken_offset: u64,
     /// Replies up to this offset need not wait for the link. Less than `taken_offset` while the socket is congested.
     sent_offset: u64,
-    standing: Standing,
+    /// `None` if cluster mode is off.
+    standing: Option<Standing>,
 }
 
 impl LiveLink {
@@ -84,7 +71,7 @@ impl LiveLink {
         cursor: ReplicationCursor,
         health: LinkHealth,
     ) -> Option<LiveLink> {
-        let (offset, standing) = (cursor.offset()?, Standing::NoCluster);
+        let (offset, standing) = (cursor.offset()?, None);
         let unsent = Vec::new();
         Some(LiveLink { client, socket, cursor, health, unsent, taken_offset: offset, sent_offset: offset, standing })
     }
@@ -97,7 +84,7 @@ impl LiveLink {
     fn send(&mut self, end: u64, stats: &WorkerStats) {
         let before = self.health.condition();
         let mut result = self.write_until(end, stats);
-        if self.standing != Standing::NoCluster && self.sent_offset < self.taken_offset && self.socket.is_congested() {
+        if self.standing.is_some() && self.sent_offset < self.taken_offset && self.socket.is_congested() {
             result = result.and(Err(io::ErrorKind::WouldBlock.into()));
         } else {
             self.sent_offset = self.taken_offset;
@@ -181,19 +168,18 @@ struct LinkList {
 impl LiveLinks {
     #[inline]
     pub fn can_delay_replies(&self) -> bool {
-        self.can_delay_replies.load(Ordering::Relaxed)
+        self.can_delay_replies.load(Ordering::SeqCst)
     }
 
     pub fn add(&self, mut link: LiveLink, engine: &Engine) {
-        let (mut list, is_in_cluster) = (self.list.lock(), engine.cluster.is_enabled());
-        // First stop the replies. Then no write after the offset below is acknowledged without this link.
+        let mut list = self.list.lock();
+        // Make replies wait before the offset is read. So each later write waits for this link.
         self.sent_offset.fetch_min(link.sent_offset, Ordering::SeqCst);
         self.can_delay_replies.store(true, Ordering::SeqCst);
-        if is_in_cluster {
-            link.standing = Standing::Unproven { offset: engine.feeds.replication_stream.written_offset() };
-        }
+        let unproven = || Standing::Unproven { offset: engine.feeds.replication_stream.written_offset() };
+        link.standing = engine.cluster.is_enabled().then(unproven);
         list.links.push(link);
-        self.publish(&mut list);
+        self.update(&mut list);
     }
 
     /// Returns the link of this replica, if it is in the list.
@@ -202,7 +188,7 @@ impl LiveLinks {
         let at = list.links.iter().position(|link| link.client.id == replica.id)?;
         let mut link = list.links.swap_remove(at);
         self.withdraw(&mut link, &mut list.withdrawals);
-        self.publish(&mut list);
+        self.update(&mut list);
         Some(link)
     }
 
@@ -212,7 +198,7 @@ impl LiveLinks {
         let Some(link) = list.healthy_link(replica) else { return NextSend::Never };
         link.send(end, stats);
         let next = link.next_send();
-        self.publish(&mut list);
+        self.update(&mut list);
         next
     }
 
@@ -221,13 +207,13 @@ impl LiveLinks {
     /// progress before this time, `client` is woken.
     #[inline]
     pub fn send_to_all(&self, offset: u64, client: &Arc<ClientHandle>, stats: &WorkerStats) -> Result<(), Option<u64>> {
-        if !self.can_delay_replies() || self.sent_offset.load(Ordering::Acquire) >= offset {
+        if !self.can_delay_replies() || self.sent_offset.load(Ordering::SeqCst) >= offset {
             return Ok(());
         }
         let mut list = self.list.lock();
         let lacks_bytes = |link: &LiveLink| link.is_healthy() && link.sent_offset < offset;
         list.links.iter_mut().filter(|link| lacks_bytes(link)).for_each(|link| link.send(offset, stats));
-        if self.publish(&mut list) >= offset {
+        if self.update(&mut list) >= offset {
             return Ok(());
         }
         let retry_ms = |link: &LiveLink| match link.health.condition() {
@@ -238,19 +224,17 @@ impl LiveLinks {
         Err(list.links.iter().filter(|link| lacks_bytes(link)).map(retry_ms).min())
     }
 
-    /// Returns true if the replica has or will get each acknowledged write. This then holds until its withdrawal. The
-    /// caller must hold the state of the cluster, so that the withdrawal cannot come before this result.
-    pub fn prove(&self, replica: &ClientHandle, acked_offset: u64) -> bool {
+    /// Returns true if the link is proven with this acknowledgement. The caller must have locked the state of the
+    /// cluster, so that a withdrawal cannot reach it before this result.
+    pub fn update_standing(&self, replica: &ClientHandle, acked_offset: u64) -> bool {
         let mut list = self.list.lock();
-        let Some(link) = list.healthy_link(replica) else { return false };
-        if matches!(link.standing, Standing::Unproven { offset } if offset <= acked_offset) {
-            link.standing = Standing::Proven;
-        }
-        link.standing == Standing::Proven
+        let Some(standing) = list.healthy_link(replica).and_then(|link| link.standing.as_mut()) else { return false };
+        standing.on_ack(acked_offset);
+        *standing == Standing::Proven
     }
 
-    /// Waits for withdrawals, and returns their number. The caller must send the new announcement of this primary, and
-    /// then call [`LiveLinks::complete_withdrawals`].
+    /// Waits for withdrawals, and returns their number. Replies wait until the caller passes this number to
+    /// [`LiveLinks::complete_withdrawals`].
     pub async fn next_withdrawals(&self) -> usize {
         self.withdrawal_needed.notified().await;
         self.list.lock().withdrawals.len()
@@ -259,13 +243,12 @@ impl LiveLinks {
     pub fn complete_withdrawals(&self, count: usize) {
         let mut list = self.list.lock();
         list.withdrawals.drain(..count);
-        self.publish(&mut list);
+        self.update(&mut list);
     }
 
     /// Begins the withdrawal of a link for which replies no longer wait, if the replica may be current.
     fn withdraw(&self, link: &mut LiveLink, withdrawals: &mut Vec<u64>) {
-        if link.standing == Standing::Proven {
-            link.standing = Standing::Withdrawn;
+        if link.standing.as_mut().is_some_and(Standing::withdraw) {
             withdrawals.push(link.sent_offset);
             self.withdrawal_needed.notify_one();
         }
@@ -273,7 +256,7 @@ impl LiveLinks {
 
     /// Begins the withdrawals that are due, and updates the atomic fields. If `sent_offset` has increased, wakes the
     /// waiting clients. Returns `sent_offset`.
-    fn publish(&self, list: &mut LinkList) -> u64 {
+    fn update(&self, list: &mut LinkList) -> u64 {
         for link in list.links.iter_mut().filter(|link| !link.is_healthy()) {
             self.withdraw(link, &mut list.withdrawals);
         }

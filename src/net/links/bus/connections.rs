@@ -18,7 +18,7 @@ use socket2::SockRef;
 use tokio::io::AsyncWriteExt;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::task::{AbortHandle, spawn_local, yield_now};
+use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::timeout;
 
 use super::link_state::LinkState;
@@ -109,19 +109,6 @@ impl Links {
                 self.latest.replace(Some(message));
             }
             LinkTask::SendPublished => self.send_published(),
-        }
-    }
-
-    /// Lets the connections write their queued control messages. Does not wait for a connection whose socket is full.
-    pub async fn write_control_messages(&self) {
-        let mut pending: Vec<_> = self.open.borrow().values().map(|link| link.state.clone()).collect();
-        // In each round, the runtime runs at least one of the tasks that are ready, and each connection has two.
-        for _ in 0..2 * pending.len() {
-            pending.retain(|state| state.borrow().queue.can_write_control());
-            if pending.is_empty() {
-                break;
-            }
-            yield_now().await;
         }
     }
 

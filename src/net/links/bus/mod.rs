@@ -39,6 +39,7 @@ use crate::persistence::cluster_config::ClusterConfigFile;
 use crate::persistence::log_directory::LogDirectory;
 
 const TICK: Duration = Duration::from_millis(100);
+const WITHDRAWAL_POLL: Duration = Duration::from_millis(1);
 /// Time that a restarted primary without a log waits for a replica to take over. Long enough for two elections.
 const TAKEOVER_TIME: Duration = Duration::from_secs(3);
 
@@ -131,7 +132,8 @@ pub fn start(engine: &Arc<Engine>, tasks: mpsc::UnboundedReceiver<LinkTask>) -> 
 }
 
 async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tasks: mpsc::UnboundedReceiver<LinkTask>) {
-    let (links, live_links) = (Links::new(engine.clone()), &engine.replication.replicas.live_links);
+    let links = Links::new(engine.clone());
+    tokio::task::spawn_local(withdraw_replicas(engine.clone()));
     for listener in listeners {
         let Ok(listener) = TcpListener::from_std(listener) else { continue };
         tokio::task::spawn_local(links.clone().accept(listener));
@@ -150,21 +152,23 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
             }
             Some(task) = tasks.recv() => {
                 links.run(task);
-                // Otherwise the readers could add tasks faster than this loop takes them.
-                run_waiting_tasks(&links, &mut tasks);
-            }
-            count = live_links.next_withdrawals() => {
-                engine.report_acknowledgements();
-                // Another thread may have changed the announcement, and not sent it yet.
-                engine.cluster.run_actions();
-                run_waiting_tasks(&links, &mut tasks);
-                links.write_control_messages().await;
-                live_links.complete_withdrawals(count);
+                // Take all waiting tasks. Otherwise the readers could add tasks faster than this loop takes them.
+                (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
             }
         }
     }
 }
 
-fn run_waiting_tasks(links: &Links, tasks: &mut mpsc::UnboundedReceiver<LinkTask>) {
-    (0..tasks.len()).map_while(|_| tasks.try_recv().ok()).for_each(|task| links.run(task));
+/// Tells the cluster state about each link to a replica that has failed. Lets the replies continue when this replica
+/// can no longer take over early.
+async fn withdraw_replicas(engine: Arc<Engine>) {
+    let live_links = &engine.replication.replicas.live_links;
+    loop {
+        let count = live_links.next_withdrawals().await;
+        engine.report_acknowledgements();
+        while engine.cluster.read(|state| state.is_withdrawing()) == Some(true) {
+            tokio::time::sleep(WITHDRAWAL_POLL).await;
+        }
+        live_links.complete_withdrawals(count);
+    }
 }

@@ -62,11 +62,6 @@ impl SendQueue {
         self.control_bytes
     }
 
-    /// Returns true if a control message waits, and no write is in progress.
-    pub fn can_write_control(&self) -> bool {
-        !self.control.is_empty() && self.writing_bytes == 0
-    }
-
     /// Returns the memory of everything that is not sent yet.
     pub fn bytes(&self) -> usize {
         self.control_bytes + self.batch_bytes + self.writing_bytes
