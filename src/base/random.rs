@@ -1,15 +1,23 @@
 //! The only source of randomness: system entropy for seeds and secrets, and a fast generator for sampling.
 
-use std::cell::Cell;
-use std::fs::File;
-use std::io::Read;
+#![allow(unsafe_code)]
 
-/// Fills `buffer` with entropy from the system.
+use std::cell::Cell;
+use std::io;
+
+/// Fills `buffer` with entropy from the system. Needs no file, so it also works if too many files are open.
 ///
 /// # Panics
-/// If `/dev/urandom` cannot be read. The server cannot run safely without random seeds.
-pub fn entropy(buffer: &mut [u8]) {
-    File::open("/dev/urandom").and_then(|mut source| source.read_exact(buffer)).expect("/dev/urandom can be read");
+/// If the system has no entropy. The server cannot run safely without random seeds.
+pub fn entropy(mut buffer: &mut [u8]) {
+    while !buffer.is_empty() {
+        // SAFETY: the call writes at most this many bytes to the buffer, which is borrowed mutably.
+        let result = unsafe { libc::getrandom(buffer.as_mut_ptr().cast(), buffer.len(), 0) };
+        match usize::try_from(result).map_err(|_| io::Error::last_os_error()) {
+            Ok(count) => buffer = &mut buffer[count..],
+            Err(error) => assert_eq!(error.kind(), io::ErrorKind::Interrupted, "getrandom has failed: {error}"),
+        }
+    }
 }
 
 pub fn entropy_u64() -> u64 {

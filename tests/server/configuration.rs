@@ -287,7 +287,7 @@ fn unix_socket_with_permissions() {
     let directory = temporary_directory();
     let path = directory.join("socket");
     let server = Server::start_with(&["--unixsocket", path.to_str().expect("UTF-8"), "--unixsocketperm", "750"]);
-    wait_until("the socket exists", || path.exists());
+    wait_until("the socket is ready", || server.log().contains("Ready to accept connections unix"));
     assert_eq!(fs::metadata(&path).expect("the socket").permissions().mode() & 0o777, 0o750);
     let mut client = Client::connect_unix(&path).expect("connect");
     check(&mut client, "SET key over-unix => +OK\nPING => +PONG");
