@@ -4,8 +4,9 @@
 
 use std::io;
 
-/// A socket is congested if its unsent bytes need more time than this. Even on a good network, TCP delays some bytes
-/// for a moment.
+/// Limits for the unsent bytes of a socket that is not congested. Even on a good network, TCP delays some bytes for a
+/// moment. The time alone is not enough, because the kernel can overestimate the speed of the network by far.
+const UNSENT_BYTES_MAX: u64 = 64 << 10;
 const SEND_MS_MAX: u64 = 1;
 
 /// Enlarges the receive buffer of an open TCP socket to at least `bytes`. Linux limits this to half of `tcp_rmem`.
@@ -37,7 +38,7 @@ pub fn is_congested(socket: i32) -> bool {
     let in_flight = info.tcpi_bytes_sent.saturating_sub(info.tcpi_bytes_retrans + info.tcpi_bytes_acked);
     // Before Linux 5.4, the window stays 0. Then each unsent byte counts as congestion.
     let exceeds_window = unsent > 0 && unsent + in_flight > u64::from(info.tcpi_snd_wnd);
-    exceeds_window || unsent > info.tcpi_pacing_rate / 1000 * SEND_MS_MAX
+    exceeds_window || unsent > UNSENT_BYTES_MAX.min(info.tcpi_pacing_rate / 1000 * SEND_MS_MAX)
 }
 
 #[cfg(test)]

@@ -201,14 +201,17 @@ impl ClusterState {
         self.replica_progress.withdrawals.iter().any(|withdrawal| self.is_pending(withdrawal))
     }
 
-    /// A withdrawal is complete if the replica knows of it, if too few voters are left that do not know of it, or if
-    /// the last announcement that the replica can have is too old.
+    /// A withdrawal is complete if the replica knows of it or has ended, or if too few voters are left that would let it
+    /// take over early. Only Cairn nodes do that. After the node timeout, each replica may take over anyway.
     fn is_pending(&self, &Withdrawal { replica, since_ms }: &Withdrawal) -> bool {
-        let knows = |node: &Node| node.is_cairn && node.answered_ping_ms >= since_ms;
-        let unaware = self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && !knows(node));
-        self.environment.now_ms <= since_ms + ANNOUNCEMENT_AGE_MS_MAX
-            && !self.find(&replica).is_some_and(|key| knows(self.node(key)))
-            && unaware.count() >= self.majority()
+        let has_answered = |node: &Node| {
+            node.answered_ping_ms >= since_ms && node.unanswered_pings.front().is_none_or(|sent_ms| *sent_ms > since_ms)
+        };
+        let is_settled = |node: &Node| node.is_cairn && has_answered(node) || node.refused_since_ms.is_some();
+        let voters = self.nodes().filter(|(key, node)| *key != self.myself && node.is_voter() && node.is_cairn);
+        self.environment.now_ms <= since_ms + self.settings.node_timeout_ms
+            && !self.find(&replica).is_some_and(|key| is_settled(self.node(key)))
+            && voters.filter(|(_, node)| !is_settled(node)).count() >= self.majority()
     }
 
     /// Forgets what was true only for the old role of this node.

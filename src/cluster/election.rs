@@ -74,7 +74,9 @@ impl ClusterState {
         match self.is_in_sync(self.myself()).filter(|_| !is_forced) {
             Some(true) if !is_stopped && self.environment.data != ShardData::Missing => {}
             Some(_) => return self.withdraw_from_election(),
-            None if is_stopped || !is_manual && self.data_forbids_election(primary) => return,
+            None if is_stopped || !is_manual && self.data_forbids_election(primary) => {
+                return self.end_overdue_election(primary);
+            }
             None => {}
         }
         let now_ms = self.environment.now_ms;
@@ -91,14 +93,22 @@ impl ClusterState {
             self.ask_for_votes(primary, is_manual);
         } else if self.has_enough_votes(primary) {
             self.replace_primary(primary);
-        } else if now_ms >= self.election.retry_ms {
-            tracing::warn!("The election has failed: {} votes.", self.election.votes.len());
-            (self.election.epoch, self.election.start_ms) = (None, None);
-            let node = self.node(primary);
-            if node.is_failed() && node.pong_received_ms > node.failed_ms {
-                // The primary has answered during the election.
-                self.clear_suspicion(primary);
-            }
+        } else {
+            self.end_overdue_election(primary);
+        }
+    }
+
+    /// Stops waiting for votes if their deadline has passed.
+    fn end_overdue_election(&mut self, primary: NodeKey) {
+        if !self.election.is_asking() || self.environment.now_ms < self.election.retry_ms {
+            return;
+        }
+        tracing::warn!("The election has failed: {} votes.", self.election.votes.len());
+        (self.election.epoch, self.election.start_ms) = (None, None);
+        let node = self.node(primary);
+        if node.is_failed() && node.pong_received_ms > node.failed_ms {
+            // The primary has answered during the election.
+            self.clear_suspicion(primary);
         }
     }
 

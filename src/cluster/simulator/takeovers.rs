@@ -6,6 +6,7 @@ use super::world::{MachineId, World};
 use super::writes::Content;
 use crate::cluster::Settings;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::message::Body;
 
 const TIMEOUT_MS: u64 = 15_000;
 const SEEDS: std::ops::Range<u64> = 0..5;
@@ -141,18 +142,38 @@ fn a_replica_that_has_closed_its_link_waits_for_the_restart_of_its_primary() {
 }
 
 #[test]
-fn a_withdrawal_ends_with_the_answers_of_enough_nodes_or_after_a_second() {
+fn a_withdrawal_ends_with_the_answers_of_enough_nodes_or_after_the_node_timeout() {
     let is_withdrawing = |world: &World| world.machines[0].state.as_ref().is_some_and(|state| state.is_withdrawing());
     for (paused, must_wait) in [(&[1, 2][..], false), (&[1, 3], false), (&[1, 2, 3], true)] {
         let mut world = small_cluster(1, &settings(TIMEOUT_MS));
         world.run(5000);
         paused.iter().for_each(|id| world.machines[*id].is_paused = true);
         world.machines[3].has_full_socket = true;
-        world.run(300);
-        assert_eq!(is_withdrawing(&world), must_wait, "{paused:?}");
-        world.run(1000);
+        for wait_ms in [300, 2000] {
+            world.run(wait_ms);
+            assert_eq!(is_withdrawing(&world), must_wait, "{paused:?}");
+        }
+        world.run(TIMEOUT_MS);
         assert!(!is_withdrawing(&world));
     }
+}
+
+#[test]
+fn a_replica_whose_election_has_failed_accepts_the_return_of_its_primary() {
+    let mut world = small_cluster(1, &settings(TIMEOUT_MS));
+    world.run(5000);
+    for voter in [1, 2] {
+        world.administer(voter, |state| state.dropped_type = Some(Body::VoteRequest.type_number()));
+    }
+    world.kill(0);
+    world.run(700);
+    let is_asking = |world: &World| world.machines[3].state.as_ref().is_some_and(|state| state.election.is_asking());
+    assert!(is_asking(&world));
+    world.start(0);
+    world.run(3000);
+    assert!(!is_asking(&world));
+    let (id, state) = (world.id_of(0), world.machines[3].state.as_ref().unwrap());
+    assert!(!state.node(state.find(&id).unwrap()).is_failed());
 }
 
 #[test]
