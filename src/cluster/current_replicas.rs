@@ -183,7 +183,8 @@ impl ClusterState {
         }
     }
 
-    /// Asks the voters and the replicas for a confirmation. None is needed if the list does not decide elections.
+    /// Asks the voters and the replicas for a confirmation. Does nothing without a log or with `replica-acks`, because
+    /// elections then ignore the list of current replicas.
     fn begin_withdrawals(&mut self, new: Vec<Withdrawal>) {
         if new.is_empty() || !self.settings.has_log || self.settings.replica_acks > 0 {
             return;
@@ -195,14 +196,16 @@ impl ClusterState {
         }
     }
 
-    /// Returns true if a replica that is no longer current might still win an early election. Replies that leave it out
-    /// must wait meanwhile.
+    /// Returns true if a replica that is no longer current might still win an early election. Meanwhile, a reply must wait
+    /// if this replica lacks its write.
     pub fn is_withdrawing(&self) -> bool {
         self.replica_progress.withdrawals.iter().any(|withdrawal| self.is_pending(withdrawal))
     }
 
-    /// A withdrawal is complete if the replica knows of it or has ended, or if too few voters are left that would let it
-    /// take over early. Only Cairn nodes do that. After the node timeout, each replica may take over anyway.
+    /// Returns false if one of these is true:
+    /// - The replica knows of the withdrawal, or its process has ended.
+    /// - The voters that do not know of it are no majority. Only Cairn nodes count, because others start no early failover.
+    /// - The node timeout has passed. Then any replica may take over.
     fn is_pending(&self, &Withdrawal { replica, since_ms }: &Withdrawal) -> bool {
         let has_answered = |node: &Node| {
             node.answered_ping_ms >= since_ms && node.unanswered_pings.front().is_none_or(|sent_ms| *sent_ms > since_ms)

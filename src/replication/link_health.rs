@@ -12,7 +12,7 @@
 //! In a cluster, a link that replies wait for also has a [`Standing`]. Only a replica with a proven link can be current.
 //!
 //! ```text
-//! Unproven --the replica has all writes from before--> Proven --the link falls behind or ends--> Withdrawn
+//! Unproven --the replica has all earlier writes--> Proven --the link falls behind or ends--> Withdrawn
 //! ```
 
 /// Maximum time in the state `Full` in each period of [`PERIOD_MS`].

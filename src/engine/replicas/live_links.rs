@@ -6,9 +6,9 @@
 //! that it has just served. If another thread has already sent their writes, the worker needs no lock. Lock this mutex
 //! after the state of the cluster, and before the mutex of the stream.
 //!
-//! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so no reply may leave it out.
-//! Replies therefore also wait for a congested socket. And if the link of such a replica falls behind or ends, they wait
-//! until the bus has withdrawn it.
+//! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so it needs each write. Replies
+//! therefore also wait for a congested socket. If the link of such a replica falls behind or ends, replies wait for its
+//! *withdrawal*: the other nodes must first learn that the replica is no longer current.
 
 use std::io;
 use std::sync::Arc;
@@ -246,7 +246,7 @@ impl LiveLinks {
         self.update(&mut list);
     }
 
-    /// Begins the withdrawal of a link for which replies no longer wait, if the replica may be current.
+    /// Handles a link that has fallen behind or has ended. Begins a withdrawal if its replica may be current.
     fn withdraw(&self, link: &mut LiveLink, withdrawals: &mut Vec<u64>) {
         if link.standing.as_mut().is_some_and(Standing::withdraw) {
             withdrawals.push(link.sent_offset);

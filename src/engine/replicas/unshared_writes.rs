@@ -92,8 +92,8 @@ impl Engine {
         let _ = storage.remove(OLD_FILE_NAME);
     }
 
-    /// Notes the time if this server is a primary and a replica receives its stream. Repeats a write of the file that
-    /// has failed. Called several times a second.
+    /// Notes the time if this server is a primary and a replica receives its stream. Writes the file again if the last
+    /// write has failed. Called several times a second.
     pub fn check_replicated_time(&self) {
         let replicas = self.replication.replicas.all();
         if let Some(offset) = replicas.iter().filter_map(|replica| replica.progress().acked_offset()).min() {

@@ -159,7 +159,7 @@ async fn run(engine: Arc<Engine>, listeners: Vec<std::net::TcpListener>, mut tas
     }
 }
 
-/// Tells the cluster state about each link to a replica that has failed. Lets the replies continue when this replica
+/// Tells the cluster state when the link to a replica falls behind or ends. Lets the replies continue when this replica
 /// can no longer take over early.
 async fn withdraw_replicas(engine: Arc<Engine>) {
     let live_links = &engine.replication.replicas.live_links;
