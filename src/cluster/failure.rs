@@ -57,7 +57,9 @@ impl ClusterState {
         // Any data proves that the node is alive.
         let silent_ms = since(node.ping_sent_ms).min(since(node.data_received_ms));
         let link = node.link.filter(|_| node.is_connected);
-        if link.is_some() && is_waiting && since(node.link_created_ms) > timeout_ms && silent_ms > timeout_ms / 2 {
+        // Data on the inbound connection does not prove that the outbound one works.
+        let is_overdue = silent_ms > timeout_ms / 2 || since(node.ping_sent_ms) > timeout_ms;
+        if link.is_some() && is_waiting && since(node.link_created_ms) > timeout_ms && is_overdue {
             // Perhaps only the connection is broken. The next tick opens another one.
             self.close_link(key);
         } else if let Some(link) = link
