@@ -14,14 +14,15 @@
 //! The primary sends each write to a current replica before the reply. If the link falls behind or ends, replies wait
 //! for the *withdrawal* of the replica: it is announced as not current, and enough nodes have confirmed this. The limit
 //! for the lag finds a link that has failed unnoticed. The replica itself asks for votes only after it has run the
-//! stream up to the end of its link.
+//! stream up to a normal close of its link. With an ack socket, it then has each byte that the primary wrote.
 //!
 //! If the primary is cut off, its announcement does not arrive. Therefore the primary pings its current replicas
 //! several times a second. A replica considers itself current only after a recent ping, or if the primary has closed
 //! the connection normally. After a normal close, the replica has missed no message. This second case is needed because
 //! a large process can take seconds to end after its last ping.
 //!
-//! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout.
+//! Redis, Valkey and earlier versions of Cairn announce nothing. So their replicas wait for the node timeout. As
+//! replicas, they have no ack socket, and are never current.
 
 use std::collections::VecDeque;
 
@@ -237,6 +238,14 @@ impl ClusterState {
         let node = self.node_mut(sender);
         node.announcement.clone_from(announcement);
         node.announced_ms = now_ms;
+    }
+
+    /// Call this for each new link to the primary. The last announcement was about the previous link.
+    pub(super) fn forget_being_current(&mut self) {
+        let id = self.myself().id;
+        if let Some(primary) = self.my_primary() {
+            self.node_mut(primary).announcement.current_replicas.retain(|replica| *replica != id);
+        }
     }
 
     /// Records that the last announcement on this connection is still the latest one of its sender.

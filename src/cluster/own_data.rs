@@ -76,6 +76,7 @@ impl ClusterState {
     /// Call this after a sync, before the replica acknowledges anything. The primary then relies on this replica.
     /// So the replica must already have stored that its data is complete, in case it is killed.
     pub fn on_synced(&mut self) {
+        self.forget_being_current();
         if self.is_synced_replica() {
             self.complete_own_data();
         }

@@ -49,7 +49,7 @@ pub enum PrimaryLink {
     /// There is no link, or the replica waits for the start of a full sync.
     #[default]
     Down,
-    /// Like `Down`. The primary has ended the last link, and this replica has run all commands that arrived on it.
+    /// Like `Down`. The primary has ended the last link, and this replica has run all commands that were written to it.
     Drained,
     ReceivingFullSync,
     Up,

@@ -8,9 +8,10 @@ use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::cluster::NodeId;
 use crate::engine::replicas::Replica;
-use crate::engine::session::BlockedOn;
+use crate::engine::session::{AckSocketStep, BlockedOn};
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
+use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION};
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
@@ -86,10 +87,30 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 cx.reply.raw(format!("+{history}\r\n").as_bytes());
                 return Ok(());
             }
+            option @ (OFFER_OPTION | SWITCH_OPTION) => return change_ack_socket(cx, option, value),
             option => set_replica_option(cx, option, value)?,
         }
     }
     cx.reply.ok();
+    Ok(())
+}
+
+/// REPLCONF ack-socket node-id, REPLCONF use-ack-socket 1. The connection does the work.
+fn change_ack_socket(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandResult {
+    if cx.in_exec {
+        return Err(PsyncError::InTransaction.into());
+    }
+    let replicas = &cx.worker.engine.replication.replicas;
+    let step = match (option, cx.session.is_connected_replica()) {
+        (OFFER_OPTION, false) => {
+            let replica = NodeId::parse(value).and_then(|id| replicas.of_node(id));
+            let replica = replica.ok_or(ReplyError::new("ERR No replica with this node id is connected"))?;
+            AckSocketStep::Offer { link: replica.client.clone() }
+        }
+        (SWITCH_OPTION, true) => AckSocketStep::Switch,
+        _ => return Err(ReplyError::new("ERR This option is not allowed on this connection")),
+    };
+    cx.session.blocked_on = Some(BlockedOn::AckSocket(step));
     Ok(())
 }
 
@@ -271,6 +292,8 @@ mod tests {
             ("REPLCONF version 9.1.2 set-cluster-node-id abc", "+OK\r\n"),
             ("REPLCONF rdb-only 0 rdb-filter-only functions", "+OK\r\n"),
             ("REPLCONF copy-slots short", "-ERR Invalid set of slots\r\n"),
+            ("REPLCONF ack-socket abc", "-ERR No replica with this node id is connected\r\n"),
+            ("REPLCONF use-ack-socket 1", "-ERR This option is not allowed on this connection\r\n"),
             ("REPLCONF ack 1", ""),
             ("REPLCONF getack *", ""),
             ("ROLE", "*3\r\n$6\r\nmaster\r\n:0\r\n*0\r\n"),

@@ -254,7 +254,8 @@ impl Engine {
             let offset = replica.progress().acked_offset()?;
             let node_id = *replica.node_id.lock();
             let address = if node_id.is_none() { replica.address() } else { Default::default() };
-            let is_proven = self.replication.replicas.live_links.update_standing(&replica.client, offset);
+            let is_proven = replica.has_ack_socket.load(Ordering::Relaxed)
+                && self.replication.replicas.live_links.update_standing(&replica.client, offset);
             Some(AckedLink { node_id, address, offset, is_proven })
         })
     }

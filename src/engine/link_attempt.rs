@@ -26,7 +26,7 @@ impl Engine {
     }
 
     /// Returns the data that this server sends in a handshake.
-    fn replica_info(&self) -> ReplicaInfo {
+    pub fn replica_info(&self) -> ReplicaInfo {
         let config = self.config.load();
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         ReplicaInfo {

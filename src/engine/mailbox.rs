@@ -160,11 +160,6 @@ impl MessageBuffer {
 /// A client's socket for writing. Writes do not block.
 pub trait SocketWriter: Send + Sync {
     fn try_write(&self, bytes: &[u8]) -> std::io::Result<usize>;
-
-    /// Returns true if the socket has taken bytes that it cannot send yet.
-    fn is_congested(&self) -> bool {
-        false
-    }
 }
 
 /// Says which threads may write to the client's socket.
@@ -200,11 +195,17 @@ pub struct ConnectionRequests {
     pub retry_blocked: bool,
     /// End the subscriptions to shard channels that this node no longer serves.
     pub check_shard_channels: bool,
+    /// Use this socket for acknowledgements, see `replication::ack_socket`.
+    pub ack_socket: Option<std::net::TcpStream>,
 }
 
 impl ConnectionRequests {
     fn is_empty(&self) -> bool {
-        !self.kill && self.reply.is_none() && !self.retry_blocked && !self.check_shard_channels
+        !self.kill
+            && self.reply.is_none()
+            && !self.retry_blocked
+            && !self.check_shard_channels
+            && self.ack_socket.is_none()
     }
 }
 

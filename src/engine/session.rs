@@ -52,6 +52,8 @@ pub enum BlockedOn {
     Replicas { replica_count: usize, offset: u64, deadline_ms: Option<u64> },
     /// SYNC or PSYNC: the connection answers, and then serves the client as a replica.
     Psync(PsyncRequest),
+    /// REPLCONF: the connection must change its socket.
+    AckSocket(AckSocketStep),
     /// SHUTDOWN: the process must end. The flag is set if the process cannot end.
     Shutdown(FailureFlag),
     /// A background job must end. The job stores its result here and wakes the client.
@@ -66,6 +68,14 @@ pub enum BlockedOn {
     Migrate { no_reply: bool },
     /// CLUSTER SETSLOT: the replicas must know the change.
     SlotChange(SlotChangeWait),
+}
+
+/// A step of `replication::ack_socket` on a primary.
+pub enum AckSocketStep {
+    /// The socket of this client goes to `link`, the connection of a replica.
+    Offer { link: Arc<ClientHandle> },
+    /// This client is a replica, and its next commands arrive on the socket that it has offered.
+    Switch,
 }
 
 /// A reply that may be sent only when enough replicas have a part of the stream.

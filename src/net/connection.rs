@@ -7,6 +7,7 @@
 //! As in Redis, a connection with unsent replies continues to run requests. If there are too many unsent replies, the
 //! output buffer limits close the connection.
 
+mod ack_socket;
 mod blocked_client;
 mod busy_script;
 mod catch_up;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use self::ack_socket::AckSocket;
 use self::catch_up::CatchUp;
 use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
@@ -84,6 +86,8 @@ pub struct Connection {
     replica_sender: Option<ReplicaSender>,
     /// If the client is the primary, and there are several workers: applies its stream in parallel.
     catch_up: Option<Box<CatchUp>>,
+    /// Only used if the client is the primary or a replica.
+    ack_socket: AckSocket,
     /// Only used if the client is the primary.
     link_end: LinkEnd,
     /// The other connections of the worker must run next.
@@ -152,6 +156,7 @@ impl Connection {
             is_waker_set: false,
             replica_sender: None,
             catch_up: None,
+            ack_socket: AckSocket::None,
             link_end: LinkEnd::Unknown,
             must_yield: false,
             is_socket_shared: false,
@@ -209,9 +214,13 @@ impl Connection {
             }
             match ready!(read) {
                 Ok(true) => {}
-                Ok(false) | Err(_) => {
+                end @ (Ok(false) | Err(_)) => {
                     // The client has closed its side. It still gets the replies to its requests.
-                    (self.session.close_mode, self.link_end) = (CloseMode::CloseAfterReply, LinkEnd::Drained);
+                    self.session.close_mode = CloseMode::CloseAfterReply;
+                    // With one socket, a reset can look like a normal close, because a write can take its error.
+                    if end.is_ok() && matches!(self.ack_socket, AckSocket::InUse) {
+                        self.link_end = LinkEnd::Drained;
+                    }
                 }
             }
             if self.handle.has_flag(flag::CLOSE_ASAP) {
@@ -258,6 +267,9 @@ impl Connection {
         }
         if requests.check_shard_channels {
             self.leave_lost_shard_channels(&shared.executor.worker.engine);
+        }
+        if let Some(socket) = requests.ack_socket {
+            self.receive_ack_socket(socket);
         }
         false
     }

@@ -8,13 +8,14 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
-use crate::base::tcp::is_congested;
 use crate::engine::mailbox::SocketWriter;
 
-/// The two halves of a socket. Only the connection reads. Other threads can write if the connection allows it.
+/// The two halves of a socket. Only the connection reads. Other threads can write if the connection allows it. On a link
+/// with an ack socket, the halves belong to different sockets.
 pub enum ClientSocket {
     Tcp(tcp::OwnedReadHalf, Arc<tcp::OwnedWriteHalf>),
     Unix(unix::OwnedReadHalf, Arc<unix::OwnedWriteHalf>),
@@ -23,10 +24,6 @@ pub enum ClientSocket {
 impl SocketWriter for tcp::OwnedWriteHalf {
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         tcp::OwnedWriteHalf::try_write(self, bytes)
-    }
-
-    fn is_congested(&self) -> bool {
-        is_congested(self.as_ref().as_raw_fd())
     }
 }
 
@@ -129,5 +126,50 @@ impl ClientSocket {
             ClientSocket::Tcp(_, output) => output.clone(),
             ClientSocket::Unix(_, output) => output.clone(),
         }
+    }
+
+    /// Returns the socket of the input, for use without the runtime. It is non-blocking.
+    pub fn input_ref(&self) -> SockRef<'_> {
+        match self {
+            ClientSocket::Tcp(input, _) => SockRef::from(input.as_ref()),
+            ClientSocket::Unix(input, _) => SockRef::from(input.as_ref()),
+        }
+    }
+
+    /// Like [`ClientSocket::input_ref`], for the output.
+    pub fn output_ref(&self) -> SockRef<'_> {
+        match self {
+            ClientSocket::Tcp(_, output) => SockRef::from((**output).as_ref()),
+            ClientSocket::Unix(_, output) => SockRef::from((**output).as_ref()),
+        }
+    }
+
+    /// Takes the TCP socket, so that another worker can use it. Leaves a closed socket in its place.
+    pub fn take_tcp(&mut self) -> io::Result<std::net::TcpStream> {
+        let (input, output) = UnixStream::pair()?.0.into_split();
+        let ClientSocket::Tcp(input, output) = std::mem::replace(self, ClientSocket::Unix(input, Arc::new(output)))
+        else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        let output = Arc::into_inner(output).ok_or(io::ErrorKind::ResourceBusy)?;
+        input.reunite(output).map_err(io::Error::other)?.into_std()
+    }
+
+    /// Reads from `socket` from now on. The old socket stays open for the output.
+    pub fn replace_input(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
+        let ClientSocket::Tcp(input, _) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        let (new_input, unused_output) = TcpStream::from_std(socket)?.into_split();
+        // A dropped output half closes its direction. Some proxies then close the other direction, too.
+        unused_output.forget();
+        *input = new_input;
+        Ok(())
+    }
+
+    /// Writes to `socket` from now on. The old socket stays open for the input.
+    pub fn replace_output(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
+        let ClientSocket::Tcp(_, output) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        let output = Arc::get_mut(output).ok_or(io::ErrorKind::ResourceBusy)?;
+        std::mem::replace(output, TcpStream::from_std(socket)?.into_split().1).forget();
+        Ok(())
     }
 }

@@ -23,6 +23,8 @@ pub enum ReplyFault {
     Psync(String),
     /// The line does not begin a data set.
     NoDataSet(String),
+    /// The primary refuses the ack socket.
+    AckSocket(String),
 }
 
 impl fmt::Display for ReplyFault {
@@ -37,6 +39,7 @@ impl fmt::Display for ReplyFault {
             ReplyFault::InvalidFullSync(line) => write!(out, "the primary sent an invalid +FULLRESYNC: {line}"),
             ReplyFault::Psync(line) => write!(out, "Unexpected reply to PSYNC from primary: {line}"),
             ReplyFault::NoDataSet(line) => write!(out, "expected the data set of the primary, but received: {line}"),
+            ReplyFault::AckSocket(line) => write!(out, "the primary refuses it: {line}"),
         }
     }
 }

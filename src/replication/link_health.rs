@@ -10,6 +10,7 @@
 //! of the replica. The time in the state `Full` is limited, so a slow replica slows its primary down only a little.
 //!
 //! In a cluster, a link that replies wait for also has a [`Standing`]. Only a replica with a proven link can be current.
+//! A link without an ack socket stays unproven, because a kill of the primary can drop the bytes in its socket.
 //!
 //! ```text
 //! Unproven --the replica has all earlier writes--> Proven --the link falls behind or ends--> Withdrawn

@@ -1,6 +1,7 @@
 //! The replication protocol of both sides, without I/O. The functions return the next step for a given state. `net/`
 //! has the sockets, `engine/` has the replication stream and the list of replicas, `persistence/` writes full syncs.
 
+pub mod ack_socket;
 pub mod acks;
 pub mod command_failure;
 pub mod failover;

@@ -55,6 +55,14 @@ pub struct ReplicaInfo {
     pub copy_slots: Option<Box<SlotSet>>,
 }
 
+impl ReplicaInfo {
+    /// Returns the command AUTH, or `None` if there is no password.
+    pub(super) fn auth_words(&self) -> Option<Vec<&str>> {
+        let password = self.password.as_deref()?;
+        Some(["AUTH"].into_iter().chain(self.user.as_deref()).chain([password]).collect())
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HandshakeStep {
     Ping,
@@ -271,11 +279,9 @@ impl Handshake {
             write_command(&mut commands, words);
             self.pending_steps.push_back(step);
         };
-        let ReplicaInfo { user, password, listening_port, address, node_id, .. } = &self.info;
-        match (user, password) {
-            (Some(user), Some(password)) => add(HandshakeStep::Auth, &["AUTH", user, password]),
-            (None, Some(password)) => add(HandshakeStep::Auth, &["AUTH", password]),
-            (_, None) => {}
+        let ReplicaInfo { listening_port, address, node_id, .. } = &self.info;
+        if let Some(words) = self.info.auth_words() {
+            add(HandshakeStep::Auth, &words);
         }
         add(HandshakeStep::Replconf, &["REPLCONF", "listening-port", &listening_port.to_string()]);
         if let Some(address) = address {

@@ -154,6 +154,8 @@ fn nodes_of_redis_and_cairn_share_a_cluster() {
         assert_eq!(run_on_owner(&nodes, &format!("GET key{at}")), Some(Reply::bulk(&format!("value{at}"))));
     }
     // "foo" is in the last third of the slots, which a Cairn node has. Its replica is a Redis node.
+    // Such a replica is never current, so it waits for the node timeout.
+    nodes.iter().for_each(|node| assert_eq!(node.run("CONFIG SET cluster-node-timeout 3000"), Reply::ok()));
     nodes[2].server.kill();
     wait_within(SILENT_TIMEOUT, "Redis replaces the killed Cairn node", || {
         run_on_owner(&nodes[3..], "SET foo again").is_some()

@@ -85,6 +85,8 @@ fn slots_move_and_replicas_take_over_in_a_mixed_cluster() {
         });
     }
     // "foo" is in the last third of the slots, which a Cairn node has. Its replica is a Valkey node.
+    // Such a replica is never current, so it waits for the node timeout.
+    nodes.iter().for_each(|node| assert_eq!(node.run("CONFIG SET cluster-node-timeout 3000"), Reply::ok()));
     nodes[2].server.kill();
     nodes.remove(2);
     wait_within(SILENT_TIMEOUT, "Valkey replaces the killed Cairn node", || {

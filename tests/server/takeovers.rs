@@ -1,7 +1,7 @@
 //! A replica takes over early, or in a handover, only if it has the writes of its primary.
 
 use crate::support::{
-    Node, Reply, SILENT_TIMEOUT, Server, check, start_cluster, start_cluster_with, wait_until, wait_within,
+    Client, Node, Reply, SILENT_TIMEOUT, Server, check, start_cluster, start_cluster_with, wait_until, wait_within,
 };
 
 fn wait_for_current_replicas(primary: &Node, count: usize) {
@@ -68,6 +68,51 @@ fn a_replica_is_no_longer_current_when_the_first_reply_leaves_it_out() {
         nodes[3].server.signal("CONT");
         assert_primary_returns(&mut nodes, value);
     }
+}
+
+/// Returns the largest number of bytes that the kernel still has to send on a connection of this server.
+fn bytes_in_kernel(server: &Server) -> usize {
+    let (table, port) = (std::fs::read_to_string("/proc/net/tcp").unwrap(), format!(":{:04X}", server.port()));
+    let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let queues = rows.filter(|row| row[1].ends_with(&port)).map(|row| usize::from_str_radix(&row[4][..8], 16).unwrap());
+    queues.max().unwrap()
+}
+
+#[test]
+fn the_kernel_of_a_killed_primary_delivers_all_writes() {
+    let mut nodes = start_cluster("cc", 1);
+    wait_for_current_replicas(&nodes[0], 1);
+    let (mut client, piece) = (nodes[0].server.client(), "x".repeat(20_000));
+    nodes[1].server.signal("STOP");
+    let mut length = Reply::Integer(0);
+    while bytes_in_kernel(&nodes[0].server) < 200_000 {
+        length = client.command(&["APPEND", "key", &piece]);
+        assert!(matches!(length, Reply::Integer(..100_000_000)));
+        // WAIT asks for an acknowledgement. The replica sends it after the kill.
+        assert_eq!(client.run("WAIT 1 1"), Reply::Integer(0));
+    }
+    nodes[0].server.kill();
+    nodes[1].server.signal("CONT");
+    let mut replica = nodes[1].server.client();
+    check(&mut replica, "CONFIG SET cluster-allow-reads-when-down yes\nREADONLY");
+    replica.wait_for("STRLEN key", &length);
+}
+
+#[test]
+fn a_replica_is_current_only_with_its_second_connection() {
+    let nodes = start_cluster("cc", 1);
+    wait_for_current_replicas(&nodes[0], 1);
+    let mut client = nodes[0].server.client();
+    let count = |client: &mut Client| client.info("clients", "connected_clients");
+    wait_until("the second connection is no client", || count(&mut client) == "1");
+    // The limit allows two connections of the bus, this client and the first connection.
+    check(&mut client, "CONFIG SET maxclients 4\nCLIENT KILL TYPE replica => :1");
+    wait_until("the replica warns", || nodes[1].server.log().contains("without a second connection"));
+    check(&mut client, "SET key 1\nWAIT 1 0 => :1");
+    assert!(client.run("CLUSTER INFO").text().contains("cluster_my_current_replicas:0"));
+    check(&mut client, "CONFIG SET maxclients 100");
+    wait_for_current_replicas(&nodes[0], 1);
+    check(&mut client, "SET key 2\nWAIT 1 0 => :1\nCLIENT KILL TYPE replica => :1");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! - A full sync begins after a delay, and takes some time. A partial sync is immediate.
 //! - A replica acknowledges its offset once a second, and if the stream asks for it.
 //! - A primary notices a full socket at its next write. The bytes that wait in the primary are lost if it is killed.
+//!   Those in its kernel still arrive, unless the power fails.
 //! - A replica notices the end of a link only if the network between both machines works.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -76,9 +77,9 @@ pub struct Data {
     pub primary: Option<MachineId>,
     pub shard_data: ShardData,
     pub link: Link,
-    /// The last chunk that has arrived from a primary that has closed the link, if this machine has not run it yet.
+    /// The last chunk of a primary that has closed the link, if this machine has not run it yet.
     unapplied: Option<Chunk>,
-    /// True if the primary has ended the last link, and this machine has run all chunks that arrived.
+    /// True if the primary has ended the last link, and this machine has run all chunks of this link.
     pub is_drained: bool,
     /// Time when a primary last sent something to this process.
     pub received_ms: Option<u64>,
@@ -162,6 +163,15 @@ impl World {
         (data.has_lost_writes, data.has_lost_position) = (true, true);
     }
 
+    /// Drops the chunks of a primary that have not reached their replicas.
+    pub fn drop_chunks_in_kernel(&mut self, id: MachineId) {
+        for replica in self.machines[id].data.feeds.keys().copied().collect::<Vec<_>>() {
+            let (is_reachable, now_ms) = (self.can_replicate(id, replica), self.now_ms);
+            let feed = self.machines[id].data.feeds.get_mut(&replica).expect("the key is from this map");
+            feed.chunks.retain(|chunk| is_reachable && chunk.arrival_ms <= now_ms);
+        }
+    }
+
     /// Closes the links of a machine to its primary and to its replicas.
     pub fn close_replication_links(&mut self, id: MachineId) {
         if let Some(primary) = self.machines[id].data.primary.filter(|primary| self.can_replicate(*primary, id)) {
@@ -169,12 +179,13 @@ impl World {
         }
         // The kernel still sends the data that the process has written to its sockets.
         for replica in self.machines[id].data.feeds.keys().copied().collect::<Vec<_>>() {
-            if self.machines[replica].data.primary == Some(id) && self.can_replicate(id, replica) {
-                self.receive(replica, id);
-                let chunks = &self.machines[id].data.feeds[&replica].chunks;
-                let arrived = chunks.iter().take_while(|chunk| chunk.arrival_ms <= self.now_ms).last().copied();
+            if self.machines[replica].data.primary == Some(id) && !self.machines[replica].has_full_socket {
+                if self.can_replicate(id, replica) {
+                    self.receive(replica, id);
+                }
+                let last = self.machines[id].data.feeds[&replica].chunks.back().copied();
                 let data = &mut self.machines[replica].data;
-                data.unapplied = arrived.filter(|_| matches!(data.link, Link::Up { .. }));
+                data.unapplied = last.filter(|_| matches!(data.link, Link::Up { .. }));
             }
         }
         self.drop_held_replies(id);
@@ -300,6 +311,7 @@ impl World {
             Link::Down { retry_ms } if self.now_ms < retry_ms => {}
             Link::Down { .. } => self.connect_to_primary(id, primary),
             _ if self.machines[id].delays_stream => {}
+            _ if self.machines[id].data.unapplied.is_some_and(|chunk| chunk.arrival_ms > self.now_ms) => {}
             link if !is_open => {
                 let data = &mut self.machines[id].data;
                 if let Some(chunk) = data.unapplied.take() {

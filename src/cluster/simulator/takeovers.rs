@@ -129,6 +129,20 @@ fn a_replica_runs_the_received_writes_before_it_takes_over() {
 }
 
 #[test]
+fn a_replica_waits_for_the_writes_in_the_kernel_of_its_killed_primary() {
+    for seed in SEEDS {
+        let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
+        world.run(5000);
+        world.machines[3].lag_ms = 2000;
+        world.run(150);
+        let acknowledged = content(&world, 0);
+        world.kill(0);
+        world.run_until(3000, |world| world.accepts_writes(3));
+        assert_served_by(&mut world, 3, acknowledged);
+    }
+}
+
+#[test]
 fn a_replica_that_has_closed_its_link_waits_for_the_restart_of_its_primary() {
     for seed in SEEDS {
         let mut world = small_cluster(seed, &settings(TIMEOUT_MS));

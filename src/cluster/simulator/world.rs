@@ -195,6 +195,7 @@ impl World {
     /// Ends the process, and loses what was not synced to the disk.
     pub fn cut_power(&mut self, id: MachineId) {
         self.check_synced_config(id);
+        self.drop_chunks_in_kernel(id);
         self.kill(id);
         self.machines[id].config = self.machines[id].synced_config.clone();
     }

@@ -6,9 +6,9 @@
 //! that it has just served. If another thread has already sent their writes, the worker needs no lock. Lock this mutex
 //! after the state of the cluster, and before the mutex of the stream.
 //!
-//! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so it needs each write. Replies
-//! therefore also wait for a congested socket. If the link of such a replica falls behind or ends, replies wait for its
-//! *withdrawal*: the other nodes must first learn that the replica is no longer current.
+//! In a cluster, a current replica can take over at once (`cluster/current_replicas.rs`), so it needs each write. If the
+//! link of such a replica falls behind or ends, replies wait for its *withdrawal*: the other nodes must first learn that
+//! the replica is no longer current.
 
 use std::io;
 use std::sync::Arc;
@@ -27,8 +27,7 @@ use crate::replication::link_health::{LinkCondition, LinkHealth, Standing};
 
 /// The stream is read until a chunk has this size.
 const CHUNK_BYTES: usize = 48 << 10;
-/// Time until the next attempt, if no event tells when to try again: the next bytes belong to a write that is not in
-/// the log yet, or the socket is congested.
+/// Time until the next attempt, if the next bytes belong to a write that is not in the log yet.
 const RETRY_MS: u64 = 1;
 
 /// When a link can send again.
@@ -37,12 +36,7 @@ pub enum NextSend {
     /// When the stream has new bytes.
     NewBytes,
     /// When the socket takes more bytes, or at the deadline.
-    SocketReady {
-        deadline_ms: u64,
-    },
-    Retry {
-        deadline_ms: u64,
-    },
+    SocketReady { deadline_ms: u64 },
     /// The link has fallen behind.
     Never,
 }
@@ -56,8 +50,6 @@ pub struct LiveLink {
     /// Bytes that the cursor has read, but the socket has not taken.
     pub unsent: Vec<u8>,
     /// The socket has taken the stream up to this offset.
-    taken_offset: u64,
-    /// Replies up to this offset need not wait for the link. Less than `taken_offset` while the socket is congested.
     sent_offset: u64,
     /// `None` if cluster mode is off.
     standing: Option<Standing>,
@@ -72,8 +64,7 @@ impl LiveLink {
         health: LinkHealth,
     ) -> Option<LiveLink> {
         let (offset, standing) = (cursor.offset()?, None);
-        let unsent = Vec::new();
-        Some(LiveLink { client, socket, cursor, health, unsent, taken_offset: offset, sent_offset: offset, standing })
+        Some(LiveLink { client, socket, cursor, health, unsent: Vec::new(), sent_offset: offset, standing })
     }
 
     fn is_healthy(&self) -> bool {
@@ -83,13 +74,7 @@ impl LiveLink {
     /// Sends the stream at least up to `end`, or until the socket is full. Wakes the connection if it must act.
     fn send(&mut self, end: u64, stats: &WorkerStats) {
         let before = self.health.condition();
-        let mut result = self.write_until(end, stats);
-        if self.standing.is_some() && self.sent_offset < self.taken_offset && self.socket.is_congested() {
-            result = result.and(Err(io::ErrorKind::WouldBlock.into()));
-        } else {
-            self.sent_offset = self.taken_offset;
-        }
-        match result {
+        match self.write_until(end, stats) {
             Ok(()) => self.health.on_sent(clock::steady_ms),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.health.on_full(clock::steady_ms()),
             Err(_) => {
@@ -105,9 +90,6 @@ impl LiveLink {
     fn next_send(&self) -> NextSend {
         match self.health.condition() {
             LinkCondition::Level => NextSend::NewBytes,
-            LinkCondition::Full { .. } if self.unsent.is_empty() => {
-                NextSend::Retry { deadline_ms: clock::steady_ms() + RETRY_MS }
-            }
             LinkCondition::Full { deadline_ms } => NextSend::SocketReady { deadline_ms },
             LinkCondition::Behind => NextSend::Never,
         }
@@ -129,7 +111,7 @@ impl LiveLink {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
                 self.unsent.drain(..count);
-                self.taken_offset += count as u64;
+                self.sent_offset += count as u64;
                 self.client.output_bytes_total.fetch_add(count as u64, Ordering::Relaxed);
                 stats.net_output_bytes.add(count as u64);
                 stats.writes_processed.add(1);
@@ -137,7 +119,7 @@ impl LiveLink {
             if !has_more {
                 return Ok(());
             }
-            if self.taken_offset >= end {
+            if self.sent_offset >= end {
                 // A cursor wakes its connection only at the end of the stream. So wake the connection for the rest.
                 self.client.wake();
                 return Ok(());

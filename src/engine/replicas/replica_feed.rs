@@ -183,7 +183,6 @@ impl ReplicaFeed {
         match links.send_to(client, worker.engine.feeds.replication_stream.end(), &worker.stats) {
             NextSend::NewBytes => FeedStep::Wait { deadline_ms: None },
             NextSend::SocketReady { deadline_ms } => FeedStep::WaitForSocket { deadline_ms },
-            NextSend::Retry { deadline_ms } => FeedStep::Wait { deadline_ms: Some(deadline_ms) },
             NextSend::Never => {
                 let link = links.remove(client).expect("only this feed removes its link");
                 (self.cursor, self.health, *chunk) = (Some(link.cursor), link.health, link.unsent);

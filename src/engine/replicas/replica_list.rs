@@ -4,7 +4,7 @@
 //! `replication::replica_progress` decides what the progress of a replica means.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
@@ -21,13 +21,20 @@ pub struct Replica {
     pub options: Mutex<ReplicaOptions>,
     /// The id of the replica in its cluster, if the replica has announced it.
     pub node_id: Mutex<Option<NodeId>>,
+    pub has_ack_socket: AtomicBool,
     /// A thread that holds this mutex takes no other lock.
     progress: Mutex<ReplicaProgress>,
 }
 
 impl Replica {
     pub fn new(client: Arc<ClientHandle>) -> Replica {
-        Replica { client, options: Mutex::default(), node_id: Mutex::default(), progress: Mutex::default() }
+        Replica {
+            client,
+            options: Mutex::default(),
+            node_id: Mutex::default(),
+            has_ack_socket: AtomicBool::new(false),
+            progress: Mutex::default(),
+        }
     }
 
     pub fn progress(&self) -> ReplicaProgress {
@@ -106,6 +113,11 @@ impl Replicas {
     /// Returns the replicas that clients see. A killed replica stays in the list until its task runs, but is hidden.
     pub fn connected(&self) -> Vec<Arc<Replica>> {
         self.all.lock().iter().filter(|replica| !replica.client.has_flag(flag::CLOSE_ASAP)).cloned().collect()
+    }
+
+    /// Returns the newest link of a node of the cluster. After a restart of this node, its old link can still be open.
+    pub fn of_node(&self, id: NodeId) -> Option<Arc<Replica>> {
+        self.connected().into_iter().rfind(|replica| *replica.node_id.lock() == Some(id))
     }
 
     /// Records that this server has become a primary. Its replicas get the full time `repl-backlog-ttl` to reconnect.

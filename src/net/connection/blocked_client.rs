@@ -28,11 +28,18 @@ const ROLE_CHANGED_ERROR: &str =
 impl Connection {
     /// Returns true if the client is still blocked. If the wait has ended, writes the reply and returns false.
     pub(super) fn is_blocked(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> bool {
-        if let Some(BlockedOn::Psync(_)) = self.session.blocked_on {
-            self.handle_psync(cx, shared);
-            return false;
-        }
-        let Some(waiting) = &mut self.session.blocked_on else { return false };
+        let waiting = match &mut self.session.blocked_on {
+            None => return false,
+            Some(BlockedOn::Psync(_)) => {
+                self.handle_psync(cx, shared);
+                return false;
+            }
+            Some(BlockedOn::AckSocket(_)) => {
+                self.run_ack_socket_step(&shared.executor.worker.engine);
+                return false;
+            }
+            Some(waiting) => waiting,
+        };
         shared.executor.worker.refresh();
         let (worker, now_ms) = (&shared.executor.worker, clock::steady_ms());
         let mut text = Vec::new();
@@ -50,7 +57,7 @@ impl Connection {
             }
             BlockedOn::Migrate { .. } => return true,
             // Handled above.
-            BlockedOn::Psync(_) => return false,
+            BlockedOn::Psync(_) | BlockedOn::AckSocket(_) => return false,
             BlockedOn::Replicas { replica_count, offset, deadline_ms } => {
                 let replicas = &worker.engine.replication.replicas;
                 replicas.wake_on_next_ack(&self.handle);

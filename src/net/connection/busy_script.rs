@@ -6,31 +6,18 @@
 //! allowed during a busy script. All of this happens on the thread of the worker, so the tasks of the connections
 //! cannot run at the same time. After the script, the runtime polls the connections as before.
 
-use std::io::{self, Read, Write};
-
-use socket2::SockRef;
+use std::io::Read;
 
 use super::run::parse_limits;
 use super::{Connection, RequestDelay};
 use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
 use crate::execution::{Executor, RequestBatch};
-use crate::net::socket::ClientSocket;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed, PartialRequest};
 
 /// Maximum number of bytes that are read from a socket at once.
 const READ_BYTES: usize = 16 * 1024;
-
-impl ClientSocket {
-    /// Returns a reference to the socket, which is non-blocking.
-    pub(super) fn socket_ref(&self) -> SockRef<'_> {
-        match self {
-            ClientSocket::Tcp(input, _) => SockRef::from(input.as_ref()),
-            ClientSocket::Unix(input, _) => SockRef::from(input.as_ref()),
-        }
-    }
-}
 
 impl Connection {
     /// Reads from the socket once, runs the complete requests and sends as many replies as the socket accepts.
@@ -64,7 +51,7 @@ impl Connection {
             return;
         }
         let mut buffer = [0; READ_BYTES];
-        let read = (&*self.socket.socket_ref()).read(&mut buffer);
+        let read = (&*self.socket.input_ref()).read(&mut buffer);
         // If the client has closed its side, the next poll closes the connection. But remove a replica now, because the
         // script can see the list of replicas.
         if let Ok(0) = read
@@ -130,16 +117,5 @@ impl Connection {
         }
         self.input = input;
         self.input.drain(..consumed);
-    }
-
-    fn write_unsent(&mut self) -> io::Result<()> {
-        while self.unsent.len() > 0 {
-            match (&*self.socket.socket_ref()).write(self.unsent.next_chunk()) {
-                Ok(count) => self.unsent.advance(count),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
     }
 }

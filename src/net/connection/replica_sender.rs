@@ -42,7 +42,7 @@ impl Connection {
         shared.executor.worker.refresh();
         let (engine, mut chunk) = (&shared.executor.worker.engine, Vec::new());
         // This fails for a Unix socket, which does not need the option.
-        let _ = self.socket.socket_ref().set_tcp_nodelay(!engine.config.load().repl_disable_tcp_nodelay);
+        let _ = self.socket.output_ref().set_tcp_nodelay(!engine.config.load().repl_disable_tcp_nodelay);
         let feed = ReplicaFeed::start(engine, &mut self.session, &request, self.socket.writer(), &mut chunk);
         self.send_chunk(cx, &mut chunk, shared);
         self.replica_sender = Some(ReplicaSender { feed, chunk, timer: None });

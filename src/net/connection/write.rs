@@ -1,10 +1,10 @@
 //! Sends replies and messages to the socket, and applies the output buffer limits.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use super::{Connection, ReplicaSender};
+use super::{Connection, OutputBuffer, ReplicaSender};
 use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
@@ -87,6 +87,8 @@ impl Connection {
                     self.unsent.advance(count);
                     self.reset_idle_time();
                 }
+                // As in `send_bytes`, the link to a primary is read to its end.
+                Poll::Ready(Err(_)) if self.session.relay_buffer.is_some() => self.unsent = OutputBuffer::default(),
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Pending => return Ok(()),
             }
@@ -95,6 +97,18 @@ impl Connection {
         // output.
         self.unsent.over_soft_limit_since_ms =
             self.unsent.over_soft_limit_since_ms.filter(|_| self.replica_sender.is_some());
+        Ok(())
+    }
+
+    /// Like [`Connection::send_unsent`], but does not use the runtime.
+    pub(super) fn write_unsent(&mut self) -> io::Result<()> {
+        while self.unsent.len() > 0 {
+            match (&*self.socket.output_ref()).write(self.unsent.next_chunk()) {
+                Ok(count) => self.unsent.advance(count),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
         Ok(())
     }
 

@@ -3,11 +3,13 @@
 //! 1. Connect, and do the handshake. `replication::replica` defines its messages.
 //! 2. If the primary offers a full sync, receive and load it. If the streams have diverged, rewind.
 //! 3. Give the connection to a worker. The worker runs the commands of the primary like those of a client.
-//! 4. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
+//! 4. In a cluster, open the ack socket.
+//! 5. Send acknowledgements until the link breaks. Then start again, unless a failed command has stopped replication.
 //!
 //! This runs on a thread of its own, because a full sync can take a long time. `replication::link_to_primary` has the
 //! states of the link. If the primary changes, the thread stops the current attempt and starts again.
 
+mod ack_socket;
 mod full_sync;
 mod keepalive;
 mod rewind;
@@ -105,7 +107,10 @@ impl PrimaryLink {
                 () = attempt.wait_until_outdated() => continue,
             };
             match linked {
-                Ok(()) => self.send_acks().await,
+                Ok(()) => tokio::select! {
+                    () = self.send_acks() => {}
+                    () = attempt.open_ack_socket() => self.send_acks().await,
+                },
                 Err(error) => {
                     let text = self.engine.fail_attempt(attempt.generation, &error, free_disk_bytes());
                     tracing::warn!("Primary {}:{}: {text}", attempt.primary.host, attempt.primary.port);
