@@ -74,6 +74,8 @@ pub mod flag {
     pub const PRIMARY: u32 = 1 << 15;
     /// The client was the primary of this server before a change of the role. Set under the exclusive global lock.
     pub const FORMER_PRIMARY: u32 = 1 << 16;
+    /// The client is the primary, and this server could not send it an acknowledgement.
+    pub const ACK_FAILED: u32 = 1 << 17;
 
     const LETTERS: &[(u32, char)] = &[
         (REPLICA, 'S'),

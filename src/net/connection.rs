@@ -163,6 +163,10 @@ impl Connection {
         }
     }
 
+    fn is_link_to_primary(&self) -> bool {
+        self.session.relay_buffer.is_some()
+    }
+
     /// Reads, runs and sends until the connection has to wait. Returns `Ready` if it must be closed.
     fn advance(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<ConnectionEnd> {
         if !self.is_waker_set {
@@ -217,7 +221,7 @@ impl Connection {
                 end @ (Ok(false) | Err(_)) => {
                     // The client has closed its side. It still gets the replies to its requests.
                     self.session.close_mode = CloseMode::CloseAfterReply;
-                    // With one socket, a reset can look like a normal close, because a write can take its error.
+                    // With one socket, a write can consume the error of a reset. The read then sees a normal close.
                     if end.is_ok() && matches!(self.ack_socket, AckSocket::InUse) {
                         self.link_end = LinkEnd::Drained;
                     }
@@ -357,7 +361,7 @@ impl Drop for Connection {
         if let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on {
             blocked_client.on_disconnect(&engine);
         }
-        if self.session.relay_buffer.is_some() {
+        if self.is_link_to_primary() {
             engine.detach_link(&self.handle, self.link_end);
         }
         if self.held.as_ref().is_some_and(HeldReplies::waits_for_acks) {

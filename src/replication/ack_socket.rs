@@ -11,7 +11,8 @@
 //! first connection    replica: REPLCONF use-ack-socket 1     its last bytes on this connection
 //! second connection   replica: REPLCONF ACK offset ...
 //! ```
-//! On each side, both sockets then belong to one client. So they close together, and CLIENT LIST shows only one.
+//! On each side, both sockets then belong to one client. So CLIENT LIST shows only one. If the replica cannot write to
+//! its ack socket, it makes a new offer. A primary that still runs then closes the link.
 
 use super::link_error::ReplyFault;
 use super::replica::ReplicaInfo;

@@ -112,7 +112,13 @@ fn a_replica_is_current_only_with_its_second_connection() {
     assert!(client.run("CLUSTER INFO").text().contains("cluster_my_current_replicas:0"));
     check(&mut client, "CONFIG SET maxclients 100");
     wait_for_current_replicas(&nodes[0], 1);
-    check(&mut client, "SET key 2\nWAIT 1 0 => :1\nCLIENT KILL TYPE replica => :1");
+    check(&mut client, "SET key 2\nWAIT 1 0 => :1");
+
+    // A second offer means that the ack socket is broken. So the replica gets a new link.
+    let partial_syncs = client.info("stats", "sync_partial_ok");
+    nodes[0].server.client().send_line(&format!("REPLCONF ack-socket {}", nodes[1].id()));
+    wait_until("the replica connects again", || client.info("stats", "sync_partial_ok") != partial_syncs);
+    wait_for_current_replicas(&nodes[0], 1);
 }
 
 #[test]

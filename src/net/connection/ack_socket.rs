@@ -25,9 +25,9 @@ impl Connection {
     #[cold]
     pub(super) fn receive_ack_socket(&mut self, mut socket: TcpStream) {
         if matches!(self.ack_socket, AckSocket::InUse) {
-            return;
-        }
-        if self.session.relay_buffer.is_some() {
+            // The replica repeats its offer if its ack socket is broken. A new link gets a new one.
+            self.handle.kill();
+        } else if self.is_link_to_primary() {
             self.write_to_ack_socket(socket);
         } else if socket.write_all(ACCEPTED_REPLY).is_ok() {
             self.ack_socket = AckSocket::Accepted(socket);
@@ -37,9 +37,10 @@ impl Connection {
     /// Makes this replica send its next acknowledgements on `socket`.
     fn write_to_ack_socket(&mut self, socket: TcpStream) {
         self.unsent.push(&switch_command());
-        // If this fails, `socket` closes. A primary that gets the command later sees this, and closes the link.
         if self.write_unsent().is_ok() && self.unsent.len() == 0 && self.socket.replace_output(socket).is_ok() {
             self.ack_socket = AckSocket::InUse;
+        } else {
+            self.on_write_error();
         }
     }
 

@@ -53,10 +53,7 @@ impl Connection {
                 match self.socket.poll_write(cx, &output[sent..]) {
                     Poll::Ready(Ok(count)) if count > 0 => sent += count,
                     Poll::Ready(_) => {
-                        // A primary that has ended may have sent more commands. So read its link to the end.
-                        if self.session.relay_buffer.is_none() {
-                            self.handle.set_flag(flag::CLOSE_ASAP, true);
-                        }
+                        self.on_write_error();
                         sent = output.len();
                     }
                     Poll::Pending => break,
@@ -64,6 +61,12 @@ impl Connection {
             }
         }
         self.unsent.push(&output[sent..]);
+    }
+
+    /// Marks the connection for closing. But a primary that has ended may have sent more commands, so its link is read
+    /// to the end.
+    pub(super) fn on_write_error(&self) {
+        self.handle.set_flag(if self.is_link_to_primary() { flag::ACK_FAILED } else { flag::CLOSE_ASAP }, true);
     }
 
     /// Adds output that the next poll sends.
@@ -87,8 +90,10 @@ impl Connection {
                     self.unsent.advance(count);
                     self.reset_idle_time();
                 }
-                // As in `send_bytes`, the link to a primary is read to its end.
-                Poll::Ready(Err(_)) if self.session.relay_buffer.is_some() => self.unsent = OutputBuffer::default(),
+                Poll::Ready(Err(_)) if self.is_link_to_primary() => {
+                    self.on_write_error();
+                    self.unsent = OutputBuffer::default();
+                }
                 Poll::Ready(Err(error)) => return Err(error),
                 Poll::Pending => return Ok(()),
             }

@@ -109,7 +109,7 @@ impl PrimaryLink {
             match linked {
                 Ok(()) => tokio::select! {
                     () = self.send_acks() => {}
-                    () = attempt.open_ack_socket() => self.send_acks().await,
+                    () = attempt.keep_ack_socket() => self.send_acks().await,
                 },
                 Err(error) => {
                     let text = self.engine.fail_attempt(attempt.generation, &error, free_disk_bytes());
