@@ -22,7 +22,7 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients cluster-acks \
-    replication-suite replication-peers fuzz sim bench clean setup-build setup-test
+    cluster-moves replication-suite replication-peers fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -83,6 +83,10 @@ cluster-clients: quick setup-test ## Break a cluster while real clients write to
 cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks under load, which takes about 5 minutes
 	$(STAGE) 'Acknowledged writes in a cluster with failures'
 	cargo test --locked --test server cluster_acks -- --ignored --nocapture
+
+cluster-moves: setup-test ## Kill the source or the target of 100 atomic moves under load, which takes about 3 minutes
+	$(STAGE) 'Moves of slots with failures'
+	cargo test --locked --test server atomic_moves -- --ignored --nocapture
 
 replication-suite: quick setup-test ## Run the long replication tests of Redis's suite, which take about 10 minutes
 	$(STAGE) "The replication tests of Redis's suite"

@@ -32,6 +32,11 @@ impl SlotId {
     pub fn all() -> impl Iterator<Item = SlotId> + Clone {
         (0..SLOT_COUNT as u16).map(SlotId)
     }
+
+    /// Returns the slots from `first` to `last`, including both.
+    pub fn range(first: SlotId, last: SlotId) -> impl Iterator<Item = SlotId> {
+        (first.0..=last.0).map(SlotId)
+    }
 }
 
 /// Maximum length of keys that are searched without a call of `memchr`.

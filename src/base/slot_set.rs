@@ -66,6 +66,11 @@ impl SlotSet {
         self.0.iter().zip(&other.0).any(|(one, other)| one & other != 0)
     }
 
+    /// Returns the slots that are not in `other`.
+    pub fn without(&self, other: &SlotSet) -> SlotSet {
+        SlotSet(std::array::from_fn(|at| self.0[at] & !other.0[at]))
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)
     }
@@ -75,6 +80,12 @@ impl SlotSet {
             .iter()
             .enumerate()
             .flat_map(|(at, word)| bits(*word).filter_map(move |bit| SlotId::new((at * 64 + bit) as u16)))
+    }
+
+    /// Returns the ranges as text, for example "0-9 12-12".
+    pub fn range_text(&self) -> String {
+        let range = |(first, last): (SlotId, SlotId)| format!("{}-{}", first.number(), last.number());
+        self.ranges().into_iter().map(range).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the ranges of consecutive slots, with their first and last slot.
@@ -96,18 +107,22 @@ impl SlotSet {
 impl FromIterator<SlotId> for SlotSet {
     fn from_iter<I: IntoIterator<Item = SlotId>>(slots: I) -> SlotSet {
         let mut set = SlotSet::default();
-        for slot in slots {
-            set.insert(slot);
-        }
+        set.extend(slots);
         set
+    }
+}
+
+impl Extend<SlotId> for SlotSet {
+    fn extend<I: IntoIterator<Item = SlotId>>(&mut self, slots: I) {
+        for slot in slots {
+            self.insert(slot);
+        }
     }
 }
 
 impl std::fmt::Debug for SlotSet {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ranges = self.ranges();
-        let text = ranges.iter().map(|(first, last)| format!("{}-{}", first.number(), last.number()));
-        out.write_str(&text.collect::<Vec<_>>().join(" "))
+        out.write_str(&self.range_text())
     }
 }
 

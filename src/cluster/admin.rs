@@ -93,6 +93,7 @@ impl ClusterState {
     }
 
     fn leave_shard(&mut self) {
+        self.abandon_moves();
         self.open_slots_of_primary.clear();
         self.node_mut(self.myself).shard_id = NodeId::random(&mut self.rng);
         self.changes.commitment = true;
@@ -154,6 +155,7 @@ impl ClusterState {
         for slot in slots
             .iter()
             .filter(|slot| !self.is_mine(*slot) && !self.importing_from.contains_key(slot))
+            .filter(|slot| !self.has_move_record(*slot))
             .collect::<Vec<_>>()
         {
             match self.owner(slot) {

@@ -179,9 +179,10 @@ impl ClusterState {
     }
 
     fn ask_for_votes(&mut self, primary: NodeKey, is_manual: bool) {
-        // A primary that imports a slot may have taken the next epoch just before it failed. Its successor must have a
+        // A primary that moves a slot may have taken the next epoch just before it failed. Its successor must have a
         // higher epoch.
-        self.current_epoch = self.current_epoch.saturating_add(if self.is_primary_importing() { 2 } else { 1 });
+        let is_moving = self.is_primary_importing() || self.move_records().next().is_some();
+        self.current_epoch = self.current_epoch.saturating_add(if is_moving { 2 } else { 1 });
         self.changes.commitment = true;
         let epoch = self.current_epoch;
         let longest_ms = (self.settings.node_timeout_ms * 2).max(RETRY_MS_MIN);

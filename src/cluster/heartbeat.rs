@@ -7,6 +7,8 @@
 //!      -> suspect nodes that do not answer (`failure`)
 //! ```
 
+use std::sync::Arc;
+
 use super::message::{Announcement, Body, Extensions, GossipEntry, Header, HeartbeatKind};
 use super::node::{Introduction, Node, NodeKey, flag};
 use super::state::ClusterState;
@@ -40,6 +42,7 @@ impl ClusterState {
             }
         }
         self.check_nodes();
+        self.check_moves(self.tick_count.is_multiple_of(TICKS_PER_SECOND));
         self.renew_write_permission();
         self.changes.health |= !self.is_ok || self.environment.now_ms >= self.health_deadline_ms;
     }
@@ -141,14 +144,11 @@ impl ClusterState {
     pub(super) fn send_heartbeat(&mut self, link: LinkId, kind: HeartbeatKind) {
         let receiver = self.links.get(&link);
         let understands = receiver.is_some_and(|key| self.node(*key).has(flag::EXTENSIONS));
-        self.send_heartbeat_with(link, kind, understands);
+        self.send_heartbeat_of(link, kind, self.extensions_for(link, understands));
     }
 
-    /// Sends a heartbeat, with extensions if the receiver understands them.
-    fn send_heartbeat_with(&mut self, link: LinkId, kind: HeartbeatKind, understands_extensions: bool) {
-        let receiver = self.links.get(&link).copied();
-        let extensions = if understands_extensions { self.extensions(receiver) } else { Extensions::default() };
-        self.send_heartbeat_of(link, kind, extensions);
+    fn extensions_for(&self, link: LinkId, are_understood: bool) -> Extensions {
+        if are_understood { self.extensions(self.links.get(&link).copied()) } else { Extensions::default() }
     }
 
     pub(super) fn send_heartbeat_of(&mut self, link: LinkId, kind: HeartbeatKind, extensions: Extensions) {
@@ -185,6 +185,7 @@ impl ClusterState {
         };
         if let Some(key) = receiver {
             self.add_in_sync_extensions(self.node(key), &mut extensions);
+            extensions.move_records = self.move_records_for(key);
         }
         extensions
     }
@@ -216,7 +217,9 @@ impl ClusterState {
             // Send the pong last, because it extends the sender's permission to write. The message about a newer slot
             // owner must arrive first.
             // This node may not know the sender yet, so only the header says if it understands extensions.
-            self.send_heartbeat_with(link, HeartbeatKind::Pong, header.understands_extensions());
+            let mut pong = self.extensions_for(link, header.understands_extensions());
+            pong.move_answers = sender.map_or(Vec::new(), |key| self.answer_records(key, &extensions.move_records));
+            self.send_heartbeat_of(link, HeartbeatKind::Pong, pong);
         }
     }
 
@@ -244,6 +247,7 @@ impl ClusterState {
         self.close_votes(header, extensions, is_answer);
         if !self.is_from_before_promotion(sender, header) {
             self.read_role(sender, header);
+            self.read_inherited_slots(sender, header, extensions);
             self.read_slots(link, sender, header);
             self.follow_successors();
             self.report_successor(link, sender, header);
@@ -251,6 +255,7 @@ impl ClusterState {
         }
         if is_answer {
             self.read_confirmation(link, sender, extensions.confirmation);
+            self.read_move_answers(sender, header, extensions);
         }
         // A node announces changes on the connection that it has opened. A message on the other connection could be older.
         if link.is_inbound {
@@ -259,6 +264,7 @@ impl ClusterState {
         if self.my_primary() == Some(sender) {
             if link.is_inbound {
                 self.read_open_slots(header, &extensions.open_slots);
+                self.read_records_of_primary(header, &extensions.move_records);
             }
             self.read_handover(header, extensions);
         }
@@ -351,6 +357,17 @@ impl ClusterState {
         }
     }
 
+    fn read_inherited_slots(&mut self, sender: NodeKey, header: &Header, extensions: &Extensions) {
+        if extensions.move_records.is_empty() {
+            return;
+        }
+        let mut slots = self.granted_slots_of_predecessor(sender, &extensions.move_records);
+        if !slots.is_empty() {
+            slots.extend(header.slots.iter());
+            self.read_claims(sender, header.config_epoch, &slots);
+        }
+    }
+
     /// Compares the slots that the sender claims with the owners that this node knows.
     fn read_slots(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
         let node = self.node(sender);
@@ -376,7 +393,9 @@ impl ClusterState {
 
     pub(super) fn send_update(&mut self, link: LinkId, owner: NodeKey) {
         let node: &Node = self.node(owner);
-        let body = Body::Update { node: node.id, config_epoch: node.config_epoch, slots: node.slots.clone() };
+        // The epoch can be newer than the last claim to a slot.
+        let slots = Arc::new(self.claimed_slots(node).without(&self.unclaimed));
+        let body = Body::Update { node: node.id, config_epoch: node.config_epoch, slots };
         self.send(link, body);
     }
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::{Confirmation, OpenVote};
+use super::moves::records::MoveRecord;
+use super::moves::{Answer, MoveName};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
@@ -33,6 +35,8 @@ pub mod cairn_flag {
     pub const LACKS_WRITES: u8 = 8;
     /// A majority has confirmed the in-sync set of the sender.
     pub const SET_CONFIRMED: u8 = 16;
+    /// The sender keeps records of atomic moves, and answers questions about them.
+    pub const MOVE_RECORDS: u8 = 32;
 }
 
 /// What a node says about itself in each message.
@@ -103,6 +107,11 @@ pub struct Extensions {
     pub confirmation: Option<Confirmation>,
     /// Only in the heartbeat before a vote.
     pub open_votes: Vec<OpenVote>,
+    /// Only in heartbeats from a primary to its Cairn replicas, and to the other side of a move. A source that is in
+    /// doubt sends its record to all Cairn nodes.
+    pub move_records: Vec<MoveRecord>,
+    /// Only in the pong after a ping with records.
+    pub move_answers: Vec<(MoveName, Answer)>,
     /// The addresses and the port that a Valkey node announces only to clients.
     pub client_ips: Vec<IpAddr>,
     pub client_port: Option<u16>,

@@ -27,6 +27,7 @@ pub mod in_sync_set;
 pub mod in_sync_votes;
 pub mod manual_failover;
 pub mod message;
+pub mod moves;
 pub mod node;
 pub mod node_id;
 pub mod nodes_file;

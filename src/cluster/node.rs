@@ -240,6 +240,11 @@ impl Node {
         self.cairn_flags.is_some() && !self.has_announced(cairn_flag::IN_SYNC_SETS)
     }
 
+    /// Returns true if the node is known to be Redis, Valkey or a version of Cairn without atomic moves.
+    pub fn lacks_move_records(&self) -> bool {
+        self.cairn_flags.is_some() && !self.has_announced(cairn_flag::MOVE_RECORDS)
+    }
+
     /// Records that the process of the node does not listen at its address.
     pub fn set_refused(&mut self, now_ms: u64) {
         // The last messages of a process can be read after its end. Then only a later refusal shows the end.

@@ -4,7 +4,8 @@
 //! id ip:port@bus-port[,hostname[,key=value]...] flags primary|- ping pong epoch connected|disconnected slots...
 //! vars currentEpoch 5 lastVoteEpoch 4
 //! ```
-//! On a replica, the last line can also have `primaryOpenSlots`, with the list that `open_slots.rs` describes.
+//! On a replica, the last line can also have `primaryOpenSlots`, with the list that `open_slots.rs` describes. On any
+//! node, it has `slotMove` for each record of `moves/records.rs`.
 //!
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
@@ -24,6 +25,7 @@ use std::fmt::Write;
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
 use super::message::OpenSlot;
+use super::moves::records::MoveRecord;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
@@ -70,6 +72,7 @@ impl ClusterState {
         }
         let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
         let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
+        let _ = self.move_records().try_for_each(|record| write!(text, " slotMove {record}"));
         text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
         text
     }
@@ -236,6 +239,7 @@ impl ClusterState {
                     self.in_sync_sets.insert(set.primary, set);
                 }
                 "openVote" => self.open_votes.push(OpenVote::parse(value)?),
+                "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
                 "lacksWrites" => self.own_data = OwnData::Doubtful,
                 _ => {}
             }

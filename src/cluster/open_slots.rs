@@ -122,7 +122,7 @@ impl ClusterState {
     }
 
     pub(super) fn is_primary_importing(&self) -> bool {
-        self.open_slots_of_primary.iter().any(|open| open.is_import)
+        self.open_slots_of_primary.iter().any(|open| open.is_import) || self.has_atomic_import()
     }
 
     /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
@@ -173,7 +173,9 @@ impl ClusterState {
     pub(super) fn check_inherited_keys(&mut self) {
         self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.exported_by_primary))));
         if self.is_synced() && self.has_slots_or_imports() {
-            self.check_exports(SlotId::all().filter(|slot| !self.is_mine(*slot)).collect());
+            self.check_exports(
+                SlotId::all().filter(|slot| !self.is_mine(*slot) && !self.has_move_record(*slot)).collect(),
+            );
         }
     }
 

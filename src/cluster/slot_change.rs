@@ -109,7 +109,7 @@ impl ClusterState {
     }
 
     /// Fails if this node has fewer replicas than `replica-acks`. Then it could not serve the keys that move to it.
-    fn require_replicas_for_acks(&self) -> AdminResult {
+    pub(super) fn require_replicas_for_acks(&self) -> AdminResult {
         let (found, needed) = (self.replicas_of(self.myself).count(), self.settings.replica_acks);
         if found >= needed {
             return Ok(());
@@ -133,6 +133,12 @@ impl ClusterState {
     pub fn set_slot(&mut self, slot: SlotId, change: SlotChange, has_keys: bool) -> AdminResult {
         if self.myself().is_replica() {
             return Err("Please use SETSLOT only with masters.".into());
+        }
+        let is_moving = |slot: SlotId| format!("Hash slot {} is part of an atomic slot migration", slot.number());
+        if matches!(change, SlotChange::ImportingFrom(_) | SlotChange::MigratingTo(_)) {
+            self.free_slots_for_move(&[slot].into_iter().collect()).map_err(is_moving)?;
+        } else if change != SlotChange::Stable && self.undecided_slot(&[slot].into_iter().collect()).is_some() {
+            return Err(is_moving(slot));
         }
         match change {
             SlotChange::MigratingTo(id) => {

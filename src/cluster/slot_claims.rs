@@ -24,6 +24,7 @@ impl ClusterState {
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
         let (mut exported, targets) = (SlotSet::default(), self.migrating_to.clone());
+        let (accepted, refused) = self.claims_decided_by_moves(claimant, epoch);
         for slot in SlotId::all() {
             let owner = self.owner(slot);
             if !slots.contains(slot) {
@@ -40,7 +41,7 @@ impl ClusterState {
             }
             let is_free =
                 owner.is_none_or(|owner| self.node(owner).config_epoch < epoch) || self.unclaimed.contains(slot);
-            if is_free {
+            if accepted.contains(slot) || is_free && !refused.contains(slot) {
                 // The keys of an importing slot come from its new owner now.
                 self.importing_from.entry(slot).and_modify(|source| *source = claimant);
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
@@ -50,7 +51,7 @@ impl ClusterState {
                     // The source still sends clients here with ASK.
                     self.importing_from.insert(slot, claimant);
                     exported.insert(slot);
-                } else if owner == Some(self.myself) {
+                } else if owner == Some(self.myself) && !accepted.contains(slot) {
                     lost.insert(slot);
                 }
                 self.set_owner(slot, Some(claimant));
@@ -147,6 +148,7 @@ impl ClusterState {
         let is_same_shard = stays_member || [self.my_primary(), self.promoted_sibling].contains(&Some(primary));
         if !is_same_shard {
             self.set_own_data(OwnData::Doubtful);
+            self.abandon_moves();
             self.open_slots_of_primary.clear();
             self.exported_by_primary = SlotSet::default();
         }

@@ -15,6 +15,7 @@ use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
 use super::manual_failover::ManualFailover;
 use super::message::{Header, MESSAGE_TYPES, OpenSlot, cairn_flag, message_flag};
+use super::moves::Moves;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
@@ -78,6 +79,7 @@ pub struct ClusterState {
     pub(super) slots: Vec<Option<NodeKey>>,
     /// Slots whose owner no longer claims them. Any other node may claim them.
     pub(super) unclaimed: SlotSet,
+    pub(super) moves: Moves,
     /// Slots of this node whose keys are moving to another node.
     pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
     /// Slots of other nodes whose keys are moving to this node.
@@ -167,6 +169,7 @@ impl ClusterState {
             links: BTreeMap::new(),
             slots: vec![None; SLOT_COUNT],
             unclaimed: SlotSet::default(),
+            moves: Moves::default(),
             migrating_to: BTreeMap::new(),
             importing_from: BTreeMap::new(),
             inherited_imports: SlotSet::default(),
@@ -301,6 +304,7 @@ impl ClusterState {
 
     /// Removes another node, with its slots and connections.
     pub(super) fn remove_node(&mut self, key: NodeKey) {
+        self.replace_peer_of_moves(key);
         self.release_slots(key);
         self.migrating_to.retain(|_, target| *target != key);
         self.importing_from.retain(|_, source| *source != key);
@@ -369,7 +373,8 @@ impl ClusterState {
 
     /// Returns true if this node is a primary that serves keys. A new primary does so before it owns its first slot.
     pub fn has_slots_or_imports(&self) -> bool {
-        self.myself().is_voter() || self.myself().is_primary() && !self.importing_from.is_empty()
+        self.myself().is_voter()
+            || self.myself().is_primary() && (!self.importing_from.is_empty() || self.has_atomic_import())
     }
 
     /// Sets the owner of a slot. `None` means that the slot has no owner.
@@ -480,7 +485,7 @@ impl ClusterState {
             sender: myself.id,
             current_epoch: self.current_epoch,
             config_epoch: slots_of.config_epoch,
-            slots: slots_of.slots.clone(),
+            slots: self.claimed_slots(slots_of),
             offset: self.environment.announced_offset(),
             primary: primary.filter(|_| myself.is_replica()).map(|node| node.id),
             address: NodeAddress { ip: self.settings.announced.ip.clone(), ..myself.address.clone() },
@@ -499,6 +504,9 @@ impl ClusterState {
             (cairn_flag::LACKS_WRITES, self.announces_lack_of_writes()),
             (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
         ];
-        flags.iter().filter(|(_, is_set)| *is_set).fold(cairn_flag::IN_SYNC_SETS, |flags, (bit, _)| flags | bit)
+        flags
+            .iter()
+            .filter(|(_, is_set)| *is_set)
+            .fold(cairn_flag::IN_SYNC_SETS | cairn_flag::MOVE_RECORDS, |flags, (bit, _)| flags | bit)
     }
 }

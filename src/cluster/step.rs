@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::current_replicas::Acknowledgements;
 use super::message::{Body, HeartbeatKind, Message, message_flag};
+use super::moves::{MoveName, MoveTask, Phase};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::position::{ReplicationId, ShardData};
 use super::state::ClusterState;
@@ -132,6 +133,12 @@ pub enum Action {
     RequestAcks,
     /// End the delay of the full syncs that have not begun.
     StartFullSyncs,
+    /// Do a task of an atomic move, which is in this phase.
+    Move {
+        name: MoveName,
+        phase: Phase,
+        task: MoveTask,
+    },
     /// Deliver a published message to the clients of this server.
     Deliver {
         channel: Vec<u8>,
@@ -163,6 +170,7 @@ impl ClusterState {
         self.promoted_sibling = None;
         self.advance_manual_failover();
         self.advance_election();
+        self.advance_moves();
         self.update_acks_period();
         if self.changes.health {
             self.update_health();

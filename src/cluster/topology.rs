@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::moves::MovingSlots;
 use super::node::{NodeAddress, NodeKey, flag};
 use super::state::ClusterState;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
@@ -35,6 +36,8 @@ pub struct Topology {
     importing_from: BTreeMap<SlotId, NodeIndex>,
     myself: NodeIndex,
     my_primary: Option<NodeIndex>,
+    /// The slots of atomic moves.
+    pub moving: Box<MovingSlots>,
     /// False if the cluster serves no commands with keys.
     pub is_ok: bool,
 }
@@ -99,6 +102,7 @@ impl ClusterState {
             importing_from: moving(&self.importing_from),
             myself: index(self.myself),
             my_primary: self.my_primary().filter(|_| self.myself().has(flag::REPLICA)).map(index),
+            moving: Box::new(self.moving_slots()),
             is_ok: self.is_ok,
         }
     }

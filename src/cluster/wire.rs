@@ -32,6 +32,8 @@ use std::sync::Arc;
 use super::in_sync_set::{InSyncSet, SetVersion};
 use super::in_sync_votes::{Confirmation, OpenVote};
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
+use super::moves::Answer;
+use super::moves::records::{MoveRecord, RecordKind};
 use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::position::ReplicationId;
@@ -87,6 +89,10 @@ mod extension {
     pub const CONFIRMATION: u16 = 0xCA07;
     /// Only between Cairn nodes: id[40] of the candidate, id[40] of the shard, u64 epoch.
     pub const OPEN_VOTE: u16 = 0xCA08;
+    /// Only between Cairn nodes: name[40], id[40] of the peer, u64 epoch, one bit for each slot, u8 kind.
+    pub const MOVE_RECORD: u16 = 0xCA09;
+    /// Only between Cairn nodes: name[40] of the move, u8 answer.
+    pub const MOVE_ANSWER: u16 = 0xCA0A;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -221,6 +227,19 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
         put_extension(out, extension::OPEN_SLOT, &data);
     }
     encode_in_sync_extensions(extensions, out);
+    encode_move_extensions(extensions, out);
+}
+
+fn encode_move_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
+    for MoveRecord { name, kind, peer, epoch, slots } in &extensions.move_records {
+        let mut data = [name.as_bytes(), peer.as_bytes(), &epoch.to_be_bytes()[..]].concat();
+        slots.write_to(&mut data);
+        data.push(*kind as u8);
+        put_extension(out, extension::MOVE_RECORD, &data);
+    }
+    for (name, answer) in &extensions.move_answers {
+        put_extension(out, extension::MOVE_ANSWER, &[&name.as_bytes()[..], &[*answer as u8]].concat());
+    }
 }
 
 fn encode_in_sync_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
@@ -273,8 +292,16 @@ impl Extensions {
             self.asks_for_takeover,
             self.confirmation.is_some(),
         ];
-        let listed = self.forgotten.len() + self.open_slots.len() + self.announcement.current_replicas.len();
-        single.iter().filter(|is_there| **is_there).count() + listed + self.in_sync_sets.len() + self.open_votes.len()
+        let listed = [
+            self.forgotten.len(),
+            self.open_slots.len(),
+            self.announcement.current_replicas.len(),
+            self.in_sync_sets.len(),
+            self.open_votes.len(),
+            self.move_records.len(),
+            self.move_answers.len(),
+        ];
+        single.iter().filter(|is_there| **is_there).count() + listed.iter().sum::<usize>()
     }
 }
 
@@ -307,6 +334,11 @@ impl<'m> FieldReader<'m> {
 
     fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_be_bytes)
+    }
+
+    /// Reads a byte that is an index into `values`.
+    fn one_of<T: Copy>(&mut self, values: &[T]) -> Option<T> {
+        values.get(usize::from(u8::from_be_bytes(self.array()?))).copied()
     }
 
     fn node_id(&mut self) -> Option<NodeId> {
@@ -472,6 +504,16 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 let (candidate, shard_id) = (data.node_id()?, data.node_id()?);
                 extensions.open_votes.push(OpenVote { candidate, shard_id, epoch: data.u64()? });
             }
+            extension::MOVE_RECORD => {
+                let mut data = FieldReader { bytes: data };
+                let (name, peer, epoch, slots) = (data.node_id()?, data.node_id()?, data.u64()?, data.slots()?);
+                let kind = data.one_of(&RecordKind::ALL)?;
+                extensions.move_records.push(MoveRecord { name, kind, peer, epoch, slots });
+            }
+            extension::MOVE_ANSWER => {
+                let mut data = FieldReader { bytes: data };
+                extensions.move_answers.push((data.node_id()?, data.one_of(&Answer::ALL)?));
+            }
             _ => {}
         }
     }
@@ -522,6 +564,10 @@ mod tests {
             },
             asks_for_takeover: true,
             open_slots: vec![OpenSlot { slot: SlotId::new(300).unwrap(), is_import: true, peer: id }],
+            move_records: RecordKind::ALL
+                .map(|kind| MoveRecord { name: id, kind, peer: id, epoch: 7, slots: Arc::new(SlotSet::all()) })
+                .to_vec(),
+            move_answers: Answer::ALL.map(|answer| (id, answer)).to_vec(),
             ..Extensions::default()
         };
         vec![
@@ -542,8 +588,9 @@ mod tests {
 
     #[test]
     fn every_body_survives_a_round_trip() {
+        let moves = 4 * (8 + 40 + 40 + 8 + 8 + 2048) + 4 * 56;
         let expected_bytes =
-            [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 * 3 + 8 * 2 + 56, 2296, 2270, 2256, 2256, 4352, 2256];
+            [2256, 2256 + 208 + 32 + 16 + 56 * 2 + 48 * 3 + 8 * 2 + 56 + moves, 2296, 2270, 2256, 2256, 4352, 2256];
         for (body, expected) in bodies().into_iter().zip(expected_bytes) {
             let message = message(body);
             let bytes = encode(&message);

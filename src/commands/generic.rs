@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 
 use super::arguments::ArgumentReader;
 use crate::base::key_slot::SlotId;
+use crate::cluster::ClusterState;
 use crate::engine::CommandKeyspace;
 use crate::engine::effect::{Effect, EffectCommand};
 use crate::engine::notify::{GENERIC, NEW};
@@ -275,6 +276,8 @@ fn flush_databases(
     args: &[&[u8]],
     databases: std::ops::Range<DbIndex>,
 ) -> Result<Vec<Db>, ReplyError> {
+    let prepared = cx.engine().administer_cluster(ClusterState::prepare_flush).unwrap_or(Ok(()));
+    prepared.map_err(|reason| ReplyError::Text(format!("ERR {reason}").into()))?;
     let flushed = flush_slots(cx, SlotId::all(), databases)?;
     cx.keyspace.pending_effects.add_replica_command(cx.keyspace.db, args);
     Ok(flushed)

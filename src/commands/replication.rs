@@ -141,7 +141,8 @@ fn handle_ack(cx: &mut Cx<'_>, words: &[&[u8]]) -> CommandResult {
         replica.update_progress(|progress| progress.on_ack(offset, durable, clock::steady_ms()));
         if cx.config().replica_acks > 0 {
             cx.engine().count_acknowledgements(cx.config().replica_acks as usize);
-        } else if is_first {
+        }
+        if is_first && cx.config().replica_acks == 0 || cx.engine().cluster.awaits_acks() {
             cx.engine().report_acknowledgements();
         }
         cx.worker.engine.replication.replicas.wake_waiting_clients();

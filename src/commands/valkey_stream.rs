@@ -45,7 +45,7 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// replicated commands add the migrated keys, and delete them if the migration fails.
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
-        return Err(cx.unknown_subcommand(args));
+        return cluster::syncslots(cx, args);
     }
     cx.reply.ok();
     Ok(())

@@ -10,7 +10,7 @@
 //! new topology.
 //!
 //! Most commands check only the flag `NOT_OWNED` of their slot, and read the topology only if the flag is set. The flag
-//! marks slots that this node does not own, and slots that are migrating away. The flags are updated a little later
+//! marks slots that this node does not own, and slots that are migrating away or held for a handover. The flags are updated a little later
 //! than the topology. Until then, all commands read the topology.
 //!
 //! Locks are taken in this order: slots (the caller may hold some), `Cluster::transaction_lock`, `Cluster::driver_lock`,
@@ -23,12 +23,10 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
-use super::background_events::BackgroundEvents;
 use super::bus_outbox::{BusOutbox, Wake};
-use super::feeds::Propagator;
-use super::notify;
 use super::persistence_state::restriction;
 use super::pubsub::SubscriptionKind;
+use super::slot_imports::SlotImports;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -41,9 +39,7 @@ use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings,
 use crate::config::Config;
 use crate::metrics::counter::SharedCounter;
 use crate::replication::link_to_primary::{LinkEnd, LinkState};
-use crate::store::entry_table::CURSOR_END;
-use crate::store::lazyfree::LAZYFREE_QUEUE;
-use crate::store::{EntryRef, SlotState};
+use crate::store::SlotState;
 
 /// Distance between the client port and the default bus port.
 pub const BUS_PORT_OFFSET: u16 = 10_000;
@@ -65,8 +61,12 @@ pub struct Cluster {
     /// True if the states of the slots do not match the topology yet. Then commands must read the topology itself.
     /// Changes only while `topology` is locked.
     is_topology_new: AtomicBool,
-    /// The slots that have the state `NOT_OWNED`. Only `apply_topology` locks this set, before it locks slots.
-    not_owned: Mutex<SlotSet>,
+    /// The slots that have the state `NOT_OWNED`, and those that have the state `HIDDEN`. Only `apply_topology` locks
+    /// these sets, before it locks slots.
+    marked_slots: Mutex<[SlotSet; 2]>,
+    /// See [`ClusterState::awaits_acks`].
+    awaits_acks: AtomicBool,
+    pub imports: SlotImports,
     /// See [`ClusterState::serving_until_ms`].
     write_permission_until_ms: AtomicU64,
     driver: OnceLock<Box<dyn ClusterDriver>>,
@@ -111,6 +111,16 @@ impl Cluster {
     #[inline]
     pub fn is_topology_new(&self) -> bool {
         self.is_topology_new.load(Ordering::Acquire)
+    }
+
+    /// Returns true if each acknowledgement of a replica must be reported at once.
+    pub fn awaits_acks(&self) -> bool {
+        self.awaits_acks.load(Ordering::SeqCst)
+    }
+
+    /// Returns true while slots are handed over to another shard or to this one.
+    pub fn is_handing_over(&self) -> bool {
+        self.is_enabled() && self.topology.read().as_ref().is_some_and(|topology| topology.moving.is_handing_over)
     }
 
     /// Returns true if this node may serve its slots now, even if the cluster is down.
@@ -281,6 +291,8 @@ impl Engine {
         if let Some(offset) = state.acknowledged_offset() {
             self.acknowledge(offset);
         }
+        self.cluster.awaits_acks.store(state.awaits_acks(), Ordering::SeqCst);
+        self.cluster.imports.can_free_imported_keys.store(state.can_free_imported_keys(), Ordering::Relaxed);
         let permission_ms = state.serving_until_ms();
         self.cluster.write_permission_until_ms.store(permission_ms, Ordering::Release);
         if actions.iter().any(|action| matches!(action, Action::UpdateTopology)) {
@@ -327,20 +339,17 @@ impl Engine {
     /// Makes the states of the slots agree with the topology. Waits for commands that use the slots.
     pub fn apply_topology(&self) {
         let Some(topology) = self.cluster.topology() else { return };
-        let mut not_owned = self.cluster.not_owned.lock();
-        for id in SlotId::all() {
-            let is_free = topology.owner(id) == SlotOwner::Myself && topology.migrating_to(id).is_none();
-            if is_free != not_owned.contains(id) {
-                continue;
+        let mut marked_slots = self.cluster.marked_slots.lock();
+        let is_free = |id| topology.owner(id) == SlotOwner::Myself && topology.migrating_to(id).is_none();
+        let not_owned = SlotId::all().filter(|id| !is_free(*id) || topology.moving.held.contains(*id)).collect();
+        let wanted = [(SlotState::NOT_OWNED, not_owned), (SlotState::HIDDEN, topology.moving.hidden.clone())];
+        for (marked, (state, wanted)) in marked_slots.iter_mut().zip(wanted) {
+            for id in marked.without(&wanted).iter().chain(wanted.without(marked).iter()) {
+                self.keyspace.lock(id).set_state(state, wanted.contains(id));
             }
-            self.keyspace.lock(id).set_state(SlotState::NOT_OWNED, !is_free);
-            if is_free {
-                not_owned.remove(id)
-            } else {
-                not_owned.insert(id)
-            };
+            *marked = wanted;
         }
-        drop(not_owned);
+        drop(marked_slots);
         self.statistics.slots.reset(SlotId::all().filter(|slot| !topology.is_in_my_shard(*slot)));
         {
             let current = self.cluster.topology.read();
@@ -368,51 +377,5 @@ impl Engine {
     /// Returns those of `slots` that have keys on this node.
     pub fn slots_with_keys(&self, slots: &SlotSet) -> SlotSet {
         slots.iter().filter(|slot| self.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty())).collect()
-    }
-
-    /// Removes the keys of slots that another node has taken over.
-    pub fn drop_lost_keys(&self, slots: &SlotSet) {
-        let _background = self.background_lock.lock();
-        let sink = self.effect_sink();
-        let mut events = BackgroundEvents::new(self);
-        for id in slots.iter() {
-            let _shared_guard = self.global_lock.lock_shared(self.background_lane());
-            let mut slot = self.keyspace.lock(id);
-            let topology = self.cluster.topology();
-            let is_lost = |topology: &Arc<Topology>| {
-                topology.owner(id) != SlotOwner::Myself && !topology.is_importing(id) && !topology.is_replica()
-            };
-            if !topology.is_some_and(|topology| is_lost(&topology)) {
-                continue;
-            }
-            if self.keyspace.has_observers() {
-                self.keyspace.notify_before_change(id, &mut slot);
-            }
-            let propagator = Propagator::for_engine(self, sink.as_deref(), self.background_lane(), true);
-            for index in 0..slot.db_index_end() {
-                let db = slot.take_db(index);
-                if db.is_empty() {
-                    continue;
-                }
-                tracing::warn!(
-                    "The slot {} has moved to another node. Its {} keys are removed here.",
-                    id.number(),
-                    db.len()
-                );
-                self.keyspace.number_unlogged_change(&mut slot);
-                let (mut keys, mut cursor) = (Vec::new(), 0);
-                while cursor < CURSOR_END {
-                    let keep = |entry: EntryRef<'_>| keys.push(entry.key().to_vec());
-                    cursor = db.table().scan(cursor as u32, self.keyspace.hasher(), keep);
-                }
-                for key in &keys {
-                    events.key_changed(notify::GENERIC, "del", index, key);
-                }
-                if let Some(propagator) = propagator {
-                    propagator.propagate_slot_flush(&mut slot, id, index, clock::unix_ms(), &keys);
-                }
-                LAZYFREE_QUEUE.push(Box::new(db));
-            }
-        }
     }
 }

@@ -53,7 +53,7 @@ pub enum EvictionResult {
 
 /// Returns the memory that counts for `maxmemory`. Memory that will be freed soon and the buffers of replicas do not
 /// count.
-fn counted_bytes(engine: &Engine) -> u64 {
+pub(super) fn counted_bytes(engine: &Engine) -> u64 {
     let uncounted_bytes = LAZYFREE_QUEUE.pending_bytes() + engine.clients.closing_bytes();
     // The buffers of replicas may change while the used memory is read. The larger size is subtracted, so that no key
     // is evicted because of these buffers.
@@ -116,6 +116,7 @@ impl SlotKeyCounts {
         self.cumulative_counts.clear();
         for id in SlotId::all() {
             let keys = match engine.keyspace.slot(id).try_lock_while(|| false) {
+                Some(slot) if slot.is_hidden() => 0,
                 Some(slot) => {
                     slot.dbs().map(|(_, db)| evictable_count(db, volatile)).sum::<usize>().min(u32::MAX as usize) as u32
                 }
@@ -195,7 +196,7 @@ impl Evictor {
         // During a pause, the data set must not change, so that a replica can catch up.
         let ignores_limit = config.replica_ignore_maxmemory && engine.is_replica() || engine.pause.current().is_some();
         let excess = if ignores_limit { 0 } else { counted_bytes(engine).saturating_sub(config.maxmemory) };
-        if excess == 0 {
+        if excess == 0 || engine.cluster.imports.give_up_for_memory() {
             engine.memory.over_limit_timer.stop(engine);
             return EvictionResult::UnderLimit;
         }
@@ -332,7 +333,7 @@ impl EvictionRun<'_> {
 
     /// Adds a random key of a locked slot to the pool. Returns false if the slot has no key that can be evicted.
     fn sample_locked_slot(&self, slot: &SlotGuard<'_>, id: SlotId, volatile: bool, pool: &mut EvictionPool) -> bool {
-        let Some(index) = random_db(slot, volatile) else { return false };
+        let Some(index) = random_db(slot, volatile).filter(|_| !slot.is_hidden()) else { return false };
         let Some(db) = slot.db(index) else { return false };
         let hasher = self.engine.keyspace.hasher();
         let sampled = match volatile {
@@ -402,7 +403,7 @@ impl EvictionRun<'_> {
         let before = memory::thread_bytes();
         let mut slot = self.engine.keyspace.slot(victim.slot).try_lock()?;
         let (id, index, key) = (victim.slot, victim.db, &victim.key[..]);
-        let db = slot.db(index)?;
+        let db = slot.visible_db(index)?;
         let entry = db.entry(db.find(victim.hash, key)?);
         if is_volatile(self.config.maxmemory_policy) && entry.expiry_ms().is_none() {
             return None;

@@ -145,6 +145,10 @@ fn expire_slot(
         // background work.
         return now_ms;
     };
+    if slot.is_hidden() {
+        // The source of the move may still change the expiry times.
+        return slot.dbs().map(|(_, db)| db.earliest_expiry_ms()).min().unwrap_or(NO_EXPIRY_MS);
+    }
     let mut guards = (shared_guard, slot);
     let due: smallvec::SmallVec<[DbIndex; 4]> =
         guards.1.dbs().filter(|(_, db)| db.earliest_expiry_ms() < now_ms).map(|(index, _)| index).collect();

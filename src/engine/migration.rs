@@ -128,7 +128,7 @@ pub trait MigrateTransport: Send + Sync {
 
 impl Engine {
     /// Waits for the running batches, and returns true if no write runs any more. Returns false while a migration may
-    /// still delete its keys. Writes must be paused, and the caller must not hold the global lock.
+    /// still delete its keys. Writes must be paused or held, and the caller must not hold the global lock.
     pub fn have_writes_ended(&self) -> bool {
         let may_delete = || self.slots.has_migration() && !self.pause.holds_migration();
         // A running batch can begin a migration. So check again under the lock.

@@ -13,6 +13,7 @@ use super::registration_cleanup::KeyRegistration;
 use super::replicas::Replica;
 use super::shutdown::FailureFlag;
 use super::slot_change::SlotChangeWait;
+use super::slot_imports::SlotImport;
 use super::slot_reservations::SlotReservation;
 use super::state::Engine;
 use super::tracking::ClientTracking;
@@ -169,7 +170,9 @@ pub struct Session {
     /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
     /// transaction is complete. `Some` only if the client is the primary.
     pub relay_buffer: Option<Vec<u8>>,
-    /// The commands of the current request that have failed. Only used for the primary and for a file.
+    /// Set if the client is the source of an atomic move.
+    pub slot_import: Option<Arc<SlotImport>>,
+    /// The commands of the current request that have failed. Only used if [`Session::must_obey`] is true.
     pub failures: Vec<CommandFailure>,
     /// True if the primary or a file has selected a database that this server does not have.
     pub lacks_database: bool,
@@ -223,6 +226,7 @@ impl Session {
             push_messages: Vec::new(),
             is_loading_file: false,
             relay_buffer: None,
+            slot_import: None,
             failures: Vec::new(),
             lacks_database: false,
             blocked_on: None,
@@ -251,10 +255,10 @@ impl Session {
         if db < database_count { self.select(db) } else { self.lacks_database = true }
     }
 
-    /// Returns true if the commands come from a file or from the primary. Such commands run without checks, because
-    /// they were already accepted before.
+    /// Returns true if the commands come from a file, from the primary or from the source of an atomic move. Such
+    /// commands run without checks, because they were already accepted before.
     pub fn must_obey(&self) -> bool {
-        self.is_loading_file || self.relay_buffer.is_some()
+        self.is_loading_file || self.relay_buffer.is_some() || self.slot_import.is_some()
     }
 
     /// Returns true if the client is a replica that receives the stream or waits for it.

@@ -32,6 +32,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::base::{clock, process};
+use crate::cluster::Topology;
 use crate::engine::blocking::{BlockedCall, BlockedClient};
 use crate::engine::clients::ClientHandle;
 use crate::engine::effect::effect_bytes_for_request;
@@ -379,7 +380,12 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
 
 /// Returns a redirection if keys of a blocked command have moved to another node of the cluster.
 fn check_migration(cx: &mut Cx<'_>, call: &BlockedCall, args: &[&[u8]]) -> Result<(), ReplyError> {
-    if cx.engine().cluster.topology().is_none_or(|topology| topology.migrating_to(call.slots[0]).is_none()) {
+    let slot = call.slots[0];
+    let may_have_left = |topology: Arc<Topology>| {
+        let is_here = topology.is_in_my_shard(slot) || topology.is_importing(slot);
+        !is_here || topology.migrating_to(slot).is_some() || topology.moving.overdue.contains(slot)
+    };
+    if !cx.engine().cluster.topology().is_some_and(may_have_left) {
         return Ok(());
     }
     let exists = |db, key: &[u8]| cx.keyspace.value_type(db, key).is_some();

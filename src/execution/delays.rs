@@ -21,7 +21,8 @@ use crate::resp::ReplyError;
 pub enum DelayReason {
     /// CLIENT PAUSE, until this value of `clock::steady_ms` or until CLIENT UNPAUSE.
     Pause { deadline_ms: u64 },
-    /// Checkpoints are behind and the request writes, or the cluster bus is behind and the request publishes.
+    /// Checkpoints are behind and the request writes, the cluster bus is behind and the request publishes, or a slot of
+    /// the request is handed over.
     Throttle { delay_ms: u64 },
     /// The request could use a key that is migrating to another server. It waits until the migration with this
     /// generation ends.
@@ -44,6 +45,8 @@ pub(super) enum Access {
 
 /// A long command holds a needed slot. The client tries again a little later.
 pub(super) const SLOTS_BUSY: DelayReason = DelayReason::SlotsBusy { retry_ms: Some(lock_timeout::RETRY_DELAY_MS) };
+/// The request needs a slot that is handed over to another shard. The client tries again a little later.
+pub(super) const HANDOVER: DelayReason = DelayReason::Throttle { delay_ms: 1 };
 /// Time after which a publisher checks again if the cluster bus has room.
 const BUS_RETRY_MS: u64 = 2;
 
@@ -147,13 +150,16 @@ impl BatchRunner<'_> {
         if error == redirect::KEYS_IN_FLIGHT {
             return NotRun::Delayed(self.wait_for_migration(session).unwrap_or(SLOTS_BUSY));
         }
+        if error == redirect::HANDING_OVER && !session.waits_for_locks {
+            return NotRun::Delayed(HANDOVER);
+        }
         if self.is_temporary(&error, session) { NotRun::Delayed(SLOTS_BUSY) } else { NotRun::Rejected(error) }
     }
 
     fn is_temporary(self, error: &ReplyError, session: &Session) -> bool {
         match error.code() {
             "MISCONF" => self.may_wait_for_space(session),
-            "BUSY" => session.relay_buffer.is_some(),
+            "BUSY" => session.relay_buffer.is_some() || session.slot_import.is_some(),
             "LOADING" => self.may_wait_for_load(session),
             "READONLY" => self.engine.is_becoming_primary(),
             "CLUSTERDOWN" if !session.waits_for_locks && redirect::is_down(error) => {

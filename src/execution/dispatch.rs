@@ -130,7 +130,7 @@ impl Executor {
     pub fn serve_blocked_clients(&mut self, keys: Vec<ReadyKey>) {
         let engine = self.worker.engine.clone();
         match self.lock_shared(&engine) {
-            Some(_) if engine.pause.current().is_some() => {
+            Some(_) if engine.pause.current().is_some() || engine.cluster.is_handing_over() => {
                 let mut unserved_keys = self.worker.unserved_keys.borrow_mut();
                 // Reads continue during the pause, so they must not queue behind these clients.
                 unserved_keys.slot_reservation = None;
@@ -482,7 +482,7 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
             // A write that was admitted just before a pause began must run as usual.
             cx.keyspace.keeps_expired = self.access_during_pause(cx.session, request) == Some(Access::Reads);
-            if self.engine.is_replica() || cx.session.is_loading_file {
+            if self.engine.is_replica() || cx.session.must_obey() {
                 set_replica_expiry(&mut cx);
             }
             // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.

@@ -16,6 +16,7 @@ pub mod dispatch;
 #[cfg(test)]
 mod dispatch_tests;
 pub mod effects;
+pub mod import_checks;
 pub mod key_events;
 pub mod keys;
 pub mod lookup;
@@ -34,6 +35,7 @@ pub mod required_slots;
 #[cfg(test)]
 mod role_tests;
 pub mod scripts;
+pub mod slot_filter;
 mod slot_locks;
 pub mod spec;
 pub mod statistics;

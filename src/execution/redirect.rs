@@ -32,6 +32,9 @@ const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served
 /// The request must wait for MIGRATE, and is then checked again. No client gets this error.
 pub(super) const KEYS_IN_FLIGHT: ReplyError = ReplyError::new("TRYAGAIN MIGRATE is sending keys of the slot");
 
+/// The request must wait for the handover of its slot, and is then checked again.
+pub(super) const HANDING_OVER: ReplyError = ReplyError::new("TRYAGAIN The slot is being handed over to another node");
+
 /// Returns true for the errors of this file. The client handles them by asking again or by asking another node.
 pub fn is_redirect(error: &ReplyError) -> bool {
     matches!(error.code(), "MOVED" | "ASK" | "CROSSSLOT" | "TRYAGAIN" | "CLUSTERDOWN")
@@ -202,6 +205,9 @@ fn check_slot(
         && !routed.writes
         && (routed.are_channels || session.reads_replicas && !lacks_shard_data(engine));
     let is_served_here = owner == SlotOwner::Myself || may_read_here;
+    if is_served_here && topology.moving.held.contains(slot) {
+        return Err(if topology.moving.overdue.contains(slot) { NOT_SERVED } else { HANDING_OVER });
+    }
     let target = topology.migrating_to(slot).filter(|_| is_served_here);
     let is_importing = target.is_none() && topology.is_importing(slot);
     if (target.is_some() || is_importing) && command.full_name == "migrate" {

@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use smallvec::SmallVec;
 
 use super::context::Cx;
-use super::delays::Access;
+use super::delays::{Access, HANDOVER};
 use super::dispatch::{BatchRunner, NotRun};
 use super::registry::{self, Command, CommandId};
 use super::request::Request;
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
-use super::{keys, redirect, scripts};
+use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
 use crate::engine::global_lock::{ExclusiveGuard, SharedGuard};
@@ -153,6 +153,13 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(reason));
         }
         if self.engine.cluster.is_enabled() {
+            if may_use_any_slot
+                && !cx.session.must_obey()
+                && !cx.session.waits_for_locks
+                && self.engine.cluster.is_handing_over()
+            {
+                return Err(NotRun::Delayed(HANDOVER));
+            }
             self.check_cluster(cx, args)?;
         }
         match unserved_slot {
@@ -165,6 +172,9 @@ impl<'e> BatchRunner<'e> {
     /// Checks that this node of the cluster may run the request.
     #[inline]
     fn check_cluster(self, cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
+        if let Some(import) = &cx.session.slot_import {
+            return import_checks::check_command(cx, import).map_err(NotRun::Rejected);
+        }
         let is_down = self.engine.persistence.restrictions() & restriction::CLUSTER_DOWN != 0;
         let has_keys = !cx.command.spec.keys.is_empty() || cx.command.has(RUNS_QUEUE);
         let has_state = !is_down && !self.engine.cluster.is_topology_new();

@@ -40,6 +40,7 @@ use super::worker::WorkerShared;
 use crate::acl::Users;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::moves::protocol::SyncCommand;
 use crate::cluster::topology::SlotOwner;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::pubsub::SubscriptionKind;
@@ -363,6 +364,14 @@ impl Drop for Connection {
         }
         if self.is_link_to_primary() {
             engine.detach_link(&self.handle, self.link_end);
+        }
+        if let Some(import) = self.session.slot_import.take() {
+            if let Some(reason) = import.failure() {
+                self.unsent.push(&SyncCommand::Failure { name: import.name, reason }.encode());
+                // After an error, the source only lacks the reason.
+                let _ = self.write_unsent();
+            }
+            engine.end_slot_import(&import);
         }
         if self.held.as_ref().is_some_and(HeldReplies::waits_for_acks) {
             engine.feeds.replication_stream.acks.remove_client(&self.handle);

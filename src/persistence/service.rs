@@ -8,6 +8,7 @@
 //! full-sync:   makes one full sync for replicas, then ends
 //! ```
 
+mod export_slots;
 mod load_full_sync;
 mod replace_data_set;
 mod rewind;

@@ -56,11 +56,14 @@ pub struct ReplicaInfo {
 }
 
 impl ReplicaInfo {
-    /// Returns the command AUTH, or `None` if there is no password.
     pub(super) fn auth_words(&self) -> Option<Vec<&str>> {
-        let password = self.password.as_deref()?;
-        Some(["AUTH"].into_iter().chain(self.user.as_deref()).chain([password]).collect())
+        auth_words(self.user.as_deref().unwrap_or_default(), self.password.as_deref()?)
     }
+}
+
+/// Returns the command AUTH, or `None` if the password is empty. An empty user is the default user.
+pub fn auth_words<'a>(user: &'a str, password: &'a str) -> Option<Vec<&'a str>> {
+    (!password.is_empty()).then(|| ["AUTH", user, password].into_iter().filter(|word| !word.is_empty()).collect())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

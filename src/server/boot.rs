@@ -196,10 +196,10 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
             }
         },
     };
-    if let Some(tasks) = bus {
+    if let Some(bus) = bus {
         let used = engine.slots_with_keys(&SlotSet::all());
         engine.administer_cluster(|state| state.claim_used_slots(&used));
-        bus::start(&engine, tasks)?;
+        bus::start(&engine, bus, service.clone())?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
     links::primary::start(acceptor.clone(), service.clone())

@@ -52,6 +52,8 @@ impl SlotState {
     /// Another node of the cluster owns the slot, or its keys are moving between nodes. The topology decides if this
     /// node runs a command.
     pub const NOT_OWNED: SlotState = SlotState(4);
+    /// The keys belong to an atomic move, and another shard owns the slot. Scans, expiry and eviction skip them.
+    pub const HIDDEN: SlotState = SlotState(8);
 
     #[inline(always)]
     pub fn is_served(self) -> bool {
@@ -260,6 +262,15 @@ impl SlotData {
     pub fn set_state(&mut self, flags: SlotState, on: bool) {
         let before = self.db0.slot_state.0;
         self.db0.slot_state.0 = if on { before | flags.0 } else { before & !flags.0 };
+    }
+
+    pub fn is_hidden(&self) -> bool {
+        self.state().has(SlotState::HIDDEN)
+    }
+
+    /// Like [`SlotData::db`], but returns `None` if the slot is hidden.
+    pub fn visible_db(&self, index: DbIndex) -> Option<&Db> {
+        self.db(index).filter(|_| !self.is_hidden())
     }
 
     /// Returns a database, or `None` if the slot has allocated no memory for this database.

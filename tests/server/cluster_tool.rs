@@ -11,7 +11,7 @@ use crate::support::{
     Client, DataDirectory, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
 };
 
-fn run(arguments: &[&str]) -> Output {
+pub fn run(arguments: &[&str]) -> Output {
     run_in(Path::new("."), arguments)
 }
 
@@ -21,7 +21,7 @@ fn run_in(directory: &Path, arguments: &[&str]) -> Output {
     output.expect("start the tool")
 }
 
-fn text(output: &Output) -> String {
+pub fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 

@@ -1,6 +1,7 @@
 //! Black-box tests. Each test starts a server process and sends it commands over a socket. Every module has the tests
 //! of one subject; `support` has the shared code.
 
+mod atomic_moves;
 mod bitmaps;
 mod clocks;
 mod cluster;
@@ -8,6 +9,7 @@ mod cluster_acks;
 mod cluster_bus;
 mod cluster_commands;
 mod cluster_directives;
+mod cluster_rebalance;
 mod cluster_redis_cli;
 mod cluster_tool;
 mod cluster_valkey;

@@ -38,7 +38,9 @@ impl World {
     fn accepts_writes_to(&self, id: MachineId, slot: SlotId) -> bool {
         let machine = &self.machines[id];
         let is_served = machine.state.as_ref().is_some_and(|state| {
-            state.is_mine(slot) && !(state.migrating_to(slot).is_some() && machine.moved_slots.contains(&slot))
+            state.is_mine(slot)
+                && !state.holds_slot(slot)
+                && !(state.migrating_to(slot).is_some() && machine.moved_slots.contains(&slot))
         });
         is_served && self.accepts_writes(id)
     }

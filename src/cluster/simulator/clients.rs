@@ -1,20 +1,19 @@
 //! Clients that read and write one key in each shard, and the check that the history of each key is linearizable.
 //!
-//! A request goes to any machine that would serve it, also to a replaced primary. As in the server, a write waits for
+//! A request goes to any machine that would serve it, also to a replaced primary. With `replica-acks`, a write waits for
 //! [`ClusterState::acknowledged_offset`](crate::cluster::ClusterState::acknowledged_offset). A read waits only for the
 //! writes that this primary has made since its start or promotion. A request without a reply has an unknown result.
 
 use super::world::{Event, MachineId, World};
-use super::writes::WriteId;
+use super::writes::Value;
 use crate::base::key_slot::SlotId;
 use crate::base::register_history::{self, RegisterRequest};
+use crate::cluster::SlotSet;
 
 /// `replica-acks-timeout`
 const TIMEOUT_MS: u64 = 1000;
 /// Maximum time between two requests.
 const PAUSE_MS_MAX: u64 = 120;
-
-type Value = Option<WriteId>;
 
 #[derive(Clone, Copy, Debug)]
 struct Request {
@@ -47,6 +46,10 @@ impl Clients {
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
+    }
+
+    pub fn keys_in(&self, slots: &SlotSet) -> impl Iterator<Item = usize> + use<> {
+        (0..self.slots.len()).filter(|key| slots.contains(self.slots[*key])).collect::<Vec<_>>().into_iter()
     }
 
     /// Returns true if a write and a read of `key` that were sent after `time_ms` have got their replies.
@@ -85,7 +88,8 @@ impl World {
             as usize;
         let (slot, is_write) = (self.clients.slots[key], self.rng.below(3) == 0);
         let serves = |id: &MachineId| if is_write { self.accepts_writes(*id) } else { self.accepts_reads(*id) };
-        let owners = self.running().filter(|(_, state)| state.is_mine(slot)).map(|(id, _)| id);
+        let owners =
+            self.running().filter(|(_, state)| state.is_mine(slot) && !state.holds_slot(slot)).map(|(id, _)| id);
         for machine in owners.filter(serves).collect::<Vec<_>>() {
             self.run_request(machine, key, is_write);
         }
@@ -101,7 +105,7 @@ impl World {
         let data = &self.machines[machine].data;
         let (value, call) = (self.writes.value_of(data.content, key), self.clients.next_number());
         let mut request = Request { key, is_write, value, call, reply: None, time_ms: self.now_ms };
-        match data.key_offsets.get(&key).copied() {
+        match data.key_offsets.get(&key).copied().filter(|_| self.machines[machine].settings.replica_acks > 0) {
             Some(offset) => self.clients.held.push(HeldReply { request: self.clients.requests.len(), machine, offset }),
             None => request.reply = Some(self.clients.next_number()),
         }

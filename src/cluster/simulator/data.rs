@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::world::{Machine, MachineId, World};
-use super::writes::Content;
+use super::writes::{Content, Value};
 use crate::cluster::NodeId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
 use crate::cluster::position::{ReplicationId, ShardData};
@@ -59,6 +59,8 @@ pub struct Feed {
 #[derive(Clone, Debug)]
 pub struct Data {
     pub content: Content,
+    /// The content at the last sync for a move. A power failure keeps it.
+    pub synced_content: Content,
     /// `None` before the first start.
     pub id: Option<ReplicationId>,
     /// The replication ids before the promotions and starts of this machine, each with its last offset.
@@ -90,6 +92,7 @@ impl Default for Data {
     fn default() -> Data {
         Data {
             content: None,
+            synced_content: None,
             id: None,
             previous: Vec::new(),
             has_lost_writes: false,
@@ -159,7 +162,8 @@ impl World {
     pub fn lose_cache(&mut self, id: MachineId) {
         self.cut_power(id);
         let (count, data) = (self.rng.below(60) as usize, &mut self.machines[id].data);
-        data.content = self.writes.all_of(data.content).nth(count);
+        let synced = self.writes.all_of(data.content).position(|write| Some(write) == data.synced_content);
+        data.content = self.writes.all_of(data.content).nth(count.min(synced.unwrap_or(count)));
         (data.has_lost_writes, data.has_lost_position) = (true, true);
     }
 
@@ -238,9 +242,23 @@ impl World {
     // ---- the primary --------------------------------------------------------------------------------------------
 
     pub fn write(&mut self, id: MachineId, key: Option<usize>) {
+        let content = self.writes.add(self.machines[id].data.content, self.now_ms, key);
+        self.set_content(id, content);
+    }
+
+    pub fn copy_value(&mut self, id: MachineId, key: usize, value: Value) {
+        let content = self.writes.add_value(self.machines[id].data.content, self.now_ms, Some(key), value);
+        self.set_content(id, content);
+    }
+
+    pub fn value_at(&self, id: MachineId, key: usize) -> Value {
+        self.writes.value_of(self.machines[id].data.content, key)
+    }
+
+    fn set_content(&mut self, id: MachineId, content: Content) {
         let bytes = 1 + self.rng.below(100);
         let data = &mut self.machines[id].data;
-        data.content = self.writes.add(data.content, self.now_ms, key);
+        data.content = content;
         if data.is_stream_on {
             data.written_offset = data.offset + bytes;
             self.append(id, bytes, false);

@@ -18,16 +18,19 @@
 //! | `writes` | the acknowledged writes, each with an id |
 //! | `data` | restarts and replication, with lag, full syncs and partial syncs |
 //! | `clients` | reads and writes with `replica-acks`, and the check that they are linearizable |
+//! | `mover` | the connections and the keys of atomic moves |
 //! | `stop` | SIGTERM |
 //! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `slot_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `slot_moves`, `atomic_moves`, `single_node`, `large_clusters` | the tests |
 
+mod atomic_moves;
 mod checks;
 mod clients;
 mod data;
 mod joining;
 mod large_clusters;
+mod mover;
 mod network;
 mod operator;
 mod random_failures;

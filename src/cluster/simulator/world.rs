@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::clients::Clients;
 use super::data::{Data, FULL_SYNC_MS, Link};
+use super::mover::Mover;
 use super::network::{End, Network};
 use super::operator::SlotMove;
 use super::stop::Stop;
@@ -13,6 +14,7 @@ use super::valkey::Valkey;
 use super::writes::Writes;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
+use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
 use crate::cluster::step::{Action, Environment, Input, PrimaryLink};
@@ -37,6 +39,16 @@ pub enum Event {
     },
     /// The operator continues to move a slot.
     MoveSlot(SlotMove),
+    /// A task of an atomic move has ended.
+    Move(MachineId, MoveName, MoveEvent),
+    /// The connection of an atomic move delivers its next packets.
+    MovePackets(MoveName),
+    /// CLUSTER MIGRATESLOTS arrives from a target.
+    BeginExport {
+        source: MachineId,
+        slots: Box<SlotSet>,
+        target: NodeId,
+    },
     /// A client sends a request.
     Request,
 }
@@ -93,6 +105,7 @@ pub struct World {
     pub network: Network,
     pub writes: Writes,
     pub clients: Clients,
+    pub mover: Mover,
     /// Limits for the duration of a full sync.
     pub full_sync_ms: Range<u64>,
     events: BinaryHeap<Reverse<(u64, u64, usize)>>,
@@ -119,6 +132,7 @@ impl World {
             network: Network::default(),
             writes: Writes::default(),
             clients: Clients::default(),
+            mover: Mover::default(),
             full_sync_ms: FULL_SYNC_MS,
             events: BinaryHeap::new(),
             pending: BTreeMap::new(),
@@ -290,7 +304,9 @@ impl World {
                 }
                 Action::ReplaceConfigFile => self.run_actions(id, vec![Action::SaveConfig { sync: true }]),
                 Action::UpdateTopology => self.find_rivals(id),
-                Action::DropKeys(_) | Action::ReplicaAnswered | Action::Deliver { .. } => {}
+                Action::DropKeys(slots) => self.remove_keys(id, &slots),
+                Action::Move { name, phase, task } => self.run_move_task(id, name, phase, task),
+                Action::ReplicaAnswered | Action::Deliver { .. } => {}
                 Action::CheckExports(slots) => {
                     self.administer(id, |state| state.finish_exports(&slots, &SlotSet::default()));
                 }
@@ -339,7 +355,7 @@ impl World {
             let event = self.pending.remove(&number).expect("each event runs once");
             let changed = match event {
                 Event::Tick(id) | Event::Input(id, _) => Some(id),
-                Event::Arrive { .. } | Event::MoveSlot(_) | Event::Request => None,
+                _ => None,
             };
             match event {
                 Event::Tick(id) => {
@@ -359,6 +375,15 @@ impl World {
                 Event::Input(..) => {}
                 Event::Arrive { from, to } => self.arrive(from, to),
                 Event::MoveSlot(step) => self.continue_move(step),
+                Event::Move(id, name, event) if created_ms >= self.machines[id].started_ms => {
+                    self.report_move_event(id, name, event);
+                }
+                Event::MovePackets(name) => self.deliver_move_packets(name),
+                Event::BeginExport { source, slots, target } if self.responds(source) => {
+                    // After an error, the request of the target expires.
+                    let _ = self.administer(source, |state| state.begin_exports(&[(*slots, target)]));
+                }
+                Event::Move(..) | Event::BeginExport { .. } => {}
                 Event::Request => self.send_request(),
             }
             self.check_owners(changed);

@@ -8,11 +8,15 @@ pub struct WriteId(usize);
 /// The last write of a data set. `None` if the data set is empty.
 pub type Content = Option<WriteId>;
 
+/// The value of a key: the write of the client that has set it.
+pub type Value = Option<WriteId>;
+
 struct Write {
     previous: Content,
     time_ms: u64,
     /// `None` unless a client of the module `clients` has written.
     key: Option<usize>,
+    value: Value,
 }
 
 #[derive(Default)]
@@ -21,7 +25,12 @@ pub struct Writes(Vec<Write>);
 impl Writes {
     /// Returns `content` with one more write.
     pub fn add(&mut self, content: Content, time_ms: u64, key: Option<usize>) -> Content {
-        self.0.push(Write { previous: content, time_ms, key });
+        self.add_value(content, time_ms, key, Some(WriteId(self.0.len())))
+    }
+
+    /// Like [`Writes::add`], for a write that copies or removes a value.
+    pub fn add_value(&mut self, content: Content, time_ms: u64, key: Option<usize>, value: Value) -> Content {
+        self.0.push(Write { previous: content, time_ms, key, value });
         Some(WriteId(self.0.len() - 1))
     }
 
@@ -30,9 +39,8 @@ impl Writes {
         std::iter::successors(content, |WriteId(at)| self.0[*at].previous)
     }
 
-    /// Returns the last write to `key`. Its id is the value of the key.
-    pub fn value_of(&self, content: Content, key: usize) -> Option<WriteId> {
-        self.all_of(content).find(|WriteId(at)| self.0[*at].key == Some(key))
+    pub fn value_of(&self, content: Content, key: usize) -> Value {
+        self.all_of(content).map(|WriteId(at)| &self.0[at]).find(|write| write.key == Some(key))?.value
     }
 
     /// Returns the times of the writes that `source` has and `copy` lacks, the newest first.

@@ -15,7 +15,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 /// Runs `change` on the cluster state. Replies OK, or returns the error of `change`.
-fn administer(cx: &mut Cx<'_>, change: impl FnOnce(&mut ClusterState) -> AdminResult) -> CommandResult {
+pub(super) fn administer(cx: &mut Cx<'_>, change: impl FnOnce(&mut ClusterState) -> AdminResult) -> CommandResult {
     require_cluster(cx)?;
     cx.engine().administer_cluster(change).unwrap_or(Ok(())).map_err(error)?;
     cx.reply.ok();

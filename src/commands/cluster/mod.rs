@@ -1,6 +1,7 @@
 //! Handlers of CLUSTER, ASKING, READONLY and READWRITE. The cluster state is in `engine/cluster.rs`.
 
 mod admin;
+mod moves;
 mod nodes;
 mod slot_keys;
 mod slot_stats;
@@ -9,6 +10,7 @@ mod slots;
 mod tests;
 
 pub use admin::*;
+pub use moves::*;
 pub use nodes::*;
 pub use slot_keys::*;
 pub use slot_stats::*;
@@ -87,6 +89,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Give ranges of slots to this node.",
             "BUMPEPOCH",
             "    Give this node a new configuration epoch.",
+            "CANCELSLOTMIGRATIONS",
+            "    Cancel the moves of slots from this node.",
             "COUNT-FAILURE-REPORTS <node-id>",
             "    Return how many primaries cannot reach the node.",
             "COUNTKEYSINSLOT <slot>",
@@ -105,6 +109,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Remove a node from the cluster.",
             "GETKEYSINSLOT <slot> <count>",
             "    Return names of keys in the slot.",
+            "GETSLOTMIGRATIONS",
+            "    Return the running and the recent moves of slots.",
             "INFO",
             "    Return the state of the cluster.",
             "KEYSLOT <key>",
@@ -113,6 +119,10 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Return the connections to other nodes.",
             "MEET <ip> <port> [<bus-port>]",
             "    Add a node to the cluster.",
+            "MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...] NODE <node-id> [SLOTSRANGE ...]",
+            "    Move slots of this node to another node, as one piece.",
+            "MIGRATION (IMPORT <start slot> <end slot> [<start slot> <end slot> ...]|(STATUS|CANCEL) (ID <id>|ALL))",
+            "    Move slots to this node as one piece, or show or cancel moves.",
             "MYID",
             "    Return the id of this node.",
             "MYSHARDID",

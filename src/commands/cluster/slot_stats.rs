@@ -1,4 +1,4 @@
-//! CLUSTER SLOT-STATS: the number of keys in each slot, and the CPU time and network traffic of requests for the slot.
+//! CLUSTER SLOT-STATS: the keys and the memory of each slot, and the CPU time and network traffic of requests for the slot.
 
 use std::cmp::Reverse;
 
@@ -9,28 +9,38 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 /// The names of [`SlotStats::values`].
-const METRICS: [&str; 4] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out"];
+const METRICS: [&str; 5] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out", "memory-bytes"];
+const KEY_COUNT: usize = 0;
+/// This metric reads the keys, so it is computed only for the slots that need it.
+const MEMORY_BYTES: usize = 4;
 
 struct SlotStats {
     slot: SlotId,
     values: [u64; METRICS.len()],
 }
 
-/// Returns the names of the available metrics. If `cluster-slot-stats-enabled` is off, this is only the number of keys.
-fn counted_metrics(cx: &Cx<'_>) -> &'static [&'static str] {
-    if cx.config().cluster_slot_stats_enabled { &METRICS } else { &METRICS[..1] }
+/// Returns true if the replies have this metric. If `cluster-slot-stats-enabled` is off, they have only the number of
+/// keys, and the memory if they are sorted by it.
+fn is_shown(cx: &Cx<'_>, metric: usize, order: Option<usize>) -> bool {
+    cx.config().cluster_slot_stats_enabled
+        || metric == KEY_COUNT
+        || (metric, order) == (MEMORY_BYTES, Some(MEMORY_BYTES))
+}
+
+fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats]) {
+    stats.iter_mut().for_each(|stats| stats.values[MEMORY_BYTES] = cx.keyspace.slot_memory_bytes(stats.slot));
 }
 
 /// Returns the statistics of `slots`. Skips slots that belong neither to this node nor to its primary.
 fn stats_of(cx: &mut Cx<'_>, slots: impl Iterator<Item = SlotId>) -> Vec<SlotStats> {
     let Some(topology) = cx.engine().cluster.topology() else { return Vec::new() };
     let owned = slots.filter(|slot| topology.is_in_my_shard(*slot));
-    let is_counted = counted_metrics(cx).len() > 1;
+    let is_counted = cx.config().cluster_slot_stats_enabled;
     let stats = owned.map(|slot| {
-        let mut values = [cx.keyspace.slot_len_in_all_databases(slot) as u64, 0, 0, 0];
+        let mut values = [cx.keyspace.slot_len_in_all_databases(slot) as u64, 0, 0, 0, 0];
         if is_counted {
             let usage = cx.engine().statistics.slots.of(slot);
-            values[1..].copy_from_slice(&[
+            values[1..MEMORY_BYTES].copy_from_slice(&[
                 usage.run_time_ns.get() / 1000,
                 usage.input_bytes.get(),
                 usage.output_bytes.get(),
@@ -44,7 +54,8 @@ fn stats_of(cx: &mut Cx<'_>, slots: impl Iterator<Item = SlotId>) -> Vec<SlotSta
 /// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT limit] [ASC | DESC])
 pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
-    let stats = match args {
+    let mut order = None;
+    let mut stats = match args {
         [_, _, word, first, last] if word.eq_ignore_ascii_case(b"slotsrange") => {
             let (first, last) = (parse_slot(first)?, parse_slot(last)?);
             if first > last {
@@ -54,32 +65,33 @@ pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             stats_of(cx, SlotId::all().filter(|slot| (first..=last).contains(slot)))
         }
         [_, _, word, metric, options @ ..] if word.eq_ignore_ascii_case(b"orderby") => {
-            ordered_stats(cx, metric, options)?
+            let named = METRICS.iter().position(|name| metric.eq_ignore_ascii_case(name.as_bytes()));
+            order = named.filter(|metric| is_shown(cx, *metric, named));
+            ordered_stats(cx, order.ok_or(ReplyError::new("ERR Unrecognized sort metric for ORDERBY."))?, options)?
         }
         _ => return Err(cx.unknown_subcommand(args)),
     };
-    let metrics = counted_metrics(cx);
+    let metrics: Vec<usize> = (0..METRICS.len()).filter(|metric| is_shown(cx, *metric, order)).collect();
+    if metrics.contains(&MEMORY_BYTES) && order != Some(MEMORY_BYTES) {
+        add_memory(cx, &mut stats);
+    }
     cx.reply.array(stats.len());
     for SlotStats { slot, values } in stats {
         cx.reply.array(2);
         cx.reply.integer(i64::from(slot.number()));
         cx.reply.map(metrics.len());
-        for (name, value) in metrics.iter().zip(values) {
-            cx.reply.bulk_text(name);
-            cx.reply.integer(value as i64);
+        for metric in &metrics {
+            cx.reply.bulk_text(METRICS[*metric]);
+            cx.reply.integer(values[*metric] as i64);
         }
     }
     Ok(())
 }
 
 /// Returns the statistics in the order that ORDERBY requests. Slots with equal values are in ascending order.
-fn ordered_stats(cx: &mut Cx<'_>, metric: &[u8], options: &[&[u8]]) -> Result<Vec<SlotStats>, ReplyError> {
+fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Vec<SlotStats>, ReplyError> {
     const INVALID_LIMIT: ReplyError =
         ReplyError::new("ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
-    let metric = counted_metrics(cx)
-        .iter()
-        .position(|name| metric.eq_ignore_ascii_case(name.as_bytes()))
-        .ok_or(ReplyError::new("ERR Unrecognized sort metric for ORDERBY."))?;
     let (mut limit, mut is_ascending) = (None, None);
     let mut reader = ArgumentReader::from(options, 0);
     while !reader.is_done() {
@@ -103,6 +115,9 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: &[u8], options: &[&[u8]]) -> Result<Ve
     }
     reader.finish()?;
     let mut stats = stats_of(cx, SlotId::all());
+    if metric == MEMORY_BYTES {
+        add_memory(cx, &mut stats);
+    }
     match is_ascending {
         Some(true) => stats.sort_by_key(|stats| stats.values[metric]),
         _ => stats.sort_by_key(|stats| Reverse(stats.values[metric])),

@@ -151,6 +151,10 @@ fn slot_stats_are_sorted() {
     assert_eq!(order("desc limit 1"), [866]);
     assert_eq!(order("ASC LIMIT 2"), [0, 1]);
     assert_eq!(order("ASC")[16_381..], [12182, 866, 5061]);
+    server.run("SETRANGE foo 10000 x");
+    let by_memory = server.run("CLUSTER SLOT-STATS ORDERBY memory-bytes LIMIT 1");
+    let bytes: u64 = by_memory.rsplit(':').next().unwrap().trim().parse().unwrap();
+    assert!(slots_in(&by_memory) == [12182] && (10_000..25_000).contains(&bytes), "{by_memory}");
     let unknown = "-ERR Unrecognized sort metric for ORDERBY.\r\n";
     let limit = "-ERR Limit has to lie in between 1 and 16384 (maximum number of slots).\r\n";
     let repeated = "-ERR Multiple filters of the same type are disallowed.\r\n";

@@ -21,7 +21,19 @@ const fn admin_row(name: &'static str, arity: i16, handler: Handler) -> CommandS
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 const NODE_ID: &[ArgSpec] = &[string("node-id")];
 const SLOTS: &[ArgSpec] = &[integer("slot").multiple()];
-const SLOT_RANGES: &[ArgSpec] = &[block("range", &[integer("start-slot"), integer("end-slot")]).multiple()];
+const SLOT_RANGES: &[ArgSpec] = &[block("range", SLOT_RANGE).multiple()];
+const SLOT_RANGE: &[ArgSpec] = &[integer("start-slot"), integer("end-slot")];
+const MOVE: &[ArgSpec] = &[block("range", SLOT_RANGE).token("SLOTSRANGE").multiple(), string("node-id").token("NODE")];
+const MOVES: &[ArgSpec] = &[block("move", MOVE).multiple()];
+const MOVE_CHOICE: &[ArgSpec] = &[string("id").token("ID"), word("all", "ALL")];
+const MIGRATION: &[ArgSpec] = &[one_of(
+    "subcommand",
+    &[
+        block("import", SLOT_RANGE).token("IMPORT").multiple(),
+        one_of("cancel", MOVE_CHOICE).token("CANCEL"),
+        one_of("status", MOVE_CHOICE).token("STATUS"),
+    ],
+)];
 
 pub static ROWS: &[CommandSpec] = &[
     connection_row("asking", FAST | ASKS, cluster::asking).doc(
@@ -41,6 +53,11 @@ pub static ROWS: &[CommandSpec] = &[
             admin_row("bumpepoch", 2, cluster::bumpepoch)
                 .doc("3.0.0", "Raises the configuration epoch.", "O(1)")
                 .tips(NONDETERMINISTIC),
+            admin_row("cancelslotmigrations", 2, cluster::cancelslotmigrations).doc(
+                "9.0.0",
+                "Cancels the moves of slots from this node.",
+                "O(N), N: moves",
+            ),
             row("count-failure-reports", 3, ADMIN, cluster::count_failure_reports)
                 .doc("3.0.0", "Counts the failure reports for a node.", "O(N), N: reports")
                 .tips(NONDETERMINISTIC)
@@ -79,6 +96,9 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("3.0.0", "Lists keys in a slot.", "O(N), N: keys asked for")
                 .tips(NONDETERMINISTIC)
                 .args(&[integer("slot"), integer("count")]),
+            admin_row("getslotmigrations", 2, cluster::getslotmigrations)
+                .doc("9.0.0", "Lists the running and the recent moves of slots.", "O(N), N: moves")
+                .tips(NONDETERMINISTIC),
             row("help", 2, LOADING, cluster::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
             row("info", 2, 0, cluster::info)
                 .doc("3.0.0", "Returns the state of the cluster.", "O(1)")
@@ -94,6 +114,12 @@ pub static ROWS: &[CommandSpec] = &[
                 integer("port"),
                 integer("cluster-bus-port").since("4.0.0").optional(),
             ]),
+            admin_row("migrateslots", -4, cluster::migrateslots)
+                .doc("9.0.0", "Moves slots of this node to other nodes.", "O(N), N: slots")
+                .args(MOVES),
+            admin_row("migration", -4, cluster::migration)
+                .doc("8.4.0", "Moves slots to this node, or shows or cancels moves.", "O(N), N: slots or moves")
+                .args(MIGRATION),
             row("myid", 2, 0, cluster::myid).doc("3.0.0", "Returns the ID of this node.", "O(1)"),
             row("myshardid", 2, 0, cluster::myshardid)
                 .doc("7.2.0", "Returns the ID of this node's shard.", "O(1)")
@@ -169,7 +195,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(NONDETERMINISTIC),
             admin_row("syncslots", -3, valkey_stream::syncslots).doc(
                 "9.0.0",
-                "Used between nodes of Valkey that move slots.",
+                "Used between nodes that move slots.",
                 "O(1)",
             ),
         ]),

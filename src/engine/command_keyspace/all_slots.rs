@@ -23,6 +23,8 @@ const RANDOM_TRIES_MAX: usize = 16;
 /// Maximum number of entries that are visited while a slot is locked. This takes about 50 microseconds.
 const ENTRIES_PER_LOCK: usize = 500;
 
+/// Number of keys that are sampled for the memory of a database in a slot.
+const MEMORY_SAMPLES: u128 = 1024;
 /// Number of keys that are sampled for the average lifetime in a database.
 const TTL_SAMPLES: u64 = 256;
 /// Number of buckets of a slot that are sampled.
@@ -50,7 +52,7 @@ impl CommandKeyspace<'_> {
     /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
     pub fn key_count(&mut self) -> u64 {
         let index = self.db;
-        SlotId::all().map(|id| self.slots.with_slot(id, |slot| slot.db(index).map_or(0, Db::len)) as u64).sum()
+        SlotId::all().map(|id| self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len)) as u64).sum()
     }
 
     /// Returns the number of keys in one slot, in all databases.
@@ -58,10 +60,27 @@ impl CommandKeyspace<'_> {
         self.slots.with_slot(id, |slot| slot.dbs().map(|(_, db)| db.len()).sum())
     }
 
+    /// Returns the memory of one slot, in all databases. For a database with many keys, this is an estimate from some of
+    /// them.
+    pub fn slot_memory_bytes(&mut self, id: SlotId) -> u64 {
+        let hasher = self.shared_keyspace.hasher();
+        let of_db = |db: &Db| {
+            let (mut count, mut bytes, mut cursor) = (0, 0, 0);
+            while cursor < CURSOR_END && count < MEMORY_SAMPLES {
+                cursor = db.table().scan(cursor as u32, hasher, |entry| {
+                    count += 1;
+                    bytes += entry.memory_bytes() as u128;
+                });
+            }
+            (bytes * db.len() as u128 / count.max(1)) as u64 + db.table().memory_bytes() as u64
+        };
+        self.slots.with_slot(id, |slot| slot.dbs().filter(|(_, db)| !db.is_empty()).map(|(_, db)| of_db(db)).sum())
+    }
+
     /// Returns the number of keys in one slot of the database.
     pub fn slot_len(&mut self, id: SlotId) -> usize {
         let index = self.db;
-        self.slots.with_slot(id, |slot| slot.db(index).map_or(0, Db::len))
+        self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len))
     }
 
     /// Returns statistics of each database. If the command holds no slots, locks one slot after another.
@@ -106,7 +125,7 @@ impl CommandKeyspace<'_> {
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());
         let limit = limit.min(ENTRIES_PER_LOCK);
         self.slots.with_slot(id, |slot| {
-            let db = slot.db(index).filter(|db| !db.is_empty())?;
+            let db = slot.visible_db(index).filter(|db| !db.is_empty())?;
             let (mut seen, mut next) = (0, u64::from(cursor));
             while next < CURSOR_END && seen < limit {
                 next = db.table().scan(next as u32, hasher, |entry| {
@@ -189,7 +208,7 @@ impl CommandKeyspace<'_> {
         let index = self.db;
         let (mut total, mut chosen) = (0, None);
         for id in SlotId::all() {
-            let count = self.slots.with_slot(id, |slot| slot.db(index).map_or(0, Db::len)) as u64;
+            let count = self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len)) as u64;
             total += count;
             if count > 0 && random::below(total) < count {
                 chosen = Some(id);

@@ -125,6 +125,11 @@ impl Replicas {
         self.no_replicas_since_ms.store(now_ms, Ordering::Relaxed);
     }
 
+    /// Returns true if a replica is connected, or may return with a position in the stream.
+    pub fn has_had_replica(&self) -> bool {
+        self.count() > 0 || self.no_replicas_since_ms() > 0
+    }
+
     pub fn no_replicas_since_ms(&self) -> u64 {
         self.no_replicas_since_ms.load(Ordering::Relaxed)
     }

@@ -209,9 +209,9 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         let slot = match redirect::check(worker, session, command, args, exists) {
             Ok(slot) => slot,
             // The cluster went down during the script. An error now would leave only a part of the script's writes.
-            Err(error) if error.code() == "CLUSTERDOWN" && self.limits.has_written && own_slot().is_some() => {
-                own_slot()
-            }
+            Err(error) if redirect::is_down(&error) && self.limits.has_written && own_slot().is_some() => own_slot(),
+            // The handover has begun during the script, and waits for its end.
+            Err(error) if error == redirect::HANDING_OVER => own_slot(),
             Err(error) => {
                 let text = match (
                     error.code(),

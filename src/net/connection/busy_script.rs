@@ -46,8 +46,8 @@ impl Connection {
             self.handle.set_flag(flag::BLOCKED, false);
         }
         let is_waiting = self.delay.is_some() || self.awaited_ticket.is_some() || self.session.blocked_on.is_some();
-        // Commands from the primary must run in their order. They cannot run now, so they wait.
-        if is_waiting || self.session.close_mode != CloseMode::KeepOpen || self.session.relay_buffer.is_some() {
+        // Commands from the primary or from the source of a move must run in their order. They cannot run now, so they wait.
+        if is_waiting || self.session.close_mode != CloseMode::KeepOpen || self.session.must_obey() {
             return;
         }
         let mut buffer = [0; READ_BYTES];

@@ -10,7 +10,7 @@ use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
 use crate::execution::delays::DelayReason;
 use crate::execution::dispatch::BATCH_REQUESTS_MAX;
-use crate::execution::{Executor, RequestBatch, copy_check};
+use crate::execution::{Executor, RequestBatch, copy_check, import_checks};
 use crate::net::worker::WorkerShared;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed, PartialRequest, ProtocolError, RequestLimits};
@@ -70,6 +70,9 @@ impl Connection {
     }
 
     fn after_run(&mut self, shared: &WorkerShared, result: &RunResult) {
+        if self.session.slot_import.is_some() {
+            import_checks::check_progress(&shared.executor.worker.engine, &mut self.session);
+        }
         self.needed = result.needed;
         self.argument_at = result.argument_at;
         self.must_yield = result.delay_reason == Some(DelayReason::Yield);
@@ -210,9 +213,9 @@ struct ParsedBatch {
 
 /// Returns the limits for the requests of a client.
 pub(super) fn parse_limits(session: &Session, executor: &Executor) -> RequestLimits {
-    // The primary can have a higher limit than this server.
+    // The primary or the source of a move can have a higher limit than this server.
     let configured_max = executor.worker.config().proto_max_bulk_len as i64;
-    let bulk_bytes_max = if session.relay_buffer.is_some() { i64::MAX } else { configured_max };
+    let bulk_bytes_max = if session.must_obey() { i64::MAX } else { configured_max };
     RequestLimits { bulk_bytes_max, authenticated: !session.needs_auth() }
 }
 

@@ -117,9 +117,10 @@ impl Connection {
         Ok(())
     }
 
-    /// Restarts the time for the directive `timeout`. On the link to a primary, only input counts as activity.
+    /// Restarts the time for the directive `timeout`. If the client is the primary or the source of a move, only input counts
+    /// as activity.
     pub(super) fn reset_idle_time(&self) {
-        if !self.handle.has_flag(flag::PRIMARY) {
+        if !self.session.must_obey() {
             self.handle.last_active_ms.store(clock::steady_ms(), Ordering::Relaxed);
         }
     }

@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use redis_protocol::resp2::decode::decode;
-use redis_protocol::resp2::types::OwnedFrame;
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::{Credentials, NodeArguments};
 use crate::resp::write_command;
@@ -91,8 +91,10 @@ impl Client {
                     reply => Ok(reply),
                 };
             }
-            let mut chunk = [0; 16 * 1024];
+            // Each attempt decodes the reply from its start, so read as much as possible.
+            let mut chunk = vec![0; self.received.len().max(16 * 1024)];
             match self.stream.read(&mut chunk) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Ok(0) => return Err(format!("{address}: the connection was closed")),
                 Ok(count) => self.received.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
@@ -111,6 +113,16 @@ impl Client {
             }
             other => Err(format!("{}: unexpected reply {other:?}", self.address)),
         }
+    }
+
+    /// Returns the elements of an array. Other replies have none.
+    pub fn items(reply: &OwnedFrame) -> &[OwnedFrame] {
+        if let OwnedFrame::Array(items) = reply { items } else { &[] }
+    }
+
+    /// Returns a value of a map, which is an array of names and values.
+    pub fn entry<'r>(map: &'r OwnedFrame, name: &str) -> Option<&'r OwnedFrame> {
+        Client::items(map).chunks_exact(2).find(|entry| entry[0].as_str() == Some(name)).map(|entry| &entry[1])
     }
 
     /// Returns the value of a field in a reply of lines `name:value`, for example of INFO.

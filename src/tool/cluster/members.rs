@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::NodeArguments;
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
+use super::{NodeArguments, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 
@@ -25,7 +25,12 @@ pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>
     Ok(())
 }
 
-pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Result<ToolStatus, String> {
+pub fn add(
+    node: &NodeArguments,
+    new_node: &str,
+    replica_of: Option<&str>,
+    must_rebalance: bool,
+) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
     let mut new = Client::connect(new_node, &node.credentials)?;
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
@@ -65,6 +70,12 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
     })
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
     println!("{new_node} is part of the cluster, with the id {id}.");
+    if must_rebalance {
+        wait("waiting until the new node serves clients", || {
+            Ok(Client::field(&new.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
+        })?;
+        return rebalance::rebalance(node, &Default::default());
+    }
     if replica_of.is_none() {
         if NodeReport::read(&mut new)?.needs_acks() {
             println!(
@@ -72,7 +83,7 @@ pub fn add(node: &NodeArguments, new_node: &str, replica_of: Option<&str>) -> Re
                 node.node
             );
         }
-        println!("To give it slots: redis-cli --cluster rebalance {} --cluster-use-empty-masters", node.node);
+        println!("To give it slots: cairn cluster rebalance {}", node.node);
     }
     Ok(ToolStatus::Intact)
 }
@@ -91,8 +102,7 @@ fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), String> {
 }
 
 fn library_code(library: &OwnedFrame) -> Option<&[u8]> {
-    let OwnedFrame::Array(fields) = library else { return None };
-    fields.chunks_exact(2).find(|field| field[0].as_str() == Some("library_code"))?[1].as_bytes()
+    Client::entry(library, "library_code")?.as_bytes()
 }
 
 /// Checks that a node has no slots and no keys, and knows no other nodes. Joining with slots would cause a conflict,
@@ -108,6 +118,25 @@ fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, String> {
     }
 }
 
+pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
+    let mut client = Client::to_node(node)?;
+    let drained = view::read(&mut client)?.into_iter().find(|known| known.id == id && known.slot_count() > 0);
+    let Some(drained) = drained else { return remove(node, id) };
+    rebalance::drain(node, id)?;
+    // Unless `cluster-allow-replica-migration` is off, the node and its replicas now follow another primary.
+    let mut own = Client::connect(&drained.address, &node.credentials)?;
+    let is_settled = || {
+        let (report, known) = (NodeReport::read(&mut own).ok(), view::read(&mut client)?);
+        let is_ready = report.is_some_and(|report| !report.is_link_down());
+        let is_free =
+            |known: &NodeView| known.primary.as_deref() != Some(id) && (known.id != id || known.slot_count() == 0);
+        Ok(is_ready && known.iter().all(is_free))
+    };
+    // After a timeout, `remove` says what is missing.
+    let _ = wait("following another primary", is_settled);
+    remove(node, id)
+}
+
 pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     let nodes = view::read(&mut Client::to_node(node)?)?;
     let removed = nodes.iter().find(|known| known.id == id).ok_or(format!("there is no node {id}"))?;
@@ -121,12 +150,7 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
         ));
     }
     if removed.slot_count() > 0 {
-        return Err(format!(
-            "{} has slots. Move them first: redis-cli --cluster reshard {} --cluster-from {id} --cluster-slots {}",
-            removed.address,
-            node.node,
-            removed.slot_count()
-        ));
+        return Err(format!("{} has slots. To move them first, add --drain.", removed.address));
     }
     if let Some(replica) = nodes.iter().find(|known| known.primary.as_deref() == Some(id)) {
         return Err(format!("{} is a replica of this node. Give it another primary first.", replica.address));

@@ -7,7 +7,10 @@ mod interrupt;
 mod local;
 mod members;
 mod moves;
+mod plan;
+mod rebalance;
 mod status;
+mod transfer;
 mod view;
 
 use std::path::PathBuf;
@@ -68,7 +71,21 @@ enum ClusterCommand {
         #[command(flatten)]
         node: NodeArguments,
     },
-    /// Complete the moves of slots that a reshard has left open. Do not run this during a reshard
+    /// Move slots until each primary has its share. It prints the plan first, and is safe to interrupt
+    Rebalance {
+        #[command(flatten)]
+        node: NodeArguments,
+        #[command(flatten)]
+        arguments: rebalance::RebalanceArguments,
+    },
+    /// Move chosen slots to a primary
+    Reshard {
+        #[command(flatten)]
+        node: NodeArguments,
+        #[command(flatten)]
+        arguments: rebalance::ReshardArguments,
+    },
+    /// Complete the moves of slots that MIGRATE has left open. Do not run this while slots move
     FinishMoves {
         #[command(flatten)]
         node: NodeArguments,
@@ -83,6 +100,9 @@ enum ClusterCommand {
         /// Id of a primary. The new node becomes its replica. Without this option, it is a primary without slots
         #[arg(long)]
         replica_of: Option<String>,
+        /// Give the new primary its share of the slots
+        #[arg(long, conflicts_with = "replica_of")]
+        rebalance: bool,
     },
     /// Remove a node that has no slots
     Remove {
@@ -90,6 +110,9 @@ enum ClusterCommand {
         id: String,
         #[command(flatten)]
         node: NodeArguments,
+        /// First move the slots of the node to the other primaries
+        #[arg(long)]
+        drain: bool,
     },
 }
 
@@ -119,7 +142,12 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, String> {
         ClusterCommand::Status { node, watch } => status::run(node, *watch),
         ClusterCommand::Check { node } => check::run(node),
         ClusterCommand::FinishMoves { node } => moves::finish(node),
-        ClusterCommand::Add { new_node, node, replica_of } => members::add(node, new_node, replica_of.as_deref()),
-        ClusterCommand::Remove { id, node } => members::remove(node, id),
+        ClusterCommand::Rebalance { node, arguments } => rebalance::rebalance(node, arguments),
+        ClusterCommand::Reshard { node, arguments } => rebalance::reshard(node, arguments),
+        ClusterCommand::Add { new_node, node, replica_of, rebalance } => {
+            members::add(node, new_node, replica_of.as_deref(), *rebalance)
+        }
+        ClusterCommand::Remove { id, node, drain: false } => members::remove(node, id),
+        ClusterCommand::Remove { id, node, drain: true } => members::drain_and_remove(node, id),
     }
 }

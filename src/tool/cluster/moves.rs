@@ -1,4 +1,5 @@
-//! `cairn cluster finish-moves`: completes the moves of slots that a reshard has left open.
+//! `cairn cluster finish-moves`: completes the moves of slots that MIGRATE has left open. Other commands use this file
+//! to move slots key by key.
 //!
 //! After a failover, two nodes can have different copies of a key, and either can be newer. Clients use the copy on the
 //! owner of the slot, so this copy stays. The other copy is first saved to a file.
@@ -89,14 +90,7 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
     let old_owner = find_owner(primaries, slot)?;
     let new_owner = find_target(primaries, old_owner, slot)?;
     if let Ok([source, target]) = primaries.get_disjoint_mut([old_owner, new_owner]) {
-        let target_id = target.view.id.clone();
-        target.set_slot(slot, &["IMPORTING", &source.view.id])?;
-        source.set_slot(slot, &["MIGRATING", &target_id])?;
-        source.move_keys(slot, target)?;
-        target.set_slot(slot, &["NODE", &target_id])?;
-        // If this was the last slot of the source, the source may already be a replica.
-        let told = source.set_slot(slot, &["NODE", &target_id]);
-        told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })?;
+        move_slot(source, target, slot)?;
     }
     for at in (0..primaries.len()).filter(|at| *at != old_owner) {
         if let Ok([other, owner]) = primaries.get_disjoint_mut([at, new_owner])
@@ -108,6 +102,34 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
     }
     primaries[new_owner].set_slot(slot, &["STABLE"])?;
     Ok(new_owner)
+}
+
+fn move_slot<'c>(source: &mut Primary<'c>, target: &mut Primary<'c>, slot: u16) -> Result<(), String> {
+    let target_id = target.view.id.clone();
+    target.set_slot(slot, &["IMPORTING", &source.view.id])?;
+    source.set_slot(slot, &["MIGRATING", &target_id])?;
+    source.move_keys(slot, target)?;
+    target.set_slot(slot, &["NODE", &target_id])?;
+    // If this was the last slot of the source, the source may already be a replica.
+    let told = source.set_slot(slot, &["NODE", &target_id]);
+    told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })
+}
+
+/// Moves slots with MIGRATE, for nodes without atomic moves.
+pub struct KeyMover<'c> {
+    source: Primary<'c>,
+    target: Primary<'c>,
+}
+
+impl<'c> KeyMover<'c> {
+    pub fn connect(source: &NodeView, target: &NodeView, credentials: &'c Credentials) -> Result<Self, String> {
+        Ok(KeyMover { source: Primary::connect(source, credentials)?, target: Primary::connect(target, credentials)? })
+    }
+
+    pub fn move_slot(&mut self, slot: u16) -> Result<(), String> {
+        let failed = |reason| format!("slot {slot}: {reason}\nThe slot may be open. Run: cairn cluster finish-moves");
+        move_slot(&mut self.source, &mut self.target, slot).map_err(failed)
+    }
 }
 
 fn save_copy(db: &str, key: &[u8], payload: &[u8]) -> std::io::Result<()> {

@@ -62,6 +62,10 @@ impl NodeView {
         self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
     }
 
+    pub fn slots(&self) -> impl Iterator<Item = u16> {
+        self.ranges.iter().flat_map(|(first, last)| *first..=*last)
+    }
+
     pub fn slot_count(&self) -> usize {
         self.ranges.iter().map(|(first, last)| usize::from(last - first) + 1).sum()
     }

@@ -12,12 +12,16 @@ use super::connections::LinkTask;
 use super::reader::deliver_to_clients;
 use super::role::{self, RoleTask};
 use crate::cluster::message::Body;
+use crate::cluster::moves::protocol::Signal;
+use crate::cluster::moves::{MoveEvent, MoveTask};
 use crate::cluster::published::Published;
 use crate::cluster::{Action, ClusterState};
 use crate::engine::Engine;
 use crate::engine::bus_outbox::Wake;
 use crate::engine::cluster::ClusterDriver;
 use crate::engine::mailbox::PendingWakes;
+use crate::net::links::moves::Mover;
+use crate::net::links::moves::removal::Removal;
 use crate::persistence::cluster_config::ClusterConfigFile;
 
 pub struct BusDriver {
@@ -27,6 +31,7 @@ pub struct BusDriver {
     is_file_outdated: AtomicBool,
     links: mpsc::UnboundedSender<LinkTask>,
     role: blocking::Sender<RoleTask>,
+    mover: Arc<Mover>,
 }
 
 impl BusDriver {
@@ -34,6 +39,7 @@ impl BusDriver {
         engine: &Arc<Engine>,
         file: ClusterConfigFile,
         links: mpsc::UnboundedSender<LinkTask>,
+        mover: Arc<Mover>,
     ) -> Result<BusDriver, String> {
         let role = role::start(engine).map_err(|error| format!("Can't start a thread for the cluster: {error}"))?;
         Ok(BusDriver {
@@ -42,6 +48,7 @@ impl BusDriver {
             is_file_outdated: AtomicBool::new(false),
             links,
             role,
+            mover,
         })
     }
 
@@ -112,14 +119,28 @@ impl ClusterDriver for BusDriver {
                 }
                 Action::Disconnect(link) => self.links.send(LinkTask::Disconnect(link)).map_err(drop),
                 Action::Send { links, mut message } => {
-                    // Like a vote, a confirmation must survive a crash.
+                    // Like a vote, a confirmation or an answer about a move must survive a crash.
                     if self.is_file_outdated.load(Ordering::Relaxed)
                         && let Body::Heartbeat { extensions, .. } = &mut Arc::make_mut(&mut message).body
                     {
                         extensions.confirmation = None;
+                        extensions.move_answers.clear();
                     }
                     self.links.send(LinkTask::Send { links, message }).map_err(drop)
                 }
+                Action::Move { name, phase, task: MoveTask::RemoveKeys(slots) } => {
+                    self.role.send(RoleTask::RemoveMovedKeys(Removal { name, phase, slots })).map_err(drop)
+                }
+                Action::Move { task: MoveTask::Send(Signal::FailoverGranted), .. }
+                    if self.is_file_outdated.load(Ordering::Relaxed) =>
+                {
+                    continue;
+                }
+                Action::Move { name, phase, task } => self.mover.run(name, phase, task).or_else(|error| {
+                    // This thread must not change the state while it carries out actions.
+                    let event = MoveEvent::Broken(format!("A task cannot start: {error}"));
+                    self.role.send(RoleTask::ReportMove { name, event }).map_err(drop)
+                }),
                 Action::UpdateTopology => self.role.send(RoleTask::ApplyTopology).map_err(drop),
                 Action::DropKeys(slots) => self.role.send(RoleTask::DropKeys(slots)).map_err(drop),
                 Action::CheckExports(slots) => self.role.send(RoleTask::CheckExports(slots)).map_err(drop),

@@ -13,6 +13,7 @@ use crate::cluster::ClusterState;
 use crate::cluster::manual_failover::HandoverRequest;
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
+use crate::replication::replica::auth_words;
 use crate::resp::write_command;
 
 const TIME_LIMIT: Duration = Duration::from_secs(3);
@@ -45,9 +46,7 @@ pub async fn hand_over(engine: &Engine) {
 async fn request_failover(engine: &Engine, replica: &NodeAddress) -> Result<(), String> {
     let config = engine.config.load();
     let (mut commands, mut command_count) = (Vec::new(), 1);
-    if !config.masterauth.is_empty() {
-        let words = ["AUTH", &config.masteruser, &config.masterauth];
-        let words: Vec<&str> = words.into_iter().filter(|word| !word.is_empty()).collect();
+    if let Some(words) = auth_words(&config.masteruser, &config.masterauth) {
         write_command(&mut commands, &words);
         command_count += 1;
     }

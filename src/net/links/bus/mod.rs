@@ -34,17 +34,25 @@ use crate::cluster::{ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings};
+use crate::net::links::moves::Mover;
 use crate::net::listener::bind_address;
 use crate::persistence::cluster_config::ClusterConfigFile;
 use crate::persistence::log_directory::LogDirectory;
+use crate::persistence::service::PersistenceService;
 
 const TICK: Duration = Duration::from_millis(100);
 const WITHDRAWAL_POLL: Duration = Duration::from_millis(1);
 /// Time that a restarted primary without a log waits for a replica to take over. Long enough for two elections.
 const TAKEOVER_TIME: Duration = Duration::from_secs(3);
 
+/// The parts of the bus that wait for [`start`].
+pub struct PreparedBus {
+    tasks: mpsc::UnboundedReceiver<LinkTask>,
+    mover: Arc<Mover>,
+}
+
 /// Reads nodes.conf and turns cluster mode on. The node does not talk to others before [`start`].
-pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<mpsc::UnboundedReceiver<LinkTask>, String> {
+pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, String> {
     if config.cluster_port == 0 && config.port > u16::MAX - BUS_PORT_OFFSET {
         return Err(format!(
             "The port {} is too high for a cluster: the bus needs this port plus {BUS_PORT_OFFSET}. Set cluster-port.",
@@ -64,13 +72,14 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<mpsc::UnboundedR
     let id = state.myself().id;
     let primary = state.my_primary().map(|key| state.node(key).address.clone());
     let (tasks, received) = mpsc::unbounded_channel();
-    engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks)?));
+    let mover = Arc::new(Mover::new(engine.clone()));
+    engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
         role::follow(engine, address, false);
     }
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
-    Ok(received)
+    Ok(PreparedBus { tasks: received, mover })
 }
 
 fn listen(config: &Config) -> Result<Vec<std::net::TcpListener>, String> {
@@ -108,7 +117,9 @@ fn recognize_loaded_data(engine: &Engine) {
 }
 
 /// Starts the thread of the bus. The data set must be loaded.
-pub fn start(engine: &Arc<Engine>, tasks: mpsc::UnboundedReceiver<LinkTask>) -> Result<(), String> {
+pub fn start(engine: &Arc<Engine>, bus: PreparedBus, service: Arc<PersistenceService>) -> Result<(), String> {
+    let PreparedBus { tasks, mover } = bus;
+    mover.set_service(service);
     let (engine, listeners) = (engine.clone(), listen(&engine.config.load())?);
     recognize_loaded_data(&engine);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();

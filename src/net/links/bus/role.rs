@@ -7,10 +7,12 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use crate::base::supervisor;
+use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
+use crate::net::links::moves::removal::{self, Removal};
 use crate::replication::link_to_primary::{PrimaryAddress, ReplicaStatus};
 
 /// Time between two checks if a migration has ended.
@@ -21,22 +23,33 @@ pub enum RoleTask {
     ApplyTopology,
     DropKeys(Box<SlotSet>),
     CheckExports(Box<SlotSet>),
-    Follow { address: NodeAddress, is_same_shard: bool },
+    /// It begins after the earlier tasks, so this server has its new role by then.
+    RemoveMovedKeys(Removal),
+    ReportMove {
+        name: MoveName,
+        event: MoveEvent,
+    },
+    Follow {
+        address: NodeAddress,
+        is_same_shard: bool,
+    },
     BecomePrimary,
-    PauseWrites { until_ms: u64 },
+    PauseWrites {
+        until_ms: u64,
+    },
     ResumeWrites,
 }
 
 pub fn start(engine: &Arc<Engine>) -> io::Result<Sender<RoleTask>> {
     let (sender, receiver) = mpsc::channel();
-    let engine = engine.clone();
+    let (engine, removals) = (engine.clone(), removal::start(engine)?);
     std::thread::Builder::new()
         .name("cluster-role".into())
-        .spawn(move || supervisor::restart_on_panic(|| run(&engine, &receiver)))?;
+        .spawn(move || supervisor::restart_on_panic(|| run(&engine, &receiver, &removals)))?;
     Ok(sender)
 }
 
-fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
+fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>, removals: &Sender<Removal>) {
     // True if writes are paused, but a migration still runs. Other tasks do not wait for it.
     let mut is_pausing = false;
     loop {
@@ -55,6 +68,8 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>) {
                 let used = engine.slots_with_keys(&slots);
                 engine.administer_cluster(|state| state.finish_exports(&slots, &used));
             }
+            RoleTask::RemoveMovedKeys(removal) => drop(removals.send(removal)),
+            RoleTask::ReportMove { name, event } => engine.report_move_event(name, event),
             RoleTask::Follow { address, is_same_shard } => follow(engine, address, is_same_shard),
             RoleTask::BecomePrimary => {
                 // Waits for the end of a rewind that has begun after the election.

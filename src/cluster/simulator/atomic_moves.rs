@@ -1,0 +1,264 @@
+//! Tests of atomic moves. A fault hits a move after each of its steps, while clients use the keys. Afterwards each key must
+//! be linearizable and served, and no move may be left. Machine 0 is the source, and machine 1 the target.
+
+use super::random_failures::{for_each_seed, log_fault};
+use super::scenarios::settings;
+use super::world::{MachineId, World};
+use crate::base::key_slot::SlotId;
+use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::{Export, Outcome, Phase};
+use crate::cluster::{Settings, SlotSet};
+
+const TIMEOUT_MS: u64 = 4000;
+const HEALING_MS: u64 = 40_000;
+/// A move has fewer changes of a phase than this.
+const STEPS: u64 = 23;
+const FAULTS: u64 = 8;
+/// The source, the target and their replicas.
+const VICTIMS: [MachineId; 4] = [0, 1, 3, 4];
+
+/// Returns a cluster of three shards with clients. `spare` more primaries have no slots.
+fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> World {
+    let mut world = World::new(seed, 3 * (replicas + 1) + spare, settings);
+    (world.full_sync_ms, world.network.skips_encoding) = (50..300, seed % 16 != 1);
+    world.create_cluster(3, replicas);
+    world.start_clients();
+    assert_settled(&mut world);
+    world
+}
+
+fn slots(count: usize) -> SlotSet {
+    SlotId::all().take(count).collect()
+}
+
+fn begin(world: &mut World, source: MachineId, target: MachineId, slots: SlotSet) -> Result<(), String> {
+    let target = world.id_of(target);
+    world.administer(source, |state| state.begin_exports(&[(slots, target)]))
+}
+
+fn phases(world: &World) -> Vec<Phase> {
+    let phases = world.running().flat_map(|(_, state)| state.moves().into_iter().map(|one| one.phase));
+    phases.filter(|phase| *phase != Phase::Ended).collect()
+}
+
+fn outcome(world: &World, id: MachineId) -> Option<Outcome> {
+    world.machines[id].state.as_ref()?.moves().first()?.outcome.clone()
+}
+
+/// Runs until the phases have changed `count` times, or for at most a second for each change.
+fn run_steps(world: &mut World, count: u64) {
+    for _ in 0..count {
+        let (before, end_ms) = (phases(world), world.now_ms + 1000);
+        while !before.is_empty() && phases(world) == before && world.now_ms < end_ms {
+            world.run(1);
+        }
+    }
+}
+
+/// Asserts that all moves end without an operator, and that no key is lost or in two shards.
+fn assert_settled(world: &mut World) {
+    world.run_until(HEALING_MS, |world| phases(world).is_empty() && world.agreed_owners().is_ok());
+    let since_ms = world.now_ms;
+    world.run_until(HEALING_MS, |world| world.clients.are_all_served_since(since_ms));
+    world.clients.assert_linearizable();
+    for (id, state) in world.running().filter(|(id, _)| world.accepts_writes(*id)) {
+        assert!(SlotId::all().all(|slot| state.importing_from(slot).is_none()), "{id} has an open slot");
+        let foreign = SlotSet::all().without(&state.myself().slots);
+        assert!(world.clients.keys_in(&foreign).all(|key| world.value_at(id, key).is_none()), "{id} has a foreign key");
+    }
+}
+
+/// Causes a fault for some time. Without `replica-acks`, only those faults occur that lose no write in a cluster without
+/// moves.
+fn cause_fault(world: &mut World, id: MachineId, fault: u64) {
+    let (has_acks, count) = (world.machines[id].settings.replica_acks > 0, world.machines.len());
+    let long_ms = if has_acks { 2 * TIMEOUT_MS } else { TIMEOUT_MS / 2 };
+    log_fault(world, &format!("fault {fault} for {id}, in {:?}", phases(world)));
+    let is_primary = world.machines[id].data.primary.is_none();
+    match fault {
+        _ if !world.responds(id) => {}
+        0 | 1 => world.kill(id),
+        2 => world.terminate(id),
+        3 => world.machines[id].is_paused = true,
+        4 => world.network.cut.extend((0..count).flat_map(|other| [(id, other), (other, id)])),
+        5 if !is_primary => drop(world.administer(id, |state| state.fail_over(FailoverMode::Default))),
+        5 => world.network.cut.extend([(0, 1), (1, 0)]),
+        6 if has_acks => world.lose_cache(id),
+        _ => world.break_connections(2),
+    }
+    let duration_ms = if fault == 0 { 1 + world.rng.below(300) } else { long_ms };
+    world.run(duration_ms);
+    world.repair_network();
+    world.run_until(HEALING_MS, |world| world.machines[id].stop.is_none());
+    if world.machines[id].state.is_none() { world.start(id) } else { world.resume(id) }
+}
+
+fn settings_of(seed: u64) -> Settings {
+    Settings { replica_acks: seed as usize % 2, allow_replica_migration: false, ..settings(TIMEOUT_MS) }
+}
+
+/// The seeds go through all combinations of a step, a victim, a fault and `replica-acks`. Neighbors differ in all of them.
+fn run_one_fault(seed: u64) {
+    let case = seed / 2 * 37;
+    let (step, victim, fault) = (case % STEPS, case / STEPS % 4, case / STEPS / 4 % FAULTS);
+    let mut world = cluster(seed, 1 + seed as usize % 2, 0, &settings_of(seed));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_steps(&mut world, step);
+    cause_fault(&mut world, VICTIMS[victim as usize], fault);
+    assert_settled(&mut world);
+}
+
+/// `make sim` runs all 1472 combinations.
+#[test]
+fn each_fault_at_each_step() {
+    for_each_seed(100, run_one_fault);
+}
+
+/// Moves the slots of the first key from shard to shard. Two faults hit each move, and the second can come at once.
+fn run_random_moves(seed: u64) {
+    let mut world = cluster(seed, 2, 0, &Settings { replica_acks: 1, ..settings_of(seed) });
+    for _ in 0..4 {
+        let owners: Vec<MachineId> = (0..9).filter(|id| world.accepts_writes(*id)).collect();
+        let source = owners
+            .iter()
+            .copied()
+            .find(|id| world.running().any(|(at, it)| at == *id && it.is_mine(slots(1).iter().next().unwrap())));
+        let target = owners[world.rng.below(owners.len() as u64) as usize];
+        let Some(source) = source.filter(|source| *source != target) else { continue };
+        begin(&mut world, source, target, slots(100)).unwrap();
+        let step = world.rng.below(STEPS);
+        run_steps(&mut world, step);
+        let [first, second] = if world.rng.below(2) == 0 { [source, target] } else { [target, source] };
+        if world.rng.below(3) > 0 {
+            world.kill(first);
+            let step = world.rng.below(8);
+            run_steps(&mut world, step);
+        }
+        let fault = world.rng.below(FAULTS);
+        cause_fault(&mut world, second, fault);
+        if world.machines[first].state.is_none() {
+            world.start(first);
+        }
+        assert_settled(&mut world);
+    }
+}
+
+#[test]
+fn both_sides_fail_in_random_moves() {
+    for_each_seed(15, run_random_moves);
+}
+
+#[test]
+fn slots_move_there_and_back() {
+    for seed in 0..4 {
+        let mut world = cluster(seed, 1, 0, &settings_of(seed));
+        for (source, target) in [(0, 1), (1, 0), (0, 2)] {
+            begin(&mut world, source, target, slots(100)).unwrap();
+            world.run_until(3000, |world| outcome(world, source) == Some(Outcome::Success));
+            assert!(world.machines[target].state.as_ref().unwrap().myself().slots.intersects(&slots(1)));
+        }
+        assert_settled(&mut world);
+    }
+}
+
+#[test]
+fn a_primary_gives_all_slots_to_a_new_one() {
+    for step in 0..=STEPS {
+        let mut world = cluster(step, 1, 1, &settings(TIMEOUT_MS));
+        let all = (*world.machines[0].state.as_ref().unwrap().myself().slots).clone();
+        world.administer(6, |state| state.request_import(all.clone())).unwrap();
+        run_steps(&mut world, step);
+        if step < STEPS {
+            cause_fault(&mut world, 0, 1);
+        }
+        assert_settled(&mut world);
+        assert!(step < STEPS || *world.machines[6].state.as_ref().unwrap().myself().slots == all);
+    }
+}
+
+#[test]
+fn the_source_serves_no_granted_slot_until_an_operator_removes_a_lost_target() {
+    let mut world = cluster(1, 0, 1, &settings(TIMEOUT_MS));
+    begin(&mut world, 0, 3, slots(100)).unwrap();
+    let is_held = |world: &World| world.machines[0].state.as_ref().unwrap().holds_slot(slots(1).iter().next().unwrap());
+    run_until_granted(&mut world);
+    let target = world.id_of(3);
+    world.kill(3);
+    world.run(3 * TIMEOUT_MS);
+    assert!(is_held(&world));
+    world.administer(0, |state| state.forget_node(&target)).unwrap();
+    assert!(!is_held(&world));
+    assert_settled(&mut world);
+}
+
+fn run_until_granted(world: &mut World) {
+    let end_ms = world.now_ms + HEALING_MS;
+    while !phases(world).contains(&Phase::Export(Export::Granted)) {
+        assert!(world.now_ms < end_ms, "{:?}", phases(world));
+        world.run(1);
+    }
+}
+
+#[test]
+fn the_source_waits_while_a_node_of_the_target_shard_is_known() {
+    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_until_granted(&mut world);
+    for (id, is_held) in [(1, true), (4, false)] {
+        let forgotten = world.id_of(id);
+        world.kill(id);
+        world.administer(0, |state| state.forget_node(&forgotten)).unwrap();
+        assert_eq!(world.machines[0].state.as_ref().unwrap().holds_slot(SlotId::new(0).unwrap()), is_held);
+    }
+}
+
+#[test]
+fn the_source_takes_the_other_slots_back_if_a_third_shard_claims_one() {
+    let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_until_granted(&mut world);
+    world.network.cut.extend([(0, 1), (1, 0)]);
+    world.administer(2, |state| {
+        state.add_slots(&slots(100).without(&slots(99)));
+        state.take_next_epoch();
+        state.broadcast_pong(|_, _| true);
+    });
+    world.run(500);
+    world.repair_network();
+    assert_settled(&mut world);
+}
+
+#[test]
+fn a_target_that_is_replaced_while_it_claims_the_slots_becomes_a_replica() {
+    let mut world = cluster(1, 1, 0, &settings_of(1));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_until_granted(&mut world);
+    for _ in 0..1000 {
+        if outcome(&world, 1).is_none() {
+            world.run(1);
+        }
+    }
+    assert_eq!(outcome(&world, 1), Some(Outcome::Success));
+    cause_fault(&mut world, 1, 4);
+    assert_settled(&mut world);
+}
+
+#[test]
+fn a_cancelled_request_does_not_begin() {
+    let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
+    world.administer(1, |state| state.request_import(slots(100))).unwrap();
+    assert_eq!(world.administer(1, |state| state.cancel_moves(|_| true)), 1);
+    assert_settled(&mut world);
+    assert_eq!([0, 1].map(|id| outcome(&world, id)), [Outcome::Failed("closed".into()), Outcome::Cancelled].map(Some));
+}
+
+#[test]
+fn a_cancelled_move_leaves_nothing() {
+    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    assert_eq!(begin(&mut world, 0, 2, slots(1)), Err("I am already migrating slot 0.".into()));
+    run_steps(&mut world, 6);
+    assert_eq!(world.administer(0, |state| state.cancel_moves(|_| true)), 1);
+    assert_settled(&mut world);
+    assert_eq!([0, 1].map(|id| outcome(&world, id)), [Outcome::Cancelled, Outcome::Failed("closed".into())].map(Some));
+}

@@ -1,0 +1,144 @@
+//! The connections on which this node receives slots in atomic moves. `cluster::moves` decides what happens.
+//!
+//! A source connects like a client, and a worker runs its commands. [`SlotImport`] limits them to the slots of the move.
+//! An import must not cost this node any of its own keys. So it fails if memory or disk space becomes short.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::clients::ClientHandle;
+use super::eviction;
+use super::mailbox::Message;
+use super::state::Engine;
+use crate::base::clock;
+use crate::base::slot_set::SlotSet;
+use crate::cluster::moves::protocol::{Establish, Signal, SyncCommand};
+use crate::cluster::moves::{MoveEvent, MoveName};
+use crate::log::disk::Disk;
+use crate::log::storage::Storage;
+use crate::replication::primary::has_timed_out;
+
+const OUT_OF_MEMORY: &str = "Ran out of memory (OOM) during slot import";
+/// An import leaves this much disk space for the writes of clients, and for its own removal.
+const FREE_DISK_BYTES_MIN: u64 = 64 << 20;
+const DISK_CHECK_MS: u64 = 20;
+
+pub struct SlotImport {
+    pub name: MoveName,
+    pub slots: Arc<SlotSet>,
+    client: Arc<ClientHandle>,
+    /// True from the reply to ESTABLISH until the connection must close.
+    is_open: AtomicBool,
+    /// The first reason why this node closes the connection.
+    failure: Mutex<Option<String>>,
+    disk_checked_ms: AtomicU64,
+}
+
+impl SlotImport {
+    /// Returns true if commands of the source may change keys. The caller must hold the slot of these keys.
+    pub fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::SeqCst)
+    }
+
+    pub fn accept(&self) {
+        self.is_open.store(self.failure.lock().is_none(), Ordering::SeqCst);
+        self.client.send(&Message::raw(&b"+OK\r\n"[..]));
+    }
+
+    pub fn send(&self, signal: Signal, engine: &Engine) {
+        let silent_ms = clock::steady_ms().saturating_sub(self.client.last_active_ms.load(Ordering::Relaxed));
+        if has_timed_out(silent_ms, &engine.config.load()) {
+            return self.close(Some("The source has sent nothing for repl-timeout seconds".into()));
+        }
+        self.client.send(&Message::raw(SyncCommand::Signal(signal).encode()));
+    }
+
+    pub fn close(&self, failure: Option<String>) {
+        let mut first = self.failure.lock();
+        self.is_open.store(false, Ordering::SeqCst);
+        *first = first.take().or(failure);
+        self.client.kill();
+    }
+
+    pub fn failure(&self) -> Option<String> {
+        self.failure.lock().clone()
+    }
+
+    /// Closes the connection if memory or disk space is short.
+    pub fn check_space(&self, engine: &Engine) {
+        let (limit_bytes, now_ms) = (engine.config.load().maxmemory, clock::steady_ms());
+        if limit_bytes > 0 && eviction::counted_bytes(engine) > limit_bytes {
+            return self.close(Some(OUT_OF_MEMORY.into()));
+        }
+        if now_ms < self.disk_checked_ms.load(Ordering::Relaxed) + DISK_CHECK_MS || engine.effect_sink().is_none() {
+            return;
+        }
+        self.disk_checked_ms.store(now_ms, Ordering::Relaxed);
+        let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes());
+        if free_bytes.is_ok_and(|bytes| bytes < FREE_DISK_BYTES_MIN) {
+            self.close(Some(format!("The target has less than {} MB of free disk space", FREE_DISK_BYTES_MIN >> 20)));
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct SlotImports {
+    /// The oldest is first. No other lock of the cluster is taken while this one is held.
+    all: Mutex<Vec<Arc<SlotImport>>>,
+    /// See `ClusterState::can_free_imported_keys`.
+    pub(super) can_free_imported_keys: AtomicBool,
+}
+
+impl SlotImports {
+    pub fn find(&self, name: MoveName) -> Option<Arc<SlotImport>> {
+        self.all.lock().iter().find(|import| import.name == name).cloned()
+    }
+
+    fn remove(&self, import: &SlotImport) {
+        self.all.lock().retain(|other| other.client.id != import.client.id);
+    }
+
+    /// Ends the imports, because the memory is full. Returns true if this frees memory soon.
+    pub(super) fn give_up_for_memory(&self) -> bool {
+        let can_free_imported_keys = self.can_free_imported_keys.load(Ordering::Relaxed);
+        if can_free_imported_keys {
+            self.all.lock().iter().for_each(|import| import.close(Some(OUT_OF_MEMORY.into())));
+        }
+        can_free_imported_keys
+    }
+}
+
+impl Engine {
+    /// Handles ESTABLISH. After a success, the caller must call [`Engine::end_slot_import`] when the client closes.
+    pub fn begin_slot_import(
+        &self,
+        client: &Arc<ClientHandle>,
+        establish: Establish,
+    ) -> Result<Arc<SlotImport>, String> {
+        let import = Arc::new(SlotImport {
+            name: establish.name,
+            slots: establish.slots.clone(),
+            client: client.clone(),
+            is_open: AtomicBool::new(false),
+            failure: Mutex::default(),
+            disk_checked_ms: AtomicU64::new(0),
+        });
+        // The tasks of the move can run before the state returns.
+        self.cluster.imports.all.lock().push(import.clone());
+        let begun = self.administer_cluster(|state| state.begin_import(establish)).expect("cluster mode is on");
+        begun.inspect_err(|_| self.cluster.imports.remove(&import)).map(|()| import)
+    }
+
+    pub fn end_slot_import(&self, import: &SlotImport) {
+        self.cluster.imports.remove(import);
+        let reason = import.failure().unwrap_or_else(|| "Connection lost to source".into());
+        self.report_move_event(import.name, MoveEvent::Broken(reason));
+    }
+
+    pub fn report_move_event(&self, name: MoveName, event: MoveEvent) {
+        self.administer_cluster(|state| state.on_move_event(name, event));
+    }
+}

@@ -1,0 +1,71 @@
+//! Writes the keys of some slots as commands, for the target of an atomic move.
+
+use std::io;
+use std::sync::Arc;
+
+use super::PersistenceService;
+use crate::base::slot_set::SlotSet;
+use crate::engine::feeds::FullSyncStart;
+use crate::engine::replicas::replication_stream::ReplicationCursor;
+use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
+use crate::execution::slot_filter::write_select;
+use crate::log::checkpoint::NoPacer;
+use crate::persistence::live_reader::{KeyEncoder, LiveReader};
+use crate::resp::write_command;
+use crate::store::value_reader::{Item, LargeKey, StreamOrder};
+use crate::store::{DbIndex, EntryRef};
+
+struct CommandEncoder {
+    has_several_databases: bool,
+}
+
+impl CommandEncoder {
+    /// Returns a function that appends a command for the database `db` to `out`.
+    fn appender<'a>(&self, db: DbIndex, out: &'a mut Vec<u8>) -> impl FnMut(&[&[u8]]) + use<'a> {
+        if self.has_several_databases {
+            write_select(out, db);
+        }
+        |arguments| write_command(out, arguments)
+    }
+}
+
+impl KeyEncoder for CommandEncoder {
+    fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+        let mut append = self.appender(db, out);
+        entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
+    }
+
+    fn stream_order(&self) -> StreamOrder {
+        StreamOrder::GroupsFirst
+    }
+
+    fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
+        emit_start(key, &mut self.appender(key.db, out));
+    }
+
+    fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
+        emit_items(&key.key, items, &mut self.appender(key.db, out));
+    }
+
+    fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
+        emit_end(key, &mut self.appender(key.db, out));
+    }
+}
+
+impl PersistenceService {
+    /// Passes the commands that rebuild the slots, as they are now, to `write`. Returns a cursor at this moment of the
+    /// replication stream. `write` also gets this cursor.
+    pub fn export_slots(
+        &self,
+        slots: &SlotSet,
+        mut write: impl FnMut(&[u8], &ReplicationCursor) -> io::Result<()>,
+    ) -> io::Result<ReplicationCursor> {
+        let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
+        let encoder = CommandEncoder { has_several_databases: engine.keyspace.database_count() > 1 };
+        let reader = Arc::new(LiveReader::of_slots(&engine.keyspace, slots.iter(), Box::new(encoder), 1));
+        let FullSyncStart { observer, cursor, .. } = engine.begin_full_sync(reader.clone());
+        reader.read(&engine.keyspace, &mut NoPacer, &mut |commands, _| write(commands, &cursor))?;
+        drop(observer);
+        Ok(cursor)
+    }
+}

@@ -1,0 +1,246 @@
+//! `cairn cluster rebalance` and `cairn cluster reshard`: decide which slots move. `transfer` moves them.
+
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+
+use super::client::Client;
+use super::plan::{self, Shard};
+use super::transfer::{self, Pace, Transfer};
+use super::view::{self, NodeView};
+use super::{Credentials, NodeArguments};
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::tool::ToolStatus;
+
+const TOLERANCE_PERCENT: u8 = 2;
+/// Time for which the load is measured.
+const LOAD_TIME: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum Measure {
+    #[default]
+    Slots,
+    Keys,
+    Memory,
+    /// The CPU time of the commands in 5 seconds. It needs cluster-slot-stats-enabled
+    Load,
+}
+
+impl Measure {
+    fn unit(self) -> &'static str {
+        match self {
+            Measure::Slots => "slots",
+            Measure::Keys => "keys",
+            Measure::Memory => "bytes",
+            Measure::Load => "microseconds",
+        }
+    }
+
+    /// Returns the name in CLUSTER SLOT-STATS.
+    fn metric(self) -> Option<&'static str> {
+        match self {
+            Measure::Slots => None,
+            Measure::Keys => Some("key-count"),
+            Measure::Memory => Some("memory-bytes"),
+            Measure::Load => Some("cpu-usec"),
+        }
+    }
+}
+
+#[derive(Args)]
+pub struct RebalanceArguments {
+    /// What each primary gets an equal share of
+    #[arg(long, value_enum, default_value_t)]
+    by: Measure,
+    /// The weight of a primary, if it is not 1. With 0, it gives up all slots. The start of an id is enough
+    #[arg(long, value_name = "ID=WEIGHT", value_parser = parse_weight)]
+    weight: Vec<(String, f64)>,
+    /// Move nothing if each primary is this close to its share
+    #[arg(long, value_name = "PERCENT", default_value_t = TOLERANCE_PERCENT)]
+    threshold: u8,
+    #[command(flatten)]
+    pace: Pace,
+}
+
+impl Default for RebalanceArguments {
+    fn default() -> RebalanceArguments {
+        RebalanceArguments {
+            by: Measure::Slots,
+            weight: Vec::new(),
+            threshold: TOLERANCE_PERCENT,
+            pace: Pace::default(),
+        }
+    }
+}
+
+#[derive(Args)]
+pub struct ReshardArguments {
+    /// The slots to move, for example 0-999,1200
+    #[arg(long, value_parser = parse_slots)]
+    slots: Box<SlotSet>,
+    /// Id of the primary that gets the slots. The start of the id is enough
+    #[arg(long, value_name = "ID")]
+    to: String,
+    #[command(flatten)]
+    pace: Pace,
+}
+
+fn parse_weight(text: &str) -> Result<(String, f64), String> {
+    let parts = text.split_once('=').and_then(|(id, weight)| Some((id.to_owned(), weight.parse().ok()?)));
+    parts
+        .filter(|(_, weight)| (0.0..=1e6).contains(weight))
+        .ok_or("use ID=WEIGHT, with a weight from 0 to 1000000".into())
+}
+
+fn parse_slots(text: &str) -> Result<Box<SlotSet>, String> {
+    let slot = |text: &str| text.parse().ok().and_then(SlotId::new);
+    let mut slots = Box::<SlotSet>::default();
+    for range in text.split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let ends = slot(first).zip(slot(last)).filter(|(first, last)| first <= last);
+        let (first, last) = ends.ok_or("use slots from 0 to 16383 and ranges of them, for example 0-999,1200")?;
+        slots.extend(SlotId::range(first, last));
+    }
+    Ok(slots)
+}
+
+/// Returns what each working primary says about itself. Fails if the slots cannot move safely now.
+fn read_primaries(node: &NodeArguments) -> Result<Vec<NodeView>, String> {
+    let mut known = view::read(&mut Client::to_node(node)?)?;
+    known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
+    known.sort_by_key(|known| (known.ranges.first().map_or(u16::MAX, |(first, _)| *first), known.id.clone()));
+    let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
+    for (known, report) in known.iter().zip(view::read_reports(&known, &node.credentials)) {
+        let own = report?.myself().filter(|own| own.id == known.id).cloned();
+        let own = own.ok_or(format!("{} has another id now", known.address))?;
+        if !own.moving.is_empty() {
+            return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {}", known.address, node.node));
+        }
+        if !own.slots().filter_map(SlotId::new).all(|slot| slots.insert(slot)) {
+            return Err(format!("two nodes claim the same slot. Try again, or run: cairn cluster check {}", node.node));
+        }
+        primaries.extend(own.has("master").then(|| NodeView { address: known.address.clone(), ..own.clone() }));
+    }
+    Ok(primaries)
+}
+
+fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
+    match (0..primaries.len()).filter(|at| primaries[*at].id.starts_with(id)).collect::<Vec<_>>()[..] {
+        [at] => Ok(at),
+        [] => Err(format!("no working primary has the id {id}")),
+        _ => Err(format!("the ids of several primaries begin with \"{id}\"")),
+    }
+}
+
+/// Returns the value of a metric for each slot of a primary.
+fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+    let reply = Client::connect(&primary.address, credentials)?.run(&["CLUSTER", "SLOT-STATS", "ORDERBY", metric]);
+    let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
+    let reply =
+        reply.map_err(|error| format!("{error}\nThe node does not report the {metric} of its slots.{advice}"))?;
+    let row = |row: &OwnedFrame| {
+        let [OwnedFrame::Integer(slot), fields] = Client::items(row) else { return None };
+        let OwnedFrame::Integer(value) = Client::entry(fields, metric)? else { return None };
+        Some((u16::try_from(*slot).ok()?, u64::try_from(*value).ok()?))
+    };
+    let rows: Option<Vec<_>> = Client::items(&reply).iter().map(row).collect();
+    let mut rows =
+        rows.ok_or(format!("{}: unexpected reply {:?} to CLUSTER SLOT-STATS", primary.address, reply.kind()))?;
+    rows.retain(|(slot, _)| primary.owns(*slot));
+    rows.sort_unstable();
+    Ok(rows)
+}
+
+/// Returns the slots of each primary with their sizes.
+fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Result<Vec<Vec<(u16, u64)>>, String> {
+    let Some(metric) = by.metric() else {
+        return Ok(primaries.iter().map(|primary| primary.slots().map(|slot| (slot, 1)).collect()).collect());
+    };
+    let read =
+        || primaries.iter().map(|primary| read_metric(primary, credentials, metric)).collect::<Result<Vec<_>, _>>();
+    let mut sizes = read()?;
+    if by == Measure::Load {
+        std::thread::sleep(LOAD_TIME);
+        let before = std::mem::replace(&mut sizes, read()?);
+        for ((_, size), (_, before)) in sizes.iter_mut().flatten().zip(before.iter().flatten()) {
+            *size = size.saturating_sub(*before);
+        }
+    }
+    Ok(sizes)
+}
+
+pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result<ToolStatus, String> {
+    let primaries = read_primaries(node)?;
+    let mut weights = vec![1.0; primaries.len()];
+    for (id, weight) in &arguments.weight {
+        weights[find_primary(&primaries, id)?] = *weight;
+    }
+    balance(node, &primaries, &weights, arguments)
+}
+
+/// Gives all slots of a primary to the other primaries with slots.
+pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
+    let primaries = read_primaries(node)?;
+    // Weights that follow the present sizes move no slot between the other primaries.
+    let weight = |primary: &NodeView| if primary.id == id { 0.0 } else { primary.slot_count() as f64 };
+    balance(node, &primaries, &primaries.iter().map(weight).collect::<Vec<_>>(), &RebalanceArguments::default())
+}
+
+fn balance(
+    node: &NodeArguments,
+    primaries: &[NodeView],
+    weights: &[f64],
+    arguments: &RebalanceArguments,
+) -> Result<ToolStatus, String> {
+    if weights.iter().all(|weight| *weight == 0.0) {
+        return Err("no primary is left for the slots".into());
+    }
+    let sizes = measure(primaries, &node.credentials, arguments.by)?;
+    let shards: Vec<Shard> =
+        sizes.into_iter().zip(weights).map(|(slots, weight)| Shard { weight: *weight, slots }).collect();
+    let (plan, unit) = (plan::make(&shards, f64::from(arguments.threshold) / 100.0), arguments.by.unit());
+    for ((primary, shard), after) in primaries.iter().zip(&shards).zip(&plan.sizes) {
+        println!("{} {}: {} {unit} now, {after} afterwards", &primary.id[..8], primary.address, shard.size());
+    }
+    for (slot, size) in &plan.oversized {
+        println!("The slot {slot} alone has {size} {unit}, more than the share of its node. A slot cannot be split.");
+    }
+    let transfer = |((source, target), slots): (&(usize, usize), &Vec<u16>)| Transfer {
+        source: &primaries[*source],
+        target: &primaries[*target],
+        slots: slots.iter().copied().filter_map(SlotId::new).collect(),
+    };
+    transfer::run(&plan.moves.iter().map(transfer).collect::<Vec<_>>(), &node.credentials, &arguments.pace)
+}
+
+pub fn reshard(node: &NodeArguments, arguments: &ReshardArguments) -> Result<ToolStatus, String> {
+    let primaries = read_primaries(node)?;
+    let (target, wanted) = (&primaries[find_primary(&primaries, &arguments.to)?], &arguments.slots);
+    if let Some(slot) = wanted.iter().find(|slot| !primaries.iter().any(|primary| primary.owns(slot.number()))) {
+        return Err(format!("the slot {} has no owner", slot.number()));
+    }
+    let sources = primaries.iter().filter(|source| source.id != target.id);
+    let slots_of = |source: &NodeView| wanted.iter().filter(|slot| source.owns(slot.number())).collect();
+    let mut transfers: Vec<_> = sources.map(|source| Transfer { source, target, slots: slots_of(source) }).collect();
+    transfers.retain(|transfer| !transfer.slots.is_empty());
+    transfer::run(&transfers, &node.credentials, &arguments.pace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_and_weights_are_parsed() {
+        assert_eq!(parse_slots("5,0-3,2-4,16383").unwrap().range_text(), "0-5 16383-16383");
+        for text in ["", "1,", "3-2", "16384", "1-2-3", "-1", "x"] {
+            assert!(parse_slots(text).is_err(), "{text}");
+        }
+        assert_eq!(parse_weight("ab=1.5"), Ok(("ab".into(), 1.5)));
+        for text in ["ab", "ab=", "ab=-1", "ab=nan", "ab=inf"] {
+            assert!(parse_weight(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Moves slots between primaries, in batches. Each batch moves as one piece. If a node has no atomic moves, the slots move
+//! key by key instead. An interrupt ends the work after the running batch, or after the running slot.
+
+use std::time::Duration;
+
+use clap::Args;
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+
+use super::client::Client;
+use super::interrupt::Interrupt;
+use super::view::NodeView;
+use super::{Credentials, moves};
+use crate::base::clock;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::cluster::moves::protocol::range_words;
+use crate::tool::ToolStatus;
+use crate::tool::progress::ProgressBar;
+
+/// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
+const BATCH_SLOTS_MAX: usize = 1024;
+const POLL: Duration = Duration::from_millis(5);
+
+#[derive(Args, Default)]
+pub struct Pace {
+    /// Only print the plan
+    #[arg(long)]
+    dry_run: bool,
+    /// Move at most this many slots a second
+    #[arg(long, value_name = "SLOTS", value_parser = clap::value_parser!(u16).range(1..))]
+    max_rate: Option<u16>,
+}
+
+pub struct Transfer<'v> {
+    pub source: &'v NodeView,
+    pub target: &'v NodeView,
+    pub slots: SlotSet,
+}
+
+/// Prints the transfers, and does them one after the other.
+pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -> Result<ToolStatus, String> {
+    for Transfer { source, target, slots } in transfers {
+        println!("Move {} slots from {} to {}", slots.len(), source.address, target.address);
+    }
+    let total: usize = transfers.iter().map(|transfer| transfer.slots.len()).sum();
+    if total == 0 || pace.dry_run {
+        println!("No slot was moved.");
+        return Ok(ToolStatus::Intact);
+    }
+    let interrupt = Interrupt::catch().map_err(|error| error.to_string())?;
+    let progress = ProgressBar::new("Moving", total as u64);
+    let mut run = Run { credentials, pace, interrupt, progress, began_ms: clock::steady_ms(), moved: 0 };
+    let outcome = transfers.iter().try_for_each(|transfer| run.transfer(transfer));
+    let moved = run.moved;
+    drop(run);
+    outcome.map_err(|reason| {
+        format!("{reason}\n{moved} of {total} slots have moved. Run the command again for the rest.")
+    })?;
+    println!("{total} slots have moved.");
+    Ok(ToolStatus::Intact)
+}
+
+struct Run<'a> {
+    credentials: &'a Credentials,
+    pace: &'a Pace,
+    interrupt: Interrupt,
+    progress: ProgressBar,
+    began_ms: u64,
+    moved: usize,
+}
+
+impl Run<'_> {
+    fn transfer(&mut self, Transfer { source, target, slots }: &Transfer<'_>) -> Result<(), String> {
+        let [from, to] = [source, target].map(|node| Client::connect(&node.address, self.credentials));
+        let (mut from, mut to, slots) = (from?, to?, slots.iter().collect::<Vec<SlotId>>());
+        if !has_atomic_moves(&mut from)? || !has_atomic_moves(&mut to)? {
+            let mut mover = moves::KeyMover::connect(source, target, self.credentials)?;
+            return slots.iter().try_for_each(|slot| self.run_batch(1, |_| mover.move_slot(slot.number())));
+        }
+        let batch_slots = self.pace.max_rate.map_or(BATCH_SLOTS_MAX, |rate| BATCH_SLOTS_MAX.min(usize::from(rate)));
+        for batch in slots.chunks(batch_slots) {
+            let slots = batch.iter().copied().collect();
+            self.run_batch(batch.len(), |interrupt| move_atomically(&mut from, &target.id, &slots, interrupt))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the rate allows more slots, and calls `work`, which moves `count` of them.
+    fn run_batch(&mut self, count: usize, work: impl FnOnce(&Interrupt) -> Result<(), String>) -> Result<(), String> {
+        let due_ms = self.pace.max_rate.map_or(0, |rate| self.began_ms + self.moved as u64 * 1000 / u64::from(rate));
+        self.interrupt.check()?;
+        while clock::steady_ms() < due_ms {
+            std::thread::sleep(POLL);
+            self.interrupt.check()?;
+        }
+        work(&self.interrupt)?;
+        self.moved += count;
+        self.progress.set(self.moved as u64);
+        Ok(())
+    }
+}
+
+fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
+    match client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
+        Err(error) if error.to_ascii_lowercase().contains("unknown subcommand") => Ok(false),
+        reply => reply.map(|_| true),
+    }
+}
+
+/// Starts a move on its source, and waits for its end. Cancels it after an interrupt.
+fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interrupt: &Interrupt) -> Result<(), String> {
+    let start = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"].map(String::from).into_iter();
+    source.run(&start.chain(range_words(slots)).chain(["NODE", target_id].map(String::from)).collect::<Vec<_>>())?;
+    let (ranges, mut is_cancelled) = (slots.range_text(), false);
+    loop {
+        let moves = source.run(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
+        let text =
+            |one: &OwnedFrame, name| Client::entry(one, name).and_then(Resp2Frame::to_string).unwrap_or_default();
+        // The newest move is first.
+        let own = Client::items(&moves).iter().find(|one| text(one, "slot_ranges") == ranges);
+        let own = own.ok_or("the source has forgotten the move")?;
+        match text(own, "state").as_str() {
+            "success" => return Ok(()),
+            "failed" => return Err(format!("the move has failed: {}", text(own, "message").escape_debug())),
+            "cancelled" => return interrupt.check().and(Err("the move was cancelled".into())),
+            _ => std::thread::sleep(POLL),
+        }
+        if interrupt.check().is_err() && !std::mem::replace(&mut is_cancelled, true) {
+            // An error means that the move has just ended.
+            let _ = source.run(&["CLUSTER", "CANCELSLOTMIGRATIONS"]);
+        }
+    }
+}

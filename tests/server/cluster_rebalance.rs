@@ -1,0 +1,117 @@
+//! `cairn cluster rebalance`, `reshard`, `add --rebalance` and `remove --drain`, and the reshard of valkey-cli.
+
+use std::collections::BTreeMap;
+use std::process::{Command, Stdio};
+
+use crate::atomic_moves::send_all;
+use crate::cluster_tool::{run, text};
+use crate::support::{Counters, Load, Node, Reply, Server, check, free_port, start_cluster, wait_until};
+
+/// Runs `cairn cluster`, and asserts that it succeeds. Returns its output.
+fn tool(line: &str) -> String {
+    let output = run(&line.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{line}: {}", text(&output));
+    text(&output)
+}
+
+fn slot_count(server: &Server) -> usize {
+    server.client().run("CLUSTER SLOT-STATS SLOTSRANGE 0 16383").items().len()
+}
+
+/// Waits until all nodes name the same owners, and asserts that no slot is open.
+fn wait_for_agreement(nodes: &[Node]) {
+    let owners = |node: &Node| {
+        let view = node.run("CLUSTER NODES");
+        assert!(!view.text().contains('['), "{view:?}");
+        let columns = view.text().lines().map(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        columns.map(|columns| (columns[0].clone(), columns[8..].to_vec())).collect::<BTreeMap<_, _>>()
+    };
+    wait_until("all nodes agree", || nodes.iter().all(|node| owners(node) == owners(&nodes[0])));
+}
+
+#[test]
+fn a_cluster_grows_and_shrinks_under_load() {
+    let nodes = start_cluster("ccc", 3);
+    let new = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &free_port().to_string()]);
+    let (first, id) = (nodes[0].address(), new.client().run("CLUSTER MYID").text().to_owned());
+    let ports: Vec<u16> = nodes.iter().map(|node| node.server.port()).chain([new.port()]).collect();
+    Counters::run(Load::WritesAndReads, |counters| {
+        counters.wait_for_cluster(&nodes);
+        let output = tool(&format!("add 127.0.0.1:{} {first} --rebalance", new.port()));
+        assert!(output.contains("4096 slots have moved."), "{output}");
+        assert_eq!([&nodes[0].server, &new].map(slot_count), [4096; 2]);
+        counters.wait_for_writes(&ports, 10);
+        assert!(tool(&format!("rebalance {first}")).contains("No slot was moved."));
+        tool(&format!("remove {id} {first} --drain"));
+        counters.wait_for_cluster(&nodes);
+    });
+    assert!(nodes.iter().all(|node| slot_count(&node.server).abs_diff(5461) <= 1));
+    assert_eq!(new.client().run("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn skewed_memory_is_balanced_and_a_huge_slot_is_named() {
+    let nodes = start_cluster("cc", 2);
+    let (first, mut client) = (nodes[0].address(), nodes[0].server.client());
+    let mut bytes = 0;
+    for at in 0..400 {
+        let reply = client.run(&format!("SETRANGE key{at} {} x", 400_000 / (at + 10)));
+        bytes += if reply.is_error() { 0 } else { reply.integer() };
+    }
+    assert!(tool(&format!("rebalance {first} --by memory --dry-run")).contains("No slot was moved."));
+    assert_eq!(nodes[1].run("DBSIZE"), Reply::Integer(0));
+    tool(&format!("rebalance {first} --by memory"));
+    let mut second = nodes[1].server.client();
+    let keys = second.run("KEYS *");
+    let moved: i64 = keys.items().iter().map(|key| second.command(&["STRLEN", key.text()]).integer()).sum();
+    assert!(moved.abs_diff(bytes / 2) < bytes as u64 / 40, "{moved} of {bytes}");
+
+    tool(&format!("reshard {first} --slots 5061 --to {}", &nodes[0].id()[..10]));
+    client.wait_for("SETRANGE bar 9999999 x", &Reply::Integer(10_000_000));
+    assert!(tool(&format!("rebalance {first} --by memory")).contains("The slot 5061 alone has"));
+    assert!(text(&run(&["rebalance", &first, "--by", "load"])).contains("cluster-slot-stats-enabled"));
+}
+
+#[test]
+fn slots_move_key_by_key_to_redis_and_back() {
+    let nodes = start_cluster("cr", 2);
+    send_all(&mut nodes[0].server.client(), (0..150).map(|at| format!("SET {{bar}}{at} {at}")));
+    for target in [1, 0] {
+        tool(&format!("reshard {} --slots 5060-5062 --to {}", nodes[0].address(), nodes[target].id()));
+        assert_eq!([target, 1 - target].map(|at| nodes[at].run("DBSIZE").integer()), [150, 0]);
+        wait_for_agreement(&nodes);
+    }
+}
+
+#[test]
+fn an_interrupted_reshard_leaves_no_slot_open() {
+    let nodes = start_cluster("cc", 2);
+    let line = format!("cluster reshard {} --slots 0-999 --to {} --max-rate 10", nodes[0].address(), nodes[1].id());
+    let tool = Command::new(env!("CARGO_BIN_EXE_cairn"))
+        .args(line.split(' '))
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    wait_until("the first slots have moved", || slot_count(&nodes[0].server) < 8192);
+    assert!(Command::new("kill").args(["-INT", &tool.id().to_string()]).status().unwrap().success());
+    let output = text(&tool.wait_with_output().unwrap());
+    let moved = 8192 - slot_count(&nodes[0].server);
+    assert!(moved < 1000 && output.contains(&format!("interrupted\n{moved} of 1000 slots")), "{output}");
+    wait_for_agreement(&nodes);
+}
+
+#[test]
+fn valkey_cli_moves_slots_as_one_piece() {
+    let nodes = start_cluster("cc", 2);
+    check(&mut nodes[0].server.client(), "SET hello 1");
+    wait_for_agreement(&nodes);
+    let (first, from, to) = (nodes[0].address(), nodes[0].id(), nodes[1].id());
+    let line =
+        format!("--cluster reshard {first} --cluster-from {from} --cluster-to {to} --cluster-slots 1000 --cluster-yes");
+    let cli = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/.work/valkey/bin/valkey-cli");
+    let output = Command::new(cli).args(line.split(' ')).arg("--cluster-use-atomic-slot-migration").output().unwrap();
+    assert!(output.status.success(), "{}", text(&output));
+    assert_eq!(nodes[0].run("CLUSTER GETSLOTMIGRATIONS").items()[0].field("state").text(), "success");
+    assert_eq!(nodes[1].run("GET hello"), Reply::bulk("1"));
+}
