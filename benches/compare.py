@@ -17,7 +17,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import background, cluster, collections, disk, families, full_sync, machine, memory, publish, replication, restart, rows, speed, stall
+from harness import background, cluster, collections, disk, families, full_sync, machine, memory, moves, publish, replication, restart, rows, speed, stall
 from harness.load import Load, LoadOptions
 from harness.server import HarnessError, Program, Server, pin_self, stop_all, stop_all_at_exit
 
@@ -25,7 +25,7 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent
 WORK = HERE / ".work"
 SECTIONS = ("rows", "control", "workers", "large", "memory", "families", "sizes", "log", "always", "restart", "disk", "background", "stall", "collections",
-            "full_sync", "replication", "failover", "reshard", "bus", "publish", "cluster_mode")  # fmt: skip
+            "full_sync", "replication", "failover", "reshard", "moves", "bus", "publish", "cluster_mode")  # fmt: skip
 LARGE_KEYS = 5_000_000
 QUICK_LARGE_KEYS = 1_000_000
 FAILOVERS = 20
@@ -394,6 +394,24 @@ class Comparison:
                     result[side].append(nodes.reshard_s(self.load, number % 2 == 1))
                     self.say(f"{self.cluster_programs[side].name}: slots moved in {result[side][-1]:.2f} s")
         return result
+
+    def _moves(self) -> list[dict]:
+        stall.touch_memory()
+        found, programs = [], self._replication_programs()
+        for case in (moves.MANY_KEYS, moves.HUGE_KEY):
+            if not re.search(self.arguments.match, case.name):
+                continue
+            rounds: dict[str, list[dict[str, float]]] = {side: [] for side in programs}
+            with ExitStack() as stack:
+                clusters = {side: stack.enter_context(self._start_cluster(program, 0)) for side, program in programs.items()}
+                movers = {side: moves.Mover(case, nodes, self.load) for side, nodes in clusters.items()}
+                for _ in range(self.rounds):
+                    for side, mover in movers.items():
+                        rounds[side].append(one := mover.one_round())
+                        self.say(f"{programs[side].name}, {case.name}: " + ", ".join(f"{name} {one[name]:.2f}" for name in one))
+            medians = {side: moves.medians(each) for side, each in rounds.items()}
+            found.append({"case": case.name, "has_time_target": case is moves.MANY_KEYS, **medians})
+        return found
 
     def _bus(self) -> dict:
         result: dict = {"nodes": BUS_NODES}

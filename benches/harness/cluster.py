@@ -78,7 +78,7 @@ class Cluster:
         """
         killed = next(number for number, node in enumerate(self.nodes) if _role(node) == "master")
         slots = next(line for line in _lines(self.nodes[killed]) if "myself" in line).split()[8]
-        key = _tags()[int(slots.partition("-")[0])]
+        key = hash_tags()[int(slots.partition("-")[0])]
         self.nodes[killed].process.kill()
         self.nodes[killed].process.wait()
         began = time.monotonic()
@@ -95,7 +95,7 @@ class Cluster:
 
     def fill(self, load: Load) -> None:
         """Writes the keys that `reshard_s` moves, and those of the load."""
-        tags = _tags()
+        tags = hash_tags()
         for slot in range(MOVED_SLOTS):
             for number in range(KEYS_PER_SLOT):
                 self.nodes[0].command("SET", f"{tags[slot]}:{number}", VALUE)
@@ -139,7 +139,7 @@ def _is_healthy(node: Server, replica_count: int) -> bool:
     )
 
 
-def _tags() -> dict[int, str]:
+def hash_tags() -> dict[int, str]:
     """Returns a hash tag for each slot."""
     found: dict[int, str] = {}
     number = 0

@@ -58,7 +58,7 @@ def measure(case: Case, rounds: int, start: Callable[[str], Server]) -> dict[str
     found = []
     with start("primary") as primary:
         primary.command("CONFIG", "SET", "repl-diskless-sync-delay", "0", "auto-aof-rewrite-percentage", "0")
-        _send_all(primary, map(case.fill, range(case.items)))
+        send_all(primary, map(case.fill, range(case.items)))
         primary.wait_until_quiet()
         for _ in range(min(rounds, case.rounds_max)):
             os.sync()
@@ -69,7 +69,7 @@ def measure(case: Case, rounds: int, start: Callable[[str], Server]) -> dict[str
     return worst | {"seconds": median(one["seconds"] for one in found)}
 
 
-def _send_all(server: Server, commands: Iterable[list[bytes]]) -> None:
+def send_all(server: Server, commands: Iterable[list[bytes]]) -> None:
     """Sends commands in batches. Each reply must be one line."""
     with socket.create_connection(("127.0.0.1", server.port), timeout=SYNC_TIMEOUT_S) as link:
         replies, rest = link.makefile("rb"), iter(commands)

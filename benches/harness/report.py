@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from . import full_sync, plots, replication
+from . import full_sync, moves, plots, replication
 from .collections import PROBES
 from .targets import verdicts
 
@@ -29,7 +29,7 @@ def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> N
     parts += [_rows(results), _large(results), _workers(results), _memory(results)]
     parts += [_families(results), _sizes(results)]
     parts += [_log(results), _always(results), _restart(results), _disk(results), _background(results), _stall(results)]
-    parts += [_collections(results), full_sync.page(results), replication.page(results)]
+    parts += [_collections(results), full_sync.page(results), replication.page(results), moves.page(results)]
     parts += [_clusters(results), _bus(results), _publish(results), _cluster_mode(results)]
     parts += [_control(results), _findings(findings)]
     path.write_text("\n".join(part for part in parts if part))

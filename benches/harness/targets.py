@@ -58,7 +58,7 @@ def verdicts(results: dict) -> list[Verdict]:
         redis, cairn = (_longest_wait(collections[side]) / 1e3 for side in ("first", "second"))
         measure = f"longest wait while collections of {collections['members'] / 1e6:.0f}M members grow, shrink and are deleted"
         found.append(Verdict(measure, f"{redis:.2f} ms", f"{cairn:.2f} ms", "under 2 ms", f"{cairn:.2f} ms", cairn < 2))
-    return found + _of_full_syncs(results) + _of_replication(results) + _of_clusters(results)
+    return found + _of_full_syncs(results) + _of_replication(results) + _of_clusters(results) + _of_moves(results)
 
 
 def _of_replication(results: dict) -> list[Verdict]:
@@ -99,6 +99,24 @@ def _of_full_syncs(results: dict) -> list[Verdict]:
         ):
             one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
             found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit:.0f} {unit}", two, cairn[field] <= limit))
+    return found
+
+
+def _of_moves(results: dict) -> list[Verdict]:
+    """The column of Redis has the better of Redis and Valkey."""
+    found: list[Verdict] = []
+    for row in results.get("moves", []):
+        cairn, name = row["second"], f"move of {row['case']}"
+        peer = {field: min(row["first"][field], row["third"][field]) for field in cairn}
+        if row["has_time_target"]:
+            ratio = cairn["seconds"] / peer["seconds"]
+            found.append(_ratio(f"{name}: time", peer["seconds"], cairn["seconds"], ratio, 0.5, lambda value: f"{value:.2f} s"))
+            limits = [("longest wait of a write", "writer_wait_ms", "ms", 20), ("p99 of other clients", "p99_ratio", "x", 1.5)]
+        else:
+            limits = [("longest wait of a write", "writer_wait_ms", "ms", 50), ("more memory on the source", "source_extra_mb", "MB", 64)]
+        for measure, field, unit, limit in limits:
+            one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
+            found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit} {unit}", two, cairn[field] <= limit))
     return found
 
 
