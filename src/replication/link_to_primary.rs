@@ -84,7 +84,7 @@ pub enum ShardData {
 /// How the last connection to the primary has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LinkEnd {
-    /// The replica has run all commands that the primary wrote to the socket. Only a link with an ack socket ends so.
+    /// The replica has run all commands that the primary wrote to the socket. This needs an ack socket.
     Drained,
     /// The replica may have dropped commands, or it has not lost a connection since its last sync.
     #[default]

@@ -145,13 +145,13 @@ pub enum Outcome {
 /// What the caller must do for a move. It reports [`MoveEvent::Done`] where the comment says so.
 #[derive(Clone, Debug)]
 pub enum MoveTask {
-    /// Connect to the target, and send ESTABLISH: done for `Connecting`. Then send the keys and their changes: done for
-    /// `Snapshotting` when few changes are left.
+    /// Connect to the target, send ESTABLISH, and report `Connecting` as done. Then send the keys and their changes.
+    /// Report `Snapshotting` as done when few changes are left.
     Export {
         address: NodeAddress,
         establish: Establish,
     },
-    /// Wait for the running commands, and send their changes: done.
+    /// Wait for the running commands, and send their changes. Then report `Done`.
     Drain,
     /// Send CLUSTER MIGRATESLOTS to the source.
     Request {
@@ -166,9 +166,9 @@ pub enum MoveTask {
     Close {
         failure: Option<String>,
     },
-    /// Remove the keys in those of the slots that this node does not own: done.
+    /// Remove the keys of these slots, unless this node owns the slot. Then report `Done`.
     RemoveKeys(Arc<SlotSet>),
-    /// Write the log to the disk: done.
+    /// Write the log to the disk. Then report `Done`.
     SyncLog,
 }
 

@@ -134,7 +134,8 @@ impl ClusterState {
         granted.fold(node.slots.clone(), |slots, one| Arc::new(slots.without(&one.slots)))
     }
 
-    /// Returns the slots for which a move, not the epoch of the owner, decides a claim: the accepted and the refused ones.
+    /// Returns the slots whose claim is accepted because of a move, and those whose claim is refused because of a move.
+    /// For all other slots, the epoch of the owner decides.
     pub(in crate::cluster) fn claims_decided_by_moves(&self, claimant: NodeKey, epoch: u64) -> (SlotSet, SlotSet) {
         let (mut accepted, mut refused) = (SlotSet::default(), SlotSet::default());
         for (at, one) in self.moves.running.iter().enumerate() {

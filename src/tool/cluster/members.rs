@@ -132,7 +132,7 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, St
             |known: &NodeView| known.primary.as_deref() != Some(id) && (known.id != id || known.slot_count() == 0);
         Ok(is_ready && known.iter().all(is_free))
     };
-    // After a timeout, `remove` says what is missing.
+    // A timeout is no error here, because `remove` reports why it cannot continue.
     let _ = wait("following another primary", is_settled);
     remove(node, id)
 }
