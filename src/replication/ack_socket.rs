@@ -21,6 +21,8 @@ use crate::resp::write_command;
 pub const OFFER_OPTION: &[u8] = b"ack-socket";
 pub const SWITCH_OPTION: &[u8] = b"use-ack-socket";
 pub const ACCEPTED_REPLY: &[u8] = b"+OK\r\n";
+/// The error of a primary that has no link with the node id of the offer.
+pub const UNKNOWN_LINK_ERROR: &str = "ERR No replica with this node id is connected";
 /// Start of the reply of Redis, Valkey and earlier versions of Cairn.
 const UNSUPPORTED_REPLY: &[u8] = b"-ERR Unrecognized REPLCONF option";
 
@@ -29,6 +31,9 @@ pub enum OfferResult {
     Accepted,
     /// The primary has no ack sockets, so another offer is useless.
     Unsupported,
+    /// The primary has refused the node id in the handshake, for example before its user got the permission. It cannot
+    /// tell which node acknowledges the writes, so the replica needs a new link.
+    UnknownLink,
 }
 
 /// The offer of a replica to use a new connection as its ack socket.
@@ -55,6 +60,7 @@ impl Offer {
         match line {
             b"+OK" => Ok((self.missing_replies == 0).then_some(OfferResult::Accepted)),
             _ if line.starts_with(UNSUPPORTED_REPLY) => Ok(Some(OfferResult::Unsupported)),
+            [b'-', error @ ..] if error == UNKNOWN_LINK_ERROR.as_bytes() => Ok(Some(OfferResult::UnknownLink)),
             _ => Err(ReplyFault::AckSocket(String::from_utf8_lossy(line).into_owned())),
         }
     }

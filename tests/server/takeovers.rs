@@ -122,6 +122,18 @@ fn a_replica_is_current_only_with_its_second_connection() {
 }
 
 #[test]
+fn a_link_that_began_without_the_permission_for_replconf_is_replaced() {
+    let nodes = start_cluster("cc", 1);
+    wait_for_current_replicas(&nodes[0], 1);
+    let mut client = nodes[0].server.client();
+    check(&mut client, "ACL SETUSER default -replconf\nCLIENT KILL TYPE replica => :1");
+    wait_until("the replica warns", || nodes[1].server.log().contains("NOPERM"));
+    wait_for_current_replicas(&nodes[0], 0);
+    check(&mut client, "ACL SETUSER default +replconf");
+    wait_for_current_replicas(&nodes[0], 1);
+}
+
+#[test]
 fn a_paused_replica_runs_the_received_writes_before_it_takes_over() {
     let mut nodes = start_cluster("cccc", 3);
     wait_for_current_replicas(&nodes[0], 1);

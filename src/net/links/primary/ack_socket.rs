@@ -18,6 +18,10 @@ impl ConnectAttempt<'_> {
                 is_needed = result.is_err();
                 match result {
                     Ok(OfferResult::Unsupported) => return,
+                    Ok(OfferResult::UnknownLink) => {
+                        tracing::warn!("The primary does not know the node id of this link. Connecting again.");
+                        return link.kill();
+                    }
                     Err(error) if may_warn => tracing::warn!(
                         "This replica cannot be current without a second connection to its primary: {error}"
                     ),
@@ -38,8 +42,8 @@ impl ConnectAttempt<'_> {
         loop {
             match offer.handle_line(&self.read_line(&mut socket).await?)? {
                 None => {}
-                Some(OfferResult::Unsupported) => return Ok(OfferResult::Unsupported),
                 Some(OfferResult::Accepted) => break,
+                Some(refusal) => return Ok(refusal),
             }
         }
         let socket = socket.into_inner().into_std().map_err(LinkError::Socket)?;
