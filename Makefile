@@ -11,6 +11,7 @@ FUZZ_SECONDS ?= 30
 SIM_SEEDS ?= 20000
 SIM_SECONDS ?= 600
 CLUSTER_SEEDS ?= 5000
+CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
@@ -108,6 +109,7 @@ sim: setup-build ## Simulate crashes and disk errors of one node, and of cluster
 	for nodes in $(CLUSTER_NODES); do \
 	    CAIRN_CLUSTER_NODES=$$nodes cargo test --profile quick --locked --lib a_large_cluster -- --nocapture || exit 1; \
 	done
+	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --profile quick --locked --lib a_large_cluster_moves
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --profile quick --locked --lib simulation:: -- --nocapture
 
 bench: build ## Compare the speed with redis-server and write docs/benchmarks.md

@@ -82,41 +82,45 @@ def _of_replication(results: dict) -> list[Verdict]:
     return found
 
 
+def _against_better_peer(row: dict, name: str, time_limit: float, limits: list[tuple[str, str, str, float]]) -> list[Verdict]:
+    """The column of Redis has the better of Redis and Valkey. A limit has a measure, a field, a unit and a maximum."""
+    found: list[Verdict] = []
+    cairn = row["second"]
+    peer = {field: min(row["first"][field], row["third"][field]) for field in cairn}
+    if row["has_time_target"]:
+        ratio = cairn["seconds"] / peer["seconds"]
+        found.append(_ratio(f"{name}: time", peer["seconds"], cairn["seconds"], ratio, time_limit, lambda value: f"{value:.2f} s"))
+    for measure, field, unit, limit in limits:
+        one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
+        found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit:g} {unit}", two, cairn[field] <= limit))
+    return found
+
+
 def _of_full_syncs(results: dict) -> list[Verdict]:
-    """The column of Redis has the better of Redis and Valkey."""
     found: list[Verdict] = []
     for row in results.get("full_sync", []):
-        cairn, name = row["second"], f"full sync of {row['case']}"
-        peer = {field: min(row["first"][field], row["third"][field]) for field in cairn}
-        if row["has_time_target"]:
-            ratio = cairn["seconds"] / peer["seconds"]
-            found.append(_ratio(f"{name}: time", peer["seconds"], cairn["seconds"], ratio, 0.4, lambda value: f"{value:.2f} s"))
-        memory_mb = 0.15 * cairn["data_mb"] + 64
-        for measure, field, unit, limit in (
+        memory_mb = round(0.15 * row["second"]["data_mb"] + 64)
+        limits: list[tuple[str, str, str, float]] = [
             ("longest wait", "longest_wait_ms", "ms", 20),
             ("memory above the data on the primary", "primary_extra_mb", "MB", memory_mb),
             ("memory above the data on the replica", "replica_extra_mb", "MB", memory_mb),
-        ):
-            one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
-            found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit:.0f} {unit}", two, cairn[field] <= limit))
+        ]
+        found += _against_better_peer(row, f"full sync of {row['case']}", 0.4, limits)
     return found
 
 
 def _of_moves(results: dict) -> list[Verdict]:
-    """The column of Redis has the better of Redis and Valkey."""
     found: list[Verdict] = []
     for row in results.get("moves", []):
-        cairn, name = row["second"], f"move of {row['case']}"
-        peer = {field: min(row["first"][field], row["third"][field]) for field in cairn}
         if row["has_time_target"]:
-            ratio = cairn["seconds"] / peer["seconds"]
-            found.append(_ratio(f"{name}: time", peer["seconds"], cairn["seconds"], ratio, 0.5, lambda value: f"{value:.2f} s"))
             limits = [("longest wait of a write", "writer_wait_ms", "ms", 20), ("p99 of other clients", "p99_ratio", "x", 1.5)]
         else:
-            limits = [("longest wait of a write", "writer_wait_ms", "ms", 50), ("more memory on the source", "source_extra_mb", "MB", 64)]
-        for measure, field, unit, limit in limits:
-            one, two = (f"{side[field]:.1f} {unit}" for side in (peer, cairn))
-            found.append(Verdict(f"{name}: {measure}", one, two, f"at most {limit} {unit}", two, cairn[field] <= limit))
+            limits = [
+                ("longest wait of a write", "writer_wait_ms", "ms", 50),
+                ("longest wait of other clients", "others_wait_ms", "ms", 50),
+                ("more memory on the source", "source_extra_mb", "MB", 64),
+            ]
+        found += _against_better_peer(row, f"move of {row['case']}", 0.5, limits)
     return found
 
 

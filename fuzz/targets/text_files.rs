@@ -1,5 +1,5 @@
-//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, and Lua code.
-//! The server compiles Lua code and analyzes its bytecode, but does not run it.
+//! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
+//! CLUSTER SYNCSLOTS, and Lua code. The server compiles Lua code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -37,13 +37,15 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 7 {
+    match format % 9 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
         3 => LUA.analyze(&changed(LUA_CODE), CodeKind::Script).is_ok(),
         4 => LUA.analyze(&changed(LUA_CODE), CodeKind::Library).is_ok(),
         5 => round_trips::loss_file(&changed(round_trips::LOSS_FILE)),
+        6 => round_trips::backup_manifest(&changed(round_trips::BACKUP_MANIFEST)),
+        7 => round_trips::sync_command(&changed(round_trips::SYNC_COMMAND)),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

@@ -66,6 +66,11 @@ impl SlotSet {
         self.0.iter().zip(&other.0).any(|(one, other)| one & other != 0)
     }
 
+    /// Returns the slots that are also in `other`.
+    pub fn common(&self, other: &SlotSet) -> SlotSet {
+        SlotSet(std::array::from_fn(|at| self.0[at] & other.0[at]))
+    }
+
     /// Returns the slots that are not in `other`.
     pub fn without(&self, other: &SlotSet) -> SlotSet {
         SlotSet(std::array::from_fn(|at| self.0[at] & !other.0[at]))

@@ -94,7 +94,7 @@ impl ClusterState {
 
     fn leave_shard(&mut self) {
         self.abandon_moves();
-        self.open_slots_of_primary.clear();
+        self.key_moves.open_on_primary.clear();
         self.node_mut(self.myself).shard_id = NodeId::random(&mut self.rng);
         self.changes.commitment = true;
     }
@@ -131,7 +131,7 @@ impl ClusterState {
     pub fn add_slots(&mut self, slots: &SlotSet) {
         self.changes.commitment = true;
         for slot in slots.iter() {
-            self.importing_from.remove(&slot);
+            self.key_moves.end_import(slot);
             self.set_owner(slot, Some(self.myself));
         }
     }
@@ -140,8 +140,7 @@ impl ClusterState {
     pub fn remove_slots(&mut self, slots: &SlotSet) {
         self.changes.commitment = true;
         for slot in slots.iter() {
-            self.importing_from.remove(&slot);
-            self.migrating_to.remove(&slot);
+            self.key_moves.open.remove(&slot);
             self.set_owner(slot, None);
         }
     }
@@ -154,7 +153,7 @@ impl ClusterState {
         }
         for slot in slots
             .iter()
-            .filter(|slot| !self.is_mine(*slot) && !self.importing_from.contains_key(slot))
+            .filter(|slot| !self.is_mine(*slot) && self.importing_from(*slot).is_none())
             .filter(|slot| !self.has_move_record(*slot))
             .collect::<Vec<_>>()
         {
@@ -211,8 +210,7 @@ impl ClusterState {
             self.leave_primary();
         }
         self.reset_manual_failover();
-        self.migrating_to.clear();
-        self.importing_from.clear();
+        self.key_moves.open.clear();
         self.release_slots(self.myself);
         let others: Vec<NodeKey> = self.keys_of(|node| !node.has(flag::MYSELF));
         others.into_iter().for_each(|key| self.remove_node(key));

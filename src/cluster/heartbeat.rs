@@ -351,7 +351,7 @@ impl ClusterState {
         if !is_known {
             self.set_replica(sender, primary);
             // A new replica must learn of a move at once, or it would report the moved keys as missing.
-            if primary == Some(self.myself) && !self.migrating_to.is_empty() {
+            if primary == Some(self.myself) && self.key_moves.exports().next().is_some() {
                 self.ping_replicas();
             }
         }

@@ -31,7 +31,6 @@ pub mod moves;
 pub mod node;
 pub mod node_id;
 pub mod nodes_file;
-mod open_slots;
 mod own_data;
 pub mod position;
 pub mod published;
@@ -41,8 +40,8 @@ mod shards;
 pub mod short_heartbeat;
 #[cfg(test)]
 mod simulator;
-pub mod slot_change;
 mod slot_claims;
+pub mod slot_history;
 pub mod state;
 pub mod step;
 pub mod topology;

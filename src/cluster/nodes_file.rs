@@ -4,8 +4,9 @@
 //! id ip:port@bus-port[,hostname[,key=value]...] flags primary|- ping pong epoch connected|disconnected slots...
 //! vars currentEpoch 5 lastVoteEpoch 4
 //! ```
-//! On a replica, the last line can also have `primaryOpenSlots`, with the list that `open_slots.rs` describes. On any
-//! node, it has `slotMove` for each record of `moves/records.rs`.
+//! On a replica, the last line can also have `primaryOpenSlots`, with the list that `moves/by_key/failover.rs` describes.
+//! On any node, it has `slotMove` for each record of `moves/records.rs`, and the times `primarySince` and `shardRemovedAt`
+//! of `slot_history.rs` unless they are 0.
 //!
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
@@ -25,6 +26,7 @@ use std::fmt::Write;
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
 use super::message::OpenSlot;
+use super::moves::by_key::KeyMove;
 use super::moves::records::MoveRecord;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
@@ -67,12 +69,15 @@ impl ClusterState {
             self.write_node(&mut text, key, true);
         }
         let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
-        if !self.open_slots_of_primary.is_empty() {
-            let _ = write!(text, " primaryOpenSlots {}", OpenSlot::list_text(&self.open_slots_of_primary));
+        if !self.key_moves.open_on_primary.is_empty() {
+            let _ = write!(text, " primaryOpenSlots {}", OpenSlot::list_text(&self.key_moves.open_on_primary));
         }
         let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
         let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
         let _ = self.move_records().try_for_each(|record| write!(text, " slotMove {record}"));
+        let times =
+            [("primarySince", self.history.primary_since_ms), ("shardRemovedAt", self.history.shard_removed_ms)];
+        let _ = times.iter().filter(|(_, ms)| *ms > 0).try_for_each(|(name, ms)| write!(text, " {name} {ms}"));
         text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
         text
     }
@@ -117,10 +122,9 @@ impl ClusterState {
             }
         }
         if node.has(flag::MYSELF) {
-            for (slots, arrow) in [(&self.migrating_to, "->-"), (&self.importing_from, "-<-")] {
-                for (slot, other) in slots {
-                    let _ = write!(out, " [{}{arrow}{}]", slot.number(), self.node(*other).id);
-                }
+            for (slot, one) in &self.key_moves.open {
+                let arrow = if one.is_import() { "-<-" } else { "->-" };
+                let _ = write!(out, " [{}{arrow}{}]", slot.number(), self.node(one.peer()).id);
             }
         }
         out.push('\n');
@@ -212,11 +216,8 @@ impl ClusterState {
                 None => (false, moving.split_once("-<-")?),
             };
             let (slot, other) = (slot(number)?, self.find(&NodeId::parse(id.as_bytes())?)?);
-            if is_export {
-                self.migrating_to.insert(slot, other)
-            } else {
-                self.importing_from.insert(slot, other)
-            };
+            let one = if is_export { KeyMove::Migrating { target: other } } else { KeyMove::importing_from(other) };
+            self.key_moves.open.insert(slot, one);
             return Some(());
         }
         let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -231,7 +232,7 @@ impl ClusterState {
         for pair in words.chunks(2) {
             let [name, value] = pair else { return None };
             match *name {
-                "primaryOpenSlots" => self.open_slots_of_primary = OpenSlot::parse_list(value)?,
+                "primaryOpenSlots" => self.key_moves.open_on_primary = OpenSlot::parse_list(value)?,
                 "currentEpoch" => self.current_epoch = value.parse().ok()?,
                 "lastVoteEpoch" => self.last_vote_epoch = value.parse().ok()?,
                 "inSyncSet" => {
@@ -240,6 +241,8 @@ impl ClusterState {
                 }
                 "openVote" => self.open_votes.push(OpenVote::parse(value)?),
                 "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
+                "primarySince" => self.history.primary_since_ms = value.parse().ok()?,
+                "shardRemovedAt" => self.history.shard_removed_ms = value.parse().ok()?,
                 "lacksWrites" => self.own_data = OwnData::Doubtful,
                 _ => {}
             }

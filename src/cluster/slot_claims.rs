@@ -1,6 +1,7 @@
 //! Handles the claims of other nodes to slots. If two nodes claim a slot, the higher epoch wins.
 
 use super::message::OpenSlot;
+use super::moves::by_key::KeyMove;
 use super::node::NodeKey;
 use super::node_id::NodeId;
 use super::own_data::OwnData;
@@ -23,7 +24,7 @@ impl ClusterState {
         self.complete_inherited_imports(claimant, epoch, slots);
         let my_shard = if self.myself().is_primary() { Some(self.myself) } else { self.my_primary() };
         let (mut taken_from_my_shard, mut claimed, mut lost) = (0, 0, SlotSet::default());
-        let (mut exported, targets) = (SlotSet::default(), self.migrating_to.clone());
+        let (mut exported, targets) = (SlotSet::default(), self.key_moves.exports().collect::<Vec<_>>());
         let (accepted, refused) = self.claims_decided_by_moves(claimant, epoch);
         for slot in SlotId::all() {
             let owner = self.owner(slot);
@@ -43,13 +44,15 @@ impl ClusterState {
                 owner.is_none_or(|owner| self.node(owner).config_epoch < epoch) || self.unclaimed.contains(slot);
             if accepted.contains(slot) || is_free && !refused.contains(slot) {
                 // The keys of an importing slot come from its new owner now.
-                self.importing_from.entry(slot).and_modify(|source| *source = claimant);
+                if let Some(KeyMove::Importing { source, .. }) = self.key_moves.open.get_mut(&slot) {
+                    *source = claimant;
+                }
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
-                if self.migrating_to.remove(&slot).is_some() {
+                if self.key_moves.end_export(slot) {
                     exported.insert(slot);
                 } else if self.undoes_import(slot, claimant) {
                     // The source still sends clients here with ASK.
-                    self.importing_from.insert(slot, claimant);
+                    self.key_moves.open.insert(slot, KeyMove::importing_from(claimant));
                     exported.insert(slot);
                 } else if owner == Some(self.myself) && !accepted.contains(slot) {
                     lost.insert(slot);
@@ -62,7 +65,7 @@ impl ClusterState {
         let successor = my_shard.and_then(|key| self.successor_of(key));
         if successor.is_some() {
             // The successor continues these moves. This node follows it in the same step.
-            self.migrating_to = targets;
+            self.key_moves.open.extend(targets.into_iter().map(|(slot, target)| (slot, KeyMove::Migrating { target })));
         }
         // A node discards its keys when it becomes a replica. So after a move, it first checks that no keys are left.
         let may_have_only_copy = successor.is_none() && lost.is_empty() && !exported.is_empty();
@@ -77,7 +80,11 @@ impl ClusterState {
             }
             if !exported.is_empty() {
                 let peer = self.node(claimant).id;
-                self.unchecked_exports.extend(exported.iter().map(|slot| OpenSlot { slot, is_import: false, peer }));
+                self.key_moves.unchecked_exports.extend(exported.iter().map(|slot| OpenSlot {
+                    slot,
+                    is_import: false,
+                    peer,
+                }));
                 self.check_exports(exported);
             }
         }
@@ -88,12 +95,12 @@ impl ClusterState {
     fn undoes_import(&self, slot: SlotId, claimant: NodeKey) -> bool {
         let is_recent = |time_ms: &u64| self.environment.now_ms < time_ms + RECENT_IMPORT_MS;
         self.is_mine(slot)
-            && self.imported_ms.get(&slot).is_some_and(is_recent)
+            && self.key_moves.imported_ms.get(&slot).is_some_and(is_recent)
             && self.node(claimant).shard_id != self.myself().shard_id
     }
 
     pub(super) fn check_exports(&mut self, slots: SlotSet) {
-        self.running_export_checks += 1;
+        self.key_moves.running_export_checks += 1;
         self.actions.push(Action::CheckExports(Box::new(slots)));
     }
 
@@ -102,14 +109,14 @@ impl ClusterState {
     /// An operator may have removed the owner of such a slot meanwhile. This node must not take the slot then: it would
     /// lose the slot again to the real owner, and remove the keys.
     pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
-        self.running_export_checks -= 1;
+        self.key_moves.running_export_checks -= 1;
         for slot in slots_with_keys.iter() {
-            let target = || self.find(&self.unchecked_exports.iter().rfind(|open| open.slot == slot)?.peer);
+            let target = || self.find(&self.key_moves.unchecked_exports.iter().rfind(|open| open.slot == slot)?.peer);
             if let Some(owner) = self.owner(slot).or_else(target) {
                 self.mark_as_importing(slot, owner);
             }
         }
-        self.unchecked_exports.retain(|open| !exported.contains(open.slot));
+        self.key_moves.unchecked_exports.retain(|open| !exported.contains(open.slot));
         if !slots_with_keys.is_empty() {
             self.ping_replicas();
         } else if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
@@ -119,9 +126,9 @@ impl ClusterState {
 
     /// Keeps the keys that this primary has in a slot of `owner`, so that an operator can move them.
     pub(super) fn mark_as_importing(&mut self, slot: SlotId, owner: NodeKey) {
-        if self.myself().is_primary() && owner != self.myself && !self.importing_from.contains_key(&slot) {
+        if self.myself().is_primary() && owner != self.myself && self.importing_from(slot).is_none() {
             tracing::warn!("There are keys for the slot {} of another node. It is marked as importing.", slot.number());
-            self.importing_from.insert(slot, owner);
+            self.key_moves.open.insert(slot, KeyMove::importing_from(owner));
             self.changes.add(Changes::visible());
         }
     }
@@ -130,7 +137,7 @@ impl ClusterState {
     /// nothing if `cluster-allow-replica-migration` is off.
     pub(super) fn follow_if_empty(&mut self, owner: NodeKey) {
         let is_empty = self.myself().is_primary() && !self.has_slots_or_imports();
-        if is_empty && self.running_export_checks == 0 && self.settings.allow_replica_migration {
+        if is_empty && self.key_moves.running_export_checks == 0 && self.settings.allow_replica_migration {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
             self.follow(owner);
         }
@@ -140,8 +147,7 @@ impl ClusterState {
     pub(super) fn follow(&mut self, primary: NodeKey) {
         let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
-            self.migrating_to.clear();
-            self.importing_from.clear();
+            self.key_moves.open.clear();
             self.replaced_ms = 0;
         }
         let stays_member = self.keeps_acknowledged_writes() && self.node(primary).shard_id == self.myself().shard_id;
@@ -149,10 +155,10 @@ impl ClusterState {
         if !is_same_shard {
             self.set_own_data(OwnData::Doubtful);
             self.abandon_moves();
-            self.open_slots_of_primary.clear();
-            self.exported_by_primary = SlotSet::default();
+            self.key_moves.open_on_primary.clear();
+            self.key_moves.exported_by_primary = SlotSet::default();
         }
-        self.open_slots_of_primary.extend(open_slots);
+        self.key_moves.open_on_primary.extend(open_slots);
         if self.my_primary() != Some(primary) {
             // `environment` was computed before this change. This node has no data of its new primary yet.
             let has_data = is_same_shard && self.environment.data != ShardData::Missing;

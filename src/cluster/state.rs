@@ -14,13 +14,15 @@ use super::in_sync_primary::AcksPeriod;
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::OpenVote;
 use super::manual_failover::ManualFailover;
-use super::message::{Header, MESSAGE_TYPES, OpenSlot, cairn_flag, message_flag};
+use super::message::{Header, MESSAGE_TYPES, cairn_flag, message_flag};
 use super::moves::Moves;
+use super::moves::by_key::KeyMoves;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
 use super::settings::Settings;
+use super::slot_history::SlotHistory;
 use super::step::{Action, Environment, LinkId};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random::Rng;
@@ -80,22 +82,8 @@ pub struct ClusterState {
     /// Slots whose owner no longer claims them. Any other node may claim them.
     pub(super) unclaimed: SlotSet,
     pub(super) moves: Moves,
-    /// Slots of this node whose keys are moving to another node.
-    pub(super) migrating_to: BTreeMap<SlotId, NodeKey>,
-    /// Slots of other nodes whose keys are moving to this node.
-    pub(super) importing_from: BTreeMap<SlotId, NodeKey>,
-    /// The slots that the old primary was importing when this node replaced it, until an operator changes them.
-    pub(super) inherited_imports: SlotSet,
-    /// The time at which this node completed the import of each slot.
-    pub(super) imported_ms: BTreeMap<SlotId, u64>,
-    /// Number of [`Action::CheckExports`] that the caller has not finished yet.
-    pub(super) running_export_checks: usize,
-    /// The moves for which such a check is running. Replicas must still treat their slots as open.
-    pub(super) unchecked_exports: Vec<OpenSlot>,
-    /// On a replica, the open slots of its primary.
-    pub(super) open_slots_of_primary: Vec<OpenSlot>,
-    /// On a replica, the slots of which its primary has moved all keys to another shard.
-    pub(super) exported_by_primary: SlotSet,
+    pub(super) key_moves: KeyMoves,
+    pub(super) history: SlotHistory,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -170,14 +158,8 @@ impl ClusterState {
             slots: vec![None; SLOT_COUNT],
             unclaimed: SlotSet::default(),
             moves: Moves::default(),
-            migrating_to: BTreeMap::new(),
-            importing_from: BTreeMap::new(),
-            inherited_imports: SlotSet::default(),
-            imported_ms: BTreeMap::new(),
-            running_export_checks: 0,
-            unchecked_exports: Vec::new(),
-            open_slots_of_primary: Vec::new(),
-            exported_by_primary: SlotSet::default(),
+            key_moves: KeyMoves::default(),
+            history: SlotHistory::default(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
@@ -306,8 +288,7 @@ impl ClusterState {
     pub(super) fn remove_node(&mut self, key: NodeKey) {
         self.replace_peer_of_moves(key);
         self.release_slots(key);
-        self.migrating_to.retain(|_, target| *target != key);
-        self.importing_from.retain(|_, source| *source != key);
+        self.key_moves.open.retain(|_, one| one.peer() != key);
         self.close_link(key);
         if let Some(inbound) = self.node(key).inbound_link {
             self.links.remove(&inbound);
@@ -363,18 +344,10 @@ impl ClusterState {
         self.owner(slot) == Some(self.myself)
     }
 
-    pub fn migrating_to(&self, slot: SlotId) -> Option<NodeKey> {
-        self.migrating_to.get(&slot).copied()
-    }
-
-    pub fn importing_from(&self, slot: SlotId) -> Option<NodeKey> {
-        self.importing_from.get(&slot).copied()
-    }
-
     /// Returns true if this node is a primary that serves keys. A new primary does so before it owns its first slot.
     pub fn has_slots_or_imports(&self) -> bool {
         self.myself().is_voter()
-            || self.myself().is_primary() && (!self.importing_from.is_empty() || self.has_atomic_import())
+            || self.myself().is_primary() && (self.key_moves.imports().next().is_some() || self.has_atomic_import())
     }
 
     /// Sets the owner of a slot. `None` means that the slot has no owner.
@@ -396,7 +369,10 @@ impl ClusterState {
             node.set(flag::MIGRATE_TO, node.has(flag::MIGRATE_TO) || attracts_replicas);
         }
         if owner == Some(self.myself) {
-            self.inherited_imports.remove(slot);
+            self.key_moves.adopt_import(slot);
+        }
+        if let Some((old, new)) = before.zip(owner) {
+            self.note_new_owner(old, new);
         }
         self.unclaimed.remove(slot);
         self.changes.add(Changes::visible());
@@ -431,6 +407,9 @@ impl ClusterState {
             return;
         }
         let is_other = key != self.myself;
+        if !is_other {
+            self.history.primary_since_ms = self.environment.now_ms;
+        }
         let node = self.node_mut(key);
         node.set(flag::REPLICA, false);
         node.set(flag::PRIMARY, true);

@@ -88,18 +88,16 @@ impl ClusterState {
             }
             *owner = last.1;
         }
-        let moving = |slots: &BTreeMap<SlotId, NodeKey>| slots.iter().map(|(slot, key)| (*slot, index(*key))).collect();
+        let indexed = |(slot, key)| (slot, index(key));
         let view = |key: &NodeKey| {
             let node = self.node(*key);
             TopologyNode { address: node.client_address(), hostname: node.hostname.clone() }
         };
-        let mut migrating_to: BTreeMap<SlotId, NodeIndex> = moving(&self.migrating_to);
-        migrating_to.extend(self.exports_of_primary().map(|(slot, key)| (slot, index(key))));
         Topology {
             nodes: known.iter().map(view).collect(),
             owners,
-            migrating_to,
-            importing_from: moving(&self.importing_from),
+            migrating_to: self.key_moves.exports().chain(self.exports_of_primary()).map(indexed).collect(),
+            importing_from: self.key_moves.imports().map(indexed).collect(),
             myself: index(self.myself),
             my_primary: self.my_primary().filter(|_| self.myself().has(flag::REPLICA)).map(index),
             moving: Box::new(self.moving_slots()),

@@ -4,14 +4,14 @@
 use std::sync::Arc;
 
 use super::arguments::ArgumentReader;
-use crate::base::clock;
 use crate::base::number::parse_i64;
+use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
 use crate::engine::replicas::Replica;
 use crate::engine::session::{AckSocketStep, BlockedOn};
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
-use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION};
+use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_ERROR};
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
@@ -88,6 +88,10 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 return Ok(());
             }
             option @ (OFFER_OPTION | SWITCH_OPTION) => return change_ack_socket(cx, option, value),
+            option @ b"rdb-at" => {
+                check_moment(cx, parse_unsigned(value)?)?;
+                set_replica_option(cx, option, value)?;
+            }
             option => set_replica_option(cx, option, value)?,
         }
     }
@@ -104,7 +108,7 @@ fn change_ack_socket(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRes
     let step = match (option, cx.session.is_connected_replica()) {
         (OFFER_OPTION, false) => {
             let replica = NodeId::parse(value).and_then(|id| replicas.of_node(id));
-            let replica = replica.ok_or(ReplyError::new("ERR No replica with this node id is connected"))?;
+            let replica = replica.ok_or(ReplyError::new(UNKNOWN_LINK_ERROR))?;
             AckSocketStep::Offer { link: replica.client.clone() }
         }
         (SWITCH_OPTION, true) => AckSocketStep::Switch,
@@ -124,6 +128,25 @@ fn set_replica_option(cx: &mut Cx<'_>, option: &[u8], value: &[u8]) -> CommandRe
         return Ok(());
     }
     replica.options.lock().set(option, value)
+}
+
+/// Fails if the log cannot give the data set of this Unix time.
+fn check_moment(cx: &Cx<'_>, moment_ms: u64) -> CommandResult {
+    let (status, now_ms) = (cx.engine().persistence.log_status(), clock::unix_ms());
+    let retention_ms = u64::from(cx.config().log_retention) * 1000;
+    let reason = if !status.is_enabled {
+        "This server has no log".into()
+    } else if moment_ms > now_ms {
+        "This time is in the future".into()
+    } else if moment_ms < status.restorable_from_ms {
+        format!("The history in the log begins at {}", timestamp::format(status.restorable_from_ms))
+    } else if now_ms - moment_ms >= retention_ms {
+        // The full sync begins with a checkpoint, which would remove this history.
+        "This time is longer ago than log-retention. Raise this directive now, and try again".into()
+    } else {
+        return Ok(());
+    };
+    Err(ReplyError::Text(["ERR ".to_owned(), reason].concat().into()))
 }
 
 /// REPLCONF ACK offset [FACK durable-offset]
@@ -302,7 +325,10 @@ mod tests {
         let wants = server.session(0).replica.as_ref().unwrap().options.lock().clone();
         assert!(wants.supports_eof && wants.supports_psync2 && !wants.rdb_only);
         assert_eq!((wants.listening_port, wants.address.as_deref()), (7001, Some("host")));
-        assert_eq!(wants.rdb_content, SyncContent { keys: false, functions: true, dialect: RdbDialect::Valkey });
+        assert_eq!(
+            wants.rdb_content,
+            SyncContent { keys: false, functions: true, dialect: RdbDialect::Valkey, moment_ms: None }
+        );
     }
 
     #[test]

@@ -41,8 +41,8 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER SYNCSLOTS reports the progress of a slot migration between Valkey nodes. A replica can ignore it: normal
-/// replicated commands add the migrated keys, and delete them if the migration fails.
+/// CLUSTER SYNCSLOTS reports the progress of a slot migration of Valkey or Redis 8. A replica can ignore it: normal
+/// replicated commands add and remove the keys.
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
         return cluster::syncslots(cx, args);

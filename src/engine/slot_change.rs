@@ -1,14 +1,14 @@
 //! A client that waits in CLUSTER SETSLOT. Its connection owns the wait and polls it.
 //!
 //! First it waits a limited time until the replicas acknowledge the replication stream, which contains the moved keys.
-//! After that, the replicas must answer on the bus: see [`crate::cluster::slot_change`].
+//! After that, the replicas must answer on the bus: see [`crate::cluster::moves::by_key::slot_change`].
 
 use std::task::Poll;
 
 use super::state::Engine;
 use crate::base::clock;
 use crate::cluster::admin::AdminResult;
-use crate::cluster::slot_change::PendingSlotChange;
+use crate::cluster::moves::by_key::slot_change::PendingSlotChange;
 
 /// Longest wait for acknowledgements. A slow replica slows a move down, but does not stop it. A replica that has been
 /// silent for this time is ignored.

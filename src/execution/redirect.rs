@@ -33,7 +33,7 @@ const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served
 pub(super) const KEYS_IN_FLIGHT: ReplyError = ReplyError::new("TRYAGAIN MIGRATE is sending keys of the slot");
 
 /// The request must wait for the handover of its slot, and is then checked again.
-pub(super) const HANDING_OVER: ReplyError = ReplyError::new("TRYAGAIN The slot is being handed over to another node");
+pub const HANDING_OVER: ReplyError = ReplyError::new("TRYAGAIN The slot is being handed over to another node");
 
 /// Returns true for the errors of this file. The client handles them by asking again or by asking another node.
 pub fn is_redirect(error: &ReplyError) -> bool {

@@ -2,6 +2,8 @@
 //!
 //! All slots must have the state of the same offset. So the global lock is held exclusively while the observer of a
 //! live snapshot is added and the current offset is read. Then the slots are read as for a snapshot without a log.
+//!
+//! A backup can ask for the data set of an earlier moment instead. It comes from the slot logs, and no stream follows it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -9,16 +11,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::snapshot::SnapshotStats;
-use super::snapshot::SnapshotWriter;
-use super::{live_snapshot, slot_copy_writer};
+use super::snapshot::{self, SnapshotStats, SnapshotWriter};
+use super::{live_snapshot, restore, slot_copy_writer};
 use crate::base::clock;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::feeds::FullSyncStart;
 use crate::engine::replicas::full_sync::{FullSync, unlinked_file};
+use crate::engine::replicas::replication_stream::ReplicationCursor;
+use crate::engine::script::library::LibrarySet;
 use crate::log::checkpoint::Pacer;
+use crate::log::tablespace::TablespaceVersion;
 use crate::replication::primary::SyncMethod;
+use crate::store::DbIndex;
 
 /// Replicas are notified after this many new bytes.
 const STEP_BYTES: u64 = 256 << 10;
@@ -66,48 +71,93 @@ fn temporary_file() -> io::Result<File> {
     unlinked_file(Path::new(&name)).map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))
 }
 
-/// Writes the live data set as an RDB file.
+/// Sets the start of the full sync, and writes an RDB file for it. `write_keys` adds the keys.
 fn write_rdb(
+    engine: &Engine,
+    full_sync: &FullSync,
+    config: &Config,
+    (cursor, libraries, selected_db): (ReplicationCursor, &LibrarySet, DbIndex),
+    write_keys: impl FnOnce(&mut SnapshotWriter<RdbOutput<'_>>) -> io::Result<()>,
+) -> io::Result<SnapshotStats> {
+    let file = full_sync.method.has_file().then(temporary_file).transpose()?;
+    full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
+    let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
+    let output = RdbOutput { file, full_sync, written_bytes: 0, reported_bytes: 0 };
+    let codes = libraries.codes().filter(|_| content.functions);
+    let mut keys = SnapshotWriter::begin(output, config, content.dialect, used_memory_bytes, codes)?;
+    keys.write_selected_db(selected_db)?;
+    if content.keys {
+        write_keys(&mut keys)?;
+    }
+    let count = keys.key_count;
+    let mut output = keys.finish()?;
+    output.report_growth();
+    Ok(SnapshotStats { keys: count, bytes: output.written_bytes })
+}
+
+fn write_live_rdb(
     engine: &Engine,
     full_sync: &FullSync,
     config: &Config,
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
-    let file = full_sync.method.has_file().then(temporary_file).transpose()?;
-    let file_to_read = file.as_ref().map(File::try_clone).transpose()?;
-    let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
     let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect);
     let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
-    full_sync.begin(file_to_read, cursor);
-    let sync_file = RdbOutput { file, full_sync, written_bytes: 0, reported_bytes: 0 };
-    let content = full_sync.content;
-    let codes = libraries.codes().filter(|_| content.functions);
-    let written =
-        SnapshotWriter::begin(sync_file, config, content.dialect, used_memory_bytes, codes).and_then(|mut keys| {
-            keys.write_selected_db(selected_db)?;
-            if !content.keys {
-                return Ok(keys);
-            }
-            live_snapshot::write_keys(engine, &reader, &mut keys, pacer, &|| full_sync.check_needed())?;
-            Ok(keys)
-        });
-    drop(observer);
-    let keys = written?;
-    let count = keys.key_count;
-    let mut sync_file = keys.finish()?;
-    sync_file.report_growth();
-    Ok(SnapshotStats { keys: count, bytes: sync_file.written_bytes })
+    write_rdb(engine, full_sync, config, (cursor, &libraries, selected_db), |keys| {
+        let _observer = observer;
+        live_snapshot::write_keys(engine, &reader, keys, pacer, &|| full_sync.check_needed())
+    })
 }
 
-/// Runs a full sync and logs the result. `pacer` limits only an RDB file: a slot copy runs at full speed.
+/// Writes the keys that the slot logs had at the Unix time `moment_ms`, and the current function libraries.
+pub(super) fn write_earlier_rdb(
+    engine: &Engine,
+    full_sync: &FullSync,
+    version: &TablespaceVersion,
+    moment_ms: u64,
+    pacer: &mut dyn Pacer,
+) -> io::Result<SnapshotStats> {
+    restore::check_restorable(version, moment_ms).map_err(io::Error::other)?;
+    let (config, libraries) = (engine.config.load(), engine.scripting.libraries.current());
+    let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
+    write_rdb(engine, full_sync, &config, (cursor, &libraries, 0), |keys| {
+        let mut pacer = CancellablePacer { pacer, full_sync };
+        snapshot::add_slot_logs(keys, version, moment_ms, &config, &mut pacer).map_err(io::Error::other)
+    })
+}
+
+/// A pacer that also cancels the work if nobody needs the full sync.
+struct CancellablePacer<'a> {
+    pacer: &'a mut dyn Pacer,
+    full_sync: &'a FullSync,
+}
+
+impl Pacer for CancellablePacer<'_> {
+    fn pause(&mut self) {
+        self.pacer.pause();
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.full_sync.check_needed().is_err()
+    }
+}
+
+/// Runs a full sync of the live data set. `pacer` limits only an RDB file: a slot copy runs at full speed.
 pub fn run_full_sync(engine: &Arc<Engine>, full_sync: &Arc<FullSync>, pacer: &mut dyn Pacer) {
-    let (config, started_ms) = (engine.config.load(), clock::unix_ms());
+    let config = engine.config.load();
+    run_with(engine, full_sync, || match full_sync.method {
+        SyncMethod::SlotCopy => slot_copy_writer::write_slot_copy(engine, full_sync, &config),
+        _ => write_live_rdb(engine, full_sync, &config, pacer),
+    });
+}
+
+/// Calls `write`, logs its result, and ends the full sync.
+pub(super) fn run_with(engine: &Engine, full_sync: &Arc<FullSync>, write: impl FnOnce() -> io::Result<SnapshotStats>) {
+    let started_ms = clock::unix_ms();
     let outcome = if engine.slots.has_refused() && full_sync.content.keys {
         Err(io::Error::other("some slots are refused, so the data set would be incomplete"))
-    } else if full_sync.method == SyncMethod::SlotCopy {
-        slot_copy_writer::write_slot_copy(engine, full_sync, &config)
     } else {
-        write_rdb(engine, full_sync, &config, pacer)
+        write()
     };
     match &outcome {
         Ok(stats) => tracing::info!(

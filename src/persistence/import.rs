@@ -65,8 +65,7 @@ fn read_options(config: &Config) -> RdbReadOptions {
     RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
-        // The writer of the file can have had any `proto-max-bulk-len`. A damaged length needs no memory in advance.
-        string_bytes_max: u64::MAX,
+        ..RdbReadOptions::without_length_limit()
     }
 }
 
@@ -547,7 +546,7 @@ impl<'e> Importer<'e> {
                 }
                 None => functions::load_library(self.engine, code),
             },
-            RdbEvent::SkippedKey
+            RdbEvent::SkippedKey(_)
             | RdbEvent::Aux { .. }
             | RdbEvent::ResizeDb { .. }
             | RdbEvent::SlotInfo { .. }

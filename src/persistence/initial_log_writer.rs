@@ -101,7 +101,8 @@ impl<'l> BaseWriter<'l> {
         for (slot, &sequence) in SlotId::all().zip(sequences) {
             let base = self.bases.remove(&slot);
             assert!(base.is_none() || (1..=sequence).contains(&self.sequences[slot.index()]), "numbers ascend");
-            if sequence > 0 {
+            // The time in the first slot makes a restore refuse earlier times, even if the data set is empty.
+            if sequence > 0 || slot.index() == 0 {
                 self.batch.commit(base.map_or_else(|| GrowingLog::replacing(slot), |base| *base), sequence, now_ms)?;
                 pacer.pause();
             }

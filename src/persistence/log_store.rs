@@ -404,9 +404,9 @@ impl LogStore {
     /// only a part of the data set.
     pub fn forbid_earlier_restores(&self) -> io::Result<()> {
         // A restore checks `restorable_from_ms` of every slot, so it is enough to set it in one slot. The records of
-        // this slot stay unchanged. An empty data set needs no limit.
+        // this slot stay unchanged. An empty data set also needs the limit, because it may have had keys earlier.
         let has_keys = |slot: &SlotId| self.key_counter.live_keys(*slot).is_some_and(|keys| keys > 0);
-        let Some(slot) = SlotId::all().find(has_keys) else { return Ok(()) };
+        let slot = SlotId::all().find(has_keys).or(SlotId::new(0)).expect("0 is a slot");
         let mut batch = self.tablespace.start_batch();
         let last_sequence = batch.base_version().slot_log(slot).last_sequence;
         let buffer_start = batch.buffer().len();

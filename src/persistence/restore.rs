@@ -19,7 +19,7 @@ use crate::log::manifest::JournalBounds;
 use crate::log::record::{self, Record, RecordHeader, RecordKind};
 use crate::log::slot_log_batch::SlotLogChange;
 use crate::log::storage::Storage;
-use crate::log::tablespace::Tablespace;
+use crate::log::tablespace::{Tablespace, TablespaceVersion};
 
 /// Size of the restored data set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,13 +32,25 @@ pub struct RestoreStats {
 
 /// Returns the earliest time that can be restored, and the slot that determines it. Returns `None` if every time can be
 /// restored.
-pub fn earliest_restorable(offline_log: &OfflineLog) -> Option<(u64, SlotId)> {
-    offline_log
-        .version
+pub(super) fn earliest_in(version: &TablespaceVersion) -> Option<(u64, SlotId)> {
+    version
         .slot_logs()
         .map(|(slot, log)| (log.restorable_from_ms, slot))
         .filter(|(history_ms, _)| *history_ms > 0)
         .max()
+}
+
+/// Fails if the slot logs no longer have the data set of this time.
+pub(super) fn check_restorable(version: &TablespaceVersion, moment_ms: u64) -> Result<(), String> {
+    match earliest_in(version) {
+        Some((earliest_ms, slot)) if moment_ms < earliest_ms => Err(format!(
+            "{} is too early: what was kept begins at {} (slot {})",
+            timestamp::format(moment_ms),
+            timestamp::format(earliest_ms),
+            slot.number()
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Writes the data set as it was at `moment_ms` to a new log in the directory `into`. The new log also gets the current
@@ -50,16 +62,7 @@ pub fn restore(
     step: &mut dyn FnMut(SlotId),
 ) -> Result<RestoreStats, String> {
     let recovered = offline_log.journal.as_ref().map_err(ToString::to_string)?;
-    if let Some((earliest_ms, slot)) =
-        earliest_restorable(offline_log).filter(|(earliest_ms, _)| moment_ms < *earliest_ms)
-    {
-        return Err(format!(
-            "{} is too early: what was kept begins at {} (slot {})",
-            timestamp::format(moment_ms),
-            timestamp::format(earliest_ms),
-            slot.number()
-        ));
-    }
+    check_restorable(&offline_log.version, moment_ms)?;
     let last_sequences = last_sequences(offline_log, recovered, moment_ms)?;
     let new = LogDirectory::at(into).create_first()?;
     let storage = &new.locked.storage;

@@ -31,7 +31,7 @@ use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer};
 use super::snapshot::SnapshotStats;
-use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, offline_log, snapshot};
+use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, offline_log, restore, snapshot};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -480,7 +480,7 @@ impl PersistenceService {
         let now_ms = clock::steady_ms();
         // The disk usage is not updated in every tick, because this counts the keys and locks all slots.
         let is_due = now_ms >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
-        let space = is_due.then(|| log.usage());
+        let space = is_due.then(|| (log.usage(), restore::earliest_in(&log.tablespace.current())));
         let has_new_changes = log.journal.has_new_changes();
         let mut state = self.state.lock();
         let can_free_space = has_new_changes || !state.is_compacted;
@@ -495,7 +495,8 @@ impl PersistenceService {
         report.full_since_ms = log.journal.full_since_ms();
         report.can_free_space = can_free_space && log.journal.state() != JournalState::OutOfFiles;
         report.write_delay_ms = self.engine.persistence.write_delay_ms();
-        if let Some(space) = space {
+        if let Some((space, earliest)) = space {
+            report.restorable_from_ms = earliest.map_or(0, |(earliest_ms, _)| earliest_ms);
             (report.slot_log_bytes, report.live_bytes) = (space.log_bytes, space.live_bytes);
             report.disk_bytes = space.disk_bytes + report.journal_bytes;
             state.usage_updated_ms = now_ms;

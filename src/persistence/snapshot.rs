@@ -142,10 +142,6 @@ impl SnapshotFile {
         Ok(SnapshotFile { keys, temporary_path: temporary, path: path.to_path_buf() })
     }
 
-    pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
-        self.keys.add(db, entry)
-    }
-
     pub fn writer(&mut self) -> &mut SnapshotWriter<impl Write + use<>> {
         &mut self.keys
     }
@@ -235,7 +231,7 @@ pub fn write_slot_logs(
 ) -> Result<SnapshotStats, String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     let mut file = SnapshotFile::create(path, config, used_memory_bytes, libraries.codes()).map_err(failed)?;
-    match add_slot_logs(&mut file, version, config, pacer) {
+    match add_slot_logs(file.writer(), version, u64::MAX, config, pacer) {
         Ok(()) => {
             let keys = file.key_count();
             file.finish().map(|bytes| SnapshotStats { keys, bytes }).map_err(failed)
@@ -247,9 +243,11 @@ pub fn write_slot_logs(
     }
 }
 
-fn add_slot_logs(
-    file: &mut SnapshotFile,
+/// Writes the keys that the slot logs had at the Unix time `moment_ms`.
+pub(super) fn add_slot_logs(
+    keys: &mut SnapshotWriter<impl Write>,
     version: &TablespaceVersion,
+    moment_ms: u64,
     config: &Config,
     pacer: &mut dyn Pacer,
 ) -> Result<(), String> {
@@ -259,8 +257,11 @@ fn add_slot_logs(
         if pacer.is_cancelled() {
             return Err("it was cancelled".into());
         }
-        let records = version.read_log(slot, &mut buffer).map(|records| records.map(|stored| Ok(stored?.record)));
-        add_slot(file, &mut scratch, slot, records, pacer).map_err(|error| match error {
+        let records = version.read_log(slot, &mut buffer).map(|records| {
+            let records = records.map(|stored| Ok(stored?.record));
+            records.take_while(|record| !record.as_ref().is_ok_and(|record| record.header.time_ms > moment_ms))
+        });
+        add_slot(keys, &mut scratch, slot, records, pacer).map_err(|error| match error {
             SnapshotSlotError::Damaged(reason) => reason,
             SnapshotSlotError::File(error) => error.to_string(),
         })?;
@@ -270,7 +271,7 @@ fn add_slot_logs(
 
 /// Replays the history of a slot, and writes the resulting keys.
 pub fn add_slot<'a>(
-    file: &mut SnapshotFile,
+    keys: &mut SnapshotWriter<impl Write>,
     scratch: &mut ScratchKeyspace,
     slot: SlotId,
     history: Result<impl Iterator<Item = Result<Record<'a>, SlotFault>>, SlotFault>,
@@ -284,7 +285,7 @@ pub fn add_slot<'a>(
     });
     let replayed = scratch.replay_slot(slot, &mut records, &mut |db, entry| {
         if failure.is_none() {
-            failure = file.add(db, entry).err();
+            failure = keys.add(db, entry).err();
         }
     });
     replayed.map_err(|error| SnapshotSlotError::Damaged(error.to_string()))?;

@@ -19,7 +19,7 @@
 use super::RdbValue;
 
 /// Newest version of Redis's RDB format that Cairn reads.
-pub const REDIS_VERSION_MAX: u32 = 12;
+pub const REDIS_VERSION_MAX: u32 = 14;
 /// The only version of Valkey's RDB format that Cairn reads.
 pub const VALKEY_VERSION: u32 = 80;
 
@@ -78,6 +78,8 @@ pub const CLUSTER_SLOT_STATES: &[u8] = b"cluster-slot-states";
 /// Opcodes. Smaller bytes are type bytes of values.
 pub mod opcode {
     pub const SLOT_IMPORT: u8 = 243;
+    /// In Redis, data that modules attach to the next key.
+    pub const KEY_META: u8 = 243;
     pub const SLOT_INFO: u8 = 244;
     pub const FUNCTION: u8 = 245;
     /// Function libraries in files from release candidates of Redis 7.0.

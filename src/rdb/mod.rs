@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! writer, reader                      RDB files: header, opcodes, keys, checksum
+//! filter                              copies some keys of an RDB file
 //! payload                             payloads of DUMP and RESTORE: one value
 //! libraries                           payloads of FUNCTION DUMP and FUNCTION RESTORE
 //! aof/                                append-only files: an optional RDB file, then commands
@@ -18,6 +19,7 @@ pub mod aof;
 mod checksum_reader;
 mod checksum_writer;
 mod error;
+pub mod filter;
 mod format;
 pub mod libraries;
 pub mod payload;

@@ -13,6 +13,8 @@ use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
 
 const VERSION_BYTES: usize = 2;
+/// From this version on, Redis sends the checksum 0 for the keys of moving slots.
+const VERSION_WITH_OPTIONAL_CHECKSUM: u16 = 12;
 /// Length of the version and the checksum at the end of a payload.
 pub(super) const FOOTER_BYTES: usize = VERSION_BYTES + CHECKSUM_BYTES;
 
@@ -62,8 +64,10 @@ pub(super) fn add_footer(mut payload: Vec<u8>, dialect: RdbDialect) -> Vec<u8> {
 pub(super) fn verify(payload: &[u8]) -> Option<(&[u8], RdbDialect)> {
     let (checked, checksum) = payload.split_last_chunk::<CHECKSUM_BYTES>()?;
     let (body, version) = checked.split_last_chunk::<VERSION_BYTES>()?;
-    let dialect = RdbDialect::of_version(u16::from_le_bytes(*version).into())?;
-    (crc64(0, checked) == u64::from_le_bytes(*checksum)).then_some((body, dialect))
+    let (version, checksum) = (u16::from_le_bytes(*version), u64::from_le_bytes(*checksum));
+    let dialect = RdbDialect::of_version(version.into())?;
+    let is_unchecked = checksum == 0 && dialect == RdbDialect::Redis && version >= VERSION_WITH_OPTIONAL_CHECKSUM;
+    (is_unchecked || crc64(0, checked) == checksum).then_some((body, dialect))
 }
 
 /// Returns true if Redis 7.0 and Valkey can both read this valid payload.
@@ -136,7 +140,9 @@ mod tests {
             assert_eq!(decoded(&damaged), Err(PayloadError::VersionOrChecksum), "byte {at}");
             assert_eq!(decoded(&payload[..at]), Err(PayloadError::VersionOrChecksum), "{at} bytes");
         }
-        assert_eq!(decoded(&with_footer(b"\x00\x02hi", 13)), Err(PayloadError::VersionOrChecksum));
+        assert_eq!(decoded(&with_footer(b"\x00\x02hi", 15)), Err(PayloadError::VersionOrChecksum));
+        let [old, new] = [11, 12].map(|version| decoded(&[&b"\x00\x02hi"[..], &[version], &[0; 9]].concat()));
+        assert_eq!((old, new), (Err(PayloadError::VersionOrChecksum), Ok(b"hi".to_vec())));
         for body in [&b""[..], b"\x00", b"\x00\x03hi", b"\x08", b"\xff", b"\x00\xc3\x02\x03\x00a", b"\x00\x50\x00"] {
             assert_eq!(decoded(&with_footer(body, 10)), Err(PayloadError::Format), "{body:?}");
         }

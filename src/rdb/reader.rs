@@ -29,6 +29,13 @@ impl Default for RdbReadOptions {
     }
 }
 
+impl RdbReadOptions {
+    /// The writer of a file can have had any `proto-max-bulk-len`. A damaged length needs no memory in advance.
+    pub fn without_length_limit() -> RdbReadOptions {
+        RdbReadOptions { string_bytes_max: u64::MAX, ..RdbReadOptions::default() }
+    }
+}
+
 #[derive(Debug)]
 #[cfg_attr(test, derive(PartialEq))]
 pub enum RdbEvent<'a> {
@@ -53,8 +60,8 @@ pub enum RdbEvent<'a> {
     Key(SavedKey<'a>),
     /// The name of a key with an empty collection. Redis does not load such keys.
     EmptyKey(&'a [u8]),
-    /// A key whose value was skipped. See [`RdbReader::without_values`].
-    SkippedKey,
+    /// The name of a key whose value was skipped. See [`RdbReader::without_values`].
+    SkippedKey(&'a [u8]),
     /// The code of a function library.
     Library(&'a [u8]),
     /// The file is complete and its checksum is correct.
@@ -167,6 +174,9 @@ impl<R: Read> RdbReader<R> {
                 opcode::RESIZE_DB => {
                     return Ok(RdbEvent::ResizeDb { keys: source.read_length()?, expiring: source.read_length()? });
                 }
+                opcode::KEY_META if self.value.dialect == RdbDialect::Redis => {
+                    return Err(RdbError { offset, fault: RdbFault::Unsupported("key metadata of a module".into()) });
+                }
                 // Skips Valkey's record of an unfinished slot migration. The keys migrated so far are in the file as
                 // normal keys. If the migration fails, the primary deletes them.
                 opcode::SLOT_IMPORT => {
@@ -213,7 +223,7 @@ impl<R: Read> RdbReader<R> {
         }
         // If the type is not supported, `value::read` returns the error.
         if self.skips_values && value::skip(&mut self.source, type_byte, self.value.dialect)? {
-            return Ok(RdbEvent::SkippedKey);
+            return Ok(RdbEvent::SkippedKey(&self.name));
         }
         let value = match value::read(&mut self.source, type_byte, &self.name, offset, &mut self.value) {
             Err(RdbError { fault: RdbFault::Empty, .. }) => return Ok(RdbEvent::EmptyKey(&self.name)),
@@ -396,7 +406,7 @@ mod tests {
     fn opcodes_and_versions() {
         for (body, lines) in [
             (&b"\xf4\x05\x02\x01\x00\x01k\x01v"[..], &["SlotInfo { slot: 5, keys: 2, expiring: 1 }", "k: v"][..]),
-            (b"\xf3\x04name\x02\x01\x02\x05\x05\x00\x01k\x01v", &["k: v"]),
+            (b"\xf3\x01", &["RDB: key metadata of a module at offset 9 is not supported yet"]),
             (b"\xfd\x02\x00\x00\x00\x00\x01k\x01v", &["k: v until 2000"]),
             (b"\xfd\xfe\xff\xff\xff\x00\x01k\x01v", &["k: v until 0"]),
             (b"\xfd\xff\xff\xff\xff\x00\x01k\x01v", &["k: v"]),
@@ -419,12 +429,14 @@ mod tests {
             let file = [b"REDIS0012", body, b"\xff\0\0\0\0\0\0\0\0"].concat();
             assert_eq!(read(&file), lines);
         }
+        let import = b"VALKEY080\xf3\x04name\x02\x01\x02\x05\x05\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
+        assert_eq!(read(import), ["k: v"]);
         // Versions before 5 have no checksum.
         assert_eq!(read(b"REDIS0004\x00\x01k\x01v\xff"), ["k: v"]);
         assert_eq!(read(b"REDIS0005\xff"), ["RDB: the file is incomplete and ends at offset 10"]);
         for (file, error) in [
-            (&b"REDIS0013\xff"[..], "RDB: version 13 is not supported, only 1 to 12 (Redis) and 80 (Valkey)"),
-            (b"REDIS0000\xff", "RDB: version 0 is not supported, only 1 to 12 (Redis) and 80 (Valkey)"),
+            (&b"REDIS0015\xff"[..], "RDB: version 15 is not supported, only 1 to 14 (Redis) and 80 (Valkey)"),
+            (b"REDIS0000\xff", "RDB: version 0 is not supported, only 1 to 14 (Redis) and 80 (Valkey)"),
             (b"REDIS+010\xff", "RDB: this is not an RDB file: no header at offset 0"),
             (b"REDIS", "RDB: this is not an RDB file: no header at offset 0"),
             (b"", "RDB: this is not an RDB file: no header at offset 0"),

@@ -28,7 +28,7 @@ use crate::resp::write_command;
 const LINE_END_BYTES: usize = 2;
 /// Valkey version that this replica announces. A Valkey primary sends hashes with field expiries only to replicas of
 /// version 9 or later.
-const VALKEY_VERSION: &str = "9.0.0";
+pub const VALKEY_VERSION: &str = "9.0.0";
 /// Errors in reply to PING that do not end the handshake. The replica may have to log in first.
 const IGNORED_PING_ERRORS: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"];
 

@@ -19,11 +19,13 @@ pub struct SyncContent {
     pub functions: bool,
     /// The RDB format that the replica can read. REPLCONF version sets it.
     pub dialect: RdbDialect,
+    /// If set, the full sync has the keys of this Unix time, from the log. REPLCONF rdb-at sets it.
+    pub moment_ms: Option<u64>,
 }
 
 impl Default for SyncContent {
     fn default() -> SyncContent {
-        SyncContent { keys: true, functions: true, dialect: RdbDialect::Redis }
+        SyncContent { keys: true, functions: true, dialect: RdbDialect::Redis, moment_ms: None }
     }
 }
 
@@ -78,7 +80,9 @@ impl ReplicaOptions {
                 self.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
                 self.rdb_only = true;
             }
-            b"rdb-only" => self.rdb_only = parse_unsigned::<u64>(value)? == 1,
+            b"rdb-at" => (self.rdb_content.moment_ms, self.rdb_only) = (Some(parse_unsigned(value)?), true),
+            // The stream cannot continue the data set of an earlier moment.
+            b"rdb-only" => self.rdb_only = parse_unsigned::<u64>(value)? == 1 || self.rdb_content.moment_ms.is_some(),
             // Lists the parts of the data set that the full sync must contain. The other parts are left out.
             b"rdb-filter-only" => {
                 let mut content = SyncContent { keys: false, functions: false, ..self.rdb_content };

@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use clap::{Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
-use super::{ToolStatus, check, cluster, export, import, log, restore};
+use super::{ToolStatus, backup, check, cluster, export, import, log, restore};
 use crate::base::quoting::{OneLineWriter, one_line};
 use crate::base::{process, timestamp};
 use crate::commands;
@@ -15,10 +15,10 @@ use crate::commands;
 const EXIT_FAILED: i32 = 2;
 const EXIT_USAGE: i32 = 3;
 
-/// Checks, repairs, restores, imports and exports the data of Cairn servers, and manages clusters.
+/// Checks, repairs, backs up, restores, imports and exports the data of Cairn servers, and manages clusters.
 ///
-/// DIR is the data directory of a server, or the directory cairn-log in it. Only `log` works while a server uses the
-/// directory. The other commands then fail.
+/// `backup`, `restore --server` and `cluster` talk to running servers. The other commands read the data directory of a
+/// server, or the directory cairn-log in it. Of these, only `log` works while a server uses the directory.
 ///
 /// Exit status: 0 success, 1 success, but something is missing, 2 damaged or failed, 3 wrong usage.
 #[derive(Parser)]
@@ -32,6 +32,7 @@ struct ToolArguments {
 enum ToolCommand {
     Check(check::CheckArguments),
     Log(log::LogArguments),
+    Backup(backup::BackupArguments),
     Restore(restore::RestoreArguments),
     Import(import::ImportArguments),
     Export(export::ExportArguments),
@@ -59,6 +60,7 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
     let status = match &arguments.command {
         ToolCommand::Check(arguments) => check::run(arguments),
         ToolCommand::Log(arguments) => log::run(arguments),
+        ToolCommand::Backup(arguments) => backup::run(arguments),
         ToolCommand::Restore(arguments) => restore::run(arguments),
         // The reason may quote a command of the imported file.
         ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| one_line(&reason).into_owned()),
@@ -115,6 +117,12 @@ mod tests {
             "cairn log x --slot 1 --key a",
             "cairn log x --slot 1 --from yesterday",
             "cairn restore x --to 5",
+            "cairn restore x",
+            "cairn restore x --into y",
+            "cairn restore x --to 5 --into y --replace",
+            "cairn restore x --to 5 --server a:1",
+            "cairn backup x",
+            "cairn backup x --verify --at 5",
             "cairn import --into x",
             "cairn import --rdb a --aof b",
             "cairn export x",

@@ -92,7 +92,9 @@ fn add_all_slots(
         progress.advance(1);
         let added = match offline_log.slot_damage(slot) {
             Some(damage) => Err(SnapshotSlotError::Damaged(damage)),
-            None => add_slot(file, &mut scratch, slot, offline_log.slot_history(slot, &mut buffer), &mut NoPacer),
+            None => {
+                add_slot(file.writer(), &mut scratch, slot, offline_log.slot_history(slot, &mut buffer), &mut NoPacer)
+            }
         };
         match added {
             Err(SnapshotSlotError::Damaged(reason)) if partial => missing.push(with_slot_prefix(slot, reason)),

@@ -1,13 +1,15 @@
-//! The command-line tool `cairn`, which works on the data directory of a server, or on a running cluster.
+//! The command-line tool `cairn`, which works on the data directory of a server, or on running servers.
 //!
 //! Each subcommand has a file with its arguments and a function `run`.
 
+pub mod backup;
 pub mod check;
 pub mod cluster;
 pub mod command_line;
 pub mod export;
 pub mod import;
 pub mod log;
+mod new_directory;
 pub mod progress;
 pub mod restore;
 

@@ -1,12 +1,15 @@
-//! `cairn restore`: writes the data set at an earlier time to a new data directory.
+//! `cairn restore`: writes the data set at an earlier time to a new data directory. With `--server`, `backup::load` does
+//! the work.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
-use super::ToolStatus;
+use super::backup::load::{self, OldData};
+use super::cluster::Credentials;
+use super::cluster::client::parse_address;
 use super::command_line::parse_timestamp;
 use super::progress::ProgressBar;
+use super::{ToolStatus, new_directory};
 use crate::base::quoting::one_line;
 use crate::base::timestamp;
 use crate::log::journal_recovery::RecoveryMode;
@@ -14,44 +17,65 @@ use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory};
 use crate::persistence::restore;
 
-/// Restore the data set at an earlier time into a new data directory
+/// Restore a backup into a running server or cluster, or an earlier time into a new data directory
 ///
-/// Restores all slots, with complete transactions only. The directive log-retention determines how far back TIME can
-/// be. If TIME is too early, the command fails and prints the earliest possible time.
+/// With --server, DIR is a backup of `cairn backup` or of `redis-cli --cluster backup`, or one RDB file. The cluster can
+/// have any number of shards. The command checks the whole backup before it writes anything.
 ///
-/// Does not change DIR. To use the restored data, start a server with --dir DIR2 --appendonly yes. Keys whose expiry
-/// time has passed since TIME expire as soon as the server loads them.
+/// With --to and --into, DIR is the data directory of a stopped server, and does not change. Restores all slots, with
+/// complete transactions only. The directive log-retention determines how far back TIME can be. If TIME is too early, the
+/// command fails and prints the earliest possible time. To use the restored data, start a server with --dir DIR2
+/// --appendonly yes. Keys whose expiry time has passed since TIME expire as soon as the server loads them.
 #[derive(clap::Args)]
 pub struct RestoreArguments {
-    /// The data directory, or the directory cairn-log in it
+    /// The backup, the data directory, or the directory cairn-log in it
     #[arg(value_name = "DIR")]
     directory: PathBuf,
+    /// The server, or any node of the cluster
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, conflicts_with_all = ["to", "into"])]
+    server: Option<String>,
+    /// First remove all keys and functions of the server or cluster
+    #[arg(long, conflicts_with_all = ["to", "into"])]
+    replace: bool,
+    #[command(flatten)]
+    credentials: Credentials,
     /// RFC 3339, "YYYY-MM-DD HH:MM:SS" in local time, or Unix seconds
-    #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    to: u64,
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, required_unless_present = "server")]
+    to: Option<u64>,
     /// The new data directory. If it exists, it must be empty
-    #[arg(long, value_name = "DIR2")]
-    into: PathBuf,
+    #[arg(long, value_name = "DIR2", required_unless_present = "server")]
+    into: Option<PathBuf>,
 }
 
-pub fn run(arguments: &RestoreArguments) -> Result<ToolStatus, String> {
-    let path = find_log_directory(&arguments.directory).map_err(|error| error.to_string())?;
-    let is_new = !target_exists(&arguments.into)?;
+pub fn run(
+    RestoreArguments { directory, server, replace, credentials, to, into }: &RestoreArguments,
+) -> Result<ToolStatus, String> {
+    match (server, to.zip(into.as_deref())) {
+        (Some(server), _) => {
+            load::run(directory, server, credentials, if *replace { OldData::Replace } else { OldData::Refuse })
+        }
+        (None, Some((moment_ms, into))) => restore_directory(directory, moment_ms, into),
+        (None, None) => unreachable!("the command line needs a server, or a time and a directory"),
+    }
+}
+
+fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<ToolStatus, String> {
+    let path = find_log_directory(directory).map_err(|error| error.to_string())?;
+    let is_new = !new_directory::exists_empty(into)?;
     let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;
     let mut progress = ProgressBar::new("Restoring", offline_log.slots().len() as u64);
-    let into = arguments.into.join(LOG_DIRECTORY);
-    let stats = restore::restore(&offline_log, arguments.to, &into, &mut |_| progress.advance(1));
+    let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.advance(1));
     drop(progress);
     let restored = stats.inspect_err(|_| {
         if is_new {
             // If the restore has created the directory, it is empty now.
-            let _ = fs::remove_dir(&arguments.into);
+            let _ = fs::remove_dir(into);
         }
     })?;
     println!(
         "{} has the state of {}: {} slots, {} records, {}",
-        arguments.into.display(),
-        timestamp::format(arguments.to),
+        into.display(),
+        timestamp::format(moment_ms),
         restored.slots,
         restored.records,
         match restored.last_ms {
@@ -65,17 +89,5 @@ pub fn run(arguments: &RestoreArguments) -> Result<ToolStatus, String> {
             println!("The functions are missing: {}", one_line(reason));
             Ok(ToolStatus::Incomplete)
         }
-    }
-}
-
-/// Returns whether the directory exists. Returns an error if it is not empty.
-fn target_exists(directory: &Path) -> Result<bool, String> {
-    match fs::read_dir(directory) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(true),
-            Some(_) => Err(format!("{} is not empty", directory.display())),
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(format!("{}: {error}", directory.display())),
     }
 }

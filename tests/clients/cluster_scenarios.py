@@ -104,6 +104,15 @@ def slow_link(test):
     time.sleep(LONG_FAULT_S)
 
 
+def rebalance(test):
+    """Gives one primary more slots with atomic moves, and then balances the cluster again."""
+    heavy, tool = test.choose(test.cluster.roles()), test.cluster.server.with_name("cairn")
+    for weights in (["--weight", f"{heavy.id}=3"], []):
+        test.event(f"rebalance {' '.join(weights)}")
+        run(tool, "cluster", "rebalance", heavy.where, "--max-rate", "500", *weights)
+    test.event("the slots have moved")
+
+
 def reshard(test, choose_victim=None):
     """Moves slots from one primary to another. Kills one of them after half of the slots, if there is `choose_victim`."""
     source = test.choose(test.cluster.roles())
@@ -182,6 +191,7 @@ SCENARIOS = {
     "cut-majority": Scenario(cut_majority, CUT, **CUT_LOSS),
     "cut-direction": Scenario(cut_direction, CUT, **CUT_LOSS),
     "slow-link": Scenario(slow_link, {}, needs_network=True),
+    "rebalance": Scenario(rebalance, {}),
     "reshard": Scenario(reshard, {}),
     "reshard-kill-source": Scenario(lambda test: reshard(test, lambda source, _: source), OPEN_SLOT, lost_before_s=1),
     "reshard-kill-target": Scenario(lambda test: reshard(test, lambda _, target: target), OPEN_SLOT, lost_before_s=1),

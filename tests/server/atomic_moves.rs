@@ -13,31 +13,31 @@ use crate::support::{
 
 /// The slot of the tag {bar}, and a range with it that the first of two or three primaries owns.
 const SLOT: u16 = 5061;
-const RANGE: &str = "5000 5100";
+pub const RANGE: &str = "5000 5100";
 const EXPIRY_MS: &str = "4000000000000";
 
-fn begin_move(source: &Node, target: &Node, range: &str) -> Reply {
+pub fn begin_move(source: &Node, target: &Node, range: &str) -> Reply {
     source.run(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE {range} NODE {}", target.id()))
 }
 
 /// Returns a field of the newest move.
-fn last_move(node: &Node, field: &str) -> String {
+pub fn last_move(node: &Node, field: &str) -> String {
     node.run("CLUSTER GETSLOTMIGRATIONS").items().first().map_or("", |one| one.field(field).text()).to_owned()
 }
 
 /// Waits for the end of the newest move, and returns its state.
-fn wait_for_end(node: &Node) -> String {
+pub fn wait_for_end(node: &Node) -> String {
     let has_ended = || ["success", "failed", "cancelled"].contains(&last_move(node, "state").as_str());
     wait_within(SILENT_TIMEOUT, "the move has ended", has_ended);
     last_move(node, "state")
 }
 
-fn move_slots(source: &Node, target: &Node) {
+pub fn move_slots(source: &Node, target: &Node) {
     assert_eq!(begin_move(source, target, RANGE), Reply::ok());
     assert_eq!(wait_for_end(source), "success", "{}", last_move(source, "message"));
 }
 
-fn stored_keys(node: &Node) -> String {
+pub fn stored_keys(node: &Node) -> String {
     node.run("INFO keyspace").text().lines().skip(1).collect()
 }
 
@@ -50,7 +50,7 @@ pub fn send_all(client: &mut Client, lines: impl Iterator<Item = String>) {
 }
 
 /// Writes a small and a large value of each type.
-fn write_all_types(client: &mut Client) {
+pub fn write_all_types(client: &mut Client) {
     for (size, count) in [("small", 3), ("large", 6000)] {
         let lines = |at: usize| {
             [
@@ -76,7 +76,7 @@ fn write_all_types(client: &mut Client) {
 }
 
 /// Returns the digests of the values of [`write_all_types`], and what a digest does not cover.
-fn read_all_types(node: &Node, db: usize) -> Vec<Reply> {
+pub fn read_all_types(node: &Node, db: usize) -> Vec<Reply> {
     let mut client = node.server.client();
     check(&mut client, &format!("READONLY\nSELECT {db}"));
     let lines = |size| {
@@ -221,6 +221,35 @@ fn a_target_hides_imported_keys_and_removes_them_after_a_failure() {
     nodes[1].restart();
     wait_within(SILENT_TIMEOUT, "the keys are removed", || nodes[1].is_ok() && stored_keys(&nodes[1]).is_empty());
     assert!(!nodes[1].run("CLUSTER NODES").text().contains('['));
+}
+
+/// Valkey does not select database 0 after its keys. The test is the source, and sends the same commands.
+#[test]
+fn the_changes_after_the_keys_begin_in_database_0() {
+    let nodes = start_cluster_with("cc", 2, &["--cluster-databases", "2"]);
+    let (mut link, name) = (nodes[1].server.client(), "a".repeat(40));
+    check(&mut link, &format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {} NAME {name} SLOTSRANGE {RANGE}", nodes[0].id()));
+    ["SELECT 1", "SET bar 1", "CLUSTER SYNCSLOTS SNAPSHOT-EOF", "SET bar 2"]
+        .into_iter()
+        .for_each(|line| link.send_line(line));
+    wait_until("each database has a key", || stored_keys(&nodes[1]).matches(":keys=1,").count() == 2);
+}
+
+#[test]
+fn trimslots_removes_only_keys_of_other_shards() {
+    let nodes = start_cluster("cc", 2);
+    let mut client = nodes[1].server.client();
+    check(&mut client, &format!("SET foo 1\nCLUSTER SETSLOT {SLOT} IMPORTING {}\nASKING\nSET bar 1", nodes[0].id()));
+    for (ranges, error) in [
+        ("RANGES 1 5000 5100", "the slot 5061 is served by this node"),
+        ("RANGES 2 1 2 9000 9001", "the slot 9000 is served by this node"),
+        ("RANGES 2 1 2", "invalid number of ranges"),
+        ("RANGES 1 1 x", "Invalid or out of range slot"),
+        ("SLOTS 1 1 2", "missing ranges argument"),
+    ] {
+        assert_eq!(client.run(&format!("TRIMSLOTS {ranges}")).error(), format!("ERR {error}"));
+    }
+    check(&mut client, &format!("CLUSTER SETSLOT {SLOT} STABLE\nTRIMSLOTS RANGES 1 {RANGE}\nKEYS * => [\"foo\"]"));
 }
 
 #[test]

@@ -5,7 +5,9 @@ use std::process::{Command, Stdio};
 
 use crate::atomic_moves::send_all;
 use crate::cluster_tool::{run, text};
-use crate::support::{Counters, Load, Node, Reply, Server, check, free_port, start_cluster, wait_until};
+use crate::support::{
+    Counters, Load, Node, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
+};
 
 /// Runs `cairn cluster`, and asserts that it succeeds. Returns its output.
 fn tool(line: &str) -> String {
@@ -81,6 +83,34 @@ fn slots_move_key_by_key_to_redis_and_back() {
         assert_eq!([target, 1 - target].map(|at| nodes[at].run("DBSIZE").integer()), [150, 0]);
         wait_for_agreement(&nodes);
     }
+}
+
+#[test]
+fn a_slot_stays_closed_if_the_target_lacks_one_of_its_databases() {
+    let nodes = start_cluster("cr", 2);
+    let arguments =
+        ["--cluster-enabled", "yes", "--cluster-databases", "2", "--cluster-port", &free_port().to_string()];
+    let (source, first) = (Server::start_with(&arguments), nodes[0].address());
+    let mut client = source.client();
+    tool(&format!("add 127.0.0.1:{} {first}", source.port()));
+    tool(&format!("reshard {first} --slots 5061 --to {}", client.run("CLUSTER MYID").text()));
+    check(&mut client, "SELECT 1");
+    client.wait_for("SET bar 1", &Reply::ok());
+    let output = text(&run(&["reshard", &first, "--slots", "5061", "--to", &nodes[1].id()]));
+    assert!(output.contains("it has keys in the database 1"), "{output}");
+    assert!(!client.run("CLUSTER NODES").text().contains('['));
+    wait_for_agreement(&nodes);
+}
+
+#[test]
+fn slots_move_key_by_key_between_valkey_nodes_with_several_databases() {
+    let nodes = start_cluster_with("vv", 2, &["--cluster-databases", "2"]);
+    check(&mut nodes[0].server.client(), "SET bar 0\nSELECT 1\nSET bar 1");
+    tool(&format!("reshard {} --slots 5061 --to {}", nodes[0].address(), nodes[1].id()));
+    check(
+        &mut nodes[1].server.client(),
+        "CLUSTER GETSLOTMIGRATIONS => []\nGET bar => \"0\"\nSELECT 1\nGET bar => \"1\"",
+    );
 }
 
 #[test]

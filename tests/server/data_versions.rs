@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use cairn::base::key_slot::SLOT_COUNT;
+use cairn::cluster::{ClusterState, Settings};
 use cairn::log::disk::Disk;
 use cairn::log::stream_file::{StoredStream, StreamMark};
 use cairn::replication::resume::{LoadedLog, resume};
@@ -12,7 +13,7 @@ use cairn::tool::ToolStatus;
 use cairn::tool::check::{CheckMode, check};
 use cairn::tool::progress::ProgressBar;
 
-use crate::support::{check as check_replies, encode_command};
+use crate::support::{Server, check as check_replies, encode_command};
 use crate::tool::{Directory, cairn};
 
 /// Copies the fixture, because the server changes it.
@@ -117,4 +118,25 @@ fn assert_read(version: &str, conversation: &str) {
     // The first start has changed the directory. A second one must load the same data.
     let server = directory.serve("data", &[]);
     check_replies(&mut server.client(), conversation);
+}
+
+#[test]
+fn a_backup_of_format_1_is_restored() {
+    let (server, backup) = (Server::start(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-v1"));
+    cairn(&["restore", backup, "--server", &format!("127.0.0.1:{}", server.port())]).expect(0, "Restored 2 keys");
+    let content = r#"
+        GET bar => "one"
+        PEXPIRETIME bar => :4000000000000
+        LRANGE foo 0 -1 => ["a" "b"]
+        FCALL seven 0 => :7
+    "#;
+    check_replies(&mut server.client(), content);
+}
+
+#[test]
+fn a_nodes_file_keeps_its_moves() {
+    let text = include_str!("../fixtures/nodes-with-moves.conf");
+    let state = ClusterState::from_config_text(text, Settings { has_log: true, ..Settings::default() }, 1).unwrap();
+    assert_eq!((state.moves().len(), state.config_text().lines().last()), (2, text.lines().last()));
+    assert_eq!([state.topology().moving.held.len(), state.topology().moving.importing.len()], [101, 100]);
 }

@@ -2,6 +2,7 @@
 //! of one subject; `support` has the shared code.
 
 mod atomic_moves;
+mod backup;
 mod bitmaps;
 mod clocks;
 mod cluster;

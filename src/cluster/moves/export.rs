@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::protocol::{Establish, Signal};
-use super::{Export, MoveName, MoveTask, Outcome, Phase};
+use super::{ExportPhase, MoveName, MoveTask, Outcome, Phase};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::admin::AdminResult;
 use crate::cluster::node::{NodeKey, flag};
@@ -58,7 +58,7 @@ impl ClusterState {
     fn begin_export(&mut self, slots: Arc<SlotSet>, target: NodeKey) {
         let (name, peer) = (MoveName::random(&mut self.rng), self.node(target).id);
         tracing::info!("The move {name} of {} slots to the node {peer} begins.", slots.len());
-        let at = self.add_move(name, peer, slots, Phase::Export(Export::Announcing));
+        let at = self.add_move(name, peer, slots, Phase::Export(ExportPhase::Announcing));
         self.ask_about_move(at);
     }
 
@@ -68,18 +68,18 @@ impl ClusterState {
             let establish = Establish { source: self.myself().id, name: one.name, slots: one.slots.clone() };
             let address = node.address.clone();
             self.moves.running[at].has_link = true;
-            self.enter(at, Phase::Export(Export::Connecting));
+            self.enter(at, Phase::Export(ExportPhase::Connecting));
             self.run_task(at, MoveTask::Export { address, establish });
         } else if self.environment.now_ms > one.since_ms + self.settings.node_timeout_ms {
             self.decide(at, Outcome::Failed("The target does not answer on the cluster bus".into()));
         }
     }
 
-    pub(super) fn on_export_task_done(&mut self, at: usize, phase: Export) {
+    pub(super) fn on_export_task_done(&mut self, at: usize, phase: ExportPhase) {
         let (next, signal) = match phase {
-            Export::Connecting => (Export::Snapshotting, None),
-            Export::Snapshotting => (Export::Replicating, Some(Signal::SnapshotEof)),
-            Export::Pausing => (Export::Paused, Some(Signal::Paused)),
+            ExportPhase::Connecting => (ExportPhase::Snapshotting, None),
+            ExportPhase::Snapshotting => (ExportPhase::Replicating, Some(Signal::SnapshotEof)),
+            ExportPhase::Pausing => (ExportPhase::Paused, Some(Signal::Paused)),
             _ => unreachable!("{phase:?} has no task"),
         };
         self.enter(at, Phase::Export(next));
@@ -89,31 +89,33 @@ impl ClusterState {
     }
 
     pub(super) fn pause_export(&mut self, at: usize) {
-        self.enter(at, Phase::Export(Export::Pausing));
+        self.enter(at, Phase::Export(ExportPhase::Pausing));
         self.run_task(at, MoveTask::Drain);
     }
 
-    pub(super) fn advance_export(&mut self, at: usize, phase: Export) {
+    pub(super) fn advance_export(&mut self, at: usize, phase: ExportPhase) {
         let one = &self.moves.running[at];
         let is_peer_lost = self.peer_of(at).is_none_or(|peer| self.newest_primary(peer) != peer);
         match phase {
-            Export::Granting | Export::Granted if self.are_slots_in_other_shards(at) => self.complete_export(at),
-            Export::Granting | Export::Granted if self.peer_of(at).is_none_or(|peer| peer == self.myself) => {
+            ExportPhase::Granting | ExportPhase::Granted if self.are_slots_in_other_shards(at) => {
+                self.complete_export(at)
+            }
+            ExportPhase::Granting | ExportPhase::Granted if self.peer_of(at).is_none_or(|peer| peer == self.myself) => {
                 self.take_slots_back(at, "The target has left its shard");
             }
-            Export::Granting if self.is_export_stored(at) => {
-                self.enter(at, Phase::Export(Export::Granted));
+            ExportPhase::Granting if self.is_export_stored(at) => {
+                self.enter(at, Phase::Export(ExportPhase::Granted));
                 if self.moves.running[at].has_link {
                     self.run_task(at, MoveTask::Send(Signal::FailoverGranted));
                 }
             }
-            Export::Granting | Export::Granted => {}
+            ExportPhase::Granting | ExportPhase::Granted => {}
             _ if !one.slots.without(&self.myself().slots).is_empty() => {
                 self.decide(at, Outcome::Failed("Slots are no longer owned by myself".into()));
             }
             _ if is_peer_lost => self.decide(at, Outcome::Failed("The target is no longer a primary".into())),
-            Export::Announcing => self.connect_if_announced(at, self.peer_of(at).expect("the peer is not lost")),
-            Export::Asked if self.speaks_for_shard() => {
+            ExportPhase::Announcing => self.connect_if_announced(at, self.peer_of(at).expect("the peer is not lost")),
+            ExportPhase::Asked if self.speaks_for_shard() => {
                 self.moves.running[at].epoch = self.myself().config_epoch;
                 self.begin_granting(at);
             }
@@ -122,7 +124,7 @@ impl ClusterState {
     }
 
     pub(super) fn begin_granting(&mut self, at: usize) {
-        self.enter(at, Phase::Export(Export::Granting));
+        self.enter(at, Phase::Export(ExportPhase::Granting));
         self.changes.commitment = true;
         self.add_keepers(at, self.working_replicas());
         let peer = self.peer_of(at);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::protocol::{Establish, Signal};
-use super::{Import, MoveName, MoveTask, Outcome, Phase};
+use super::{ImportPhase, MoveName, MoveTask, Outcome, Phase};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::ClusterState;
 use crate::cluster::admin::AdminResult;
@@ -27,7 +27,7 @@ impl ClusterState {
         self.free_slots_for_move(&slots).map_err(|slot| format!("Slot {} is already moving", slot.number()))?;
         let (id, slots, node) = (MoveName::random(&mut self.rng), Arc::new(slots), self.node(owner));
         let (peer, address) = (node.id, node.address.clone());
-        let at = self.add_move(id, peer, slots.clone(), Phase::Import(Import::Requested));
+        let at = self.add_move(id, peer, slots.clone(), Phase::Import(ImportPhase::Requested));
         self.run_task(at, MoveTask::Request { address, slots, target: self.myself().id });
         Ok(id)
     }
@@ -58,7 +58,7 @@ impl ClusterState {
         }
         let is_request = |at: &usize| {
             let one = &self.moves.running[*at];
-            one.phase == Phase::Import(Import::Requested) && one.peer == source && one.slots == slots
+            one.phase == Phase::Import(ImportPhase::Requested) && one.peer == source && one.slots == slots
         };
         let at = match (0..self.moves.running.len()).find(is_request) {
             Some(at) if self.moves.running[at].outcome.is_some() => {
@@ -69,13 +69,13 @@ impl ClusterState {
             None => {
                 let is_busy = "Slot is already being imported on the target by a different migration";
                 self.free_slots_for_move(&slots).map_err(|_| is_busy)?;
-                self.add_move(name, source, slots.clone(), Phase::Import(Import::Requested))
+                self.add_move(name, source, slots.clone(), Phase::Import(ImportPhase::Requested))
             }
         };
         tracing::info!("The move {name} of {} slots from the node {source} begins.", slots.len());
         let (epoch, one) = (self.node(key).config_epoch, &mut self.moves.running[at]);
         (one.name, one.has_link, one.epoch) = (name, true, epoch);
-        self.enter(at, Phase::Import(Import::Preparing));
+        self.enter(at, Phase::Import(ImportPhase::Preparing));
         self.changes.commitment = true;
         // An earlier move may have left keys here.
         self.run_task(at, MoveTask::RemoveKeys(slots));
@@ -83,7 +83,7 @@ impl ClusterState {
     }
 
     pub(super) fn accept_import(&mut self, at: usize) {
-        self.enter(at, Phase::Import(Import::Receiving));
+        self.enter(at, Phase::Import(ImportPhase::Receiving));
         self.run_task(at, MoveTask::Accept);
     }
 
@@ -92,26 +92,26 @@ impl ClusterState {
             // Only an answer on the bus counts. It has the epoch that this node must exceed.
             self.ask_about_move(at);
         } else {
-            self.enter(at, Phase::Import(Import::Granted));
+            self.enter(at, Phase::Import(ImportPhase::Granted));
         }
     }
 
-    pub(super) fn advance_import(&mut self, at: usize, phase: Import) {
+    pub(super) fn advance_import(&mut self, at: usize, phase: ImportPhase) {
         let waited_ms = self.environment.now_ms.saturating_sub(self.moves.running[at].since_ms);
         match phase {
-            Import::Requested if waited_ms > REQUEST_MS_MAX => {
+            ImportPhase::Requested if waited_ms > REQUEST_MS_MAX => {
                 self.fail_import(at, "The source has not begun the move")
             }
-            Import::Requested => {}
-            Import::Ready | Import::Granted => self.advance_import_in_doubt(at, phase),
-            Import::Claimed => {
+            ImportPhase::Requested => {}
+            ImportPhase::Ready | ImportPhase::Granted => self.advance_import_in_doubt(at, phase),
+            ImportPhase::Claimed => {
                 let is_done = self.peer_of(at).is_none_or(|peer| self.is_in_shard_of(peer, self.myself));
                 if is_done || self.moves.running[at].slots.is_empty() || self.newest_primary(self.myself) != self.myself
                 {
                     self.enter(at, Phase::Ended);
                 }
             }
-            Import::Storing if waited_ms > STORING_MS_MAX => {
+            ImportPhase::Storing if waited_ms > STORING_MS_MAX => {
                 self.fail_import(at, "The log or a replica of the target has not received the keys in time");
             }
             _ => self.advance_running_import(at, phase),
@@ -122,7 +122,7 @@ impl ClusterState {
         self.decide(at, Outcome::Failed(reason.into()));
     }
 
-    fn advance_running_import(&mut self, at: usize, phase: Import) {
+    fn advance_running_import(&mut self, at: usize, phase: ImportPhase) {
         let working = self.working_replicas();
         self.add_keepers(at, working.clone());
         let one = &self.moves.running[at];
@@ -138,15 +138,15 @@ impl ClusterState {
             return;
         }
         let (next, signal) = match phase {
-            Import::Storing if self.speaks_for_shard() => (Import::WaitingForPause, Signal::RequestPause),
-            Import::StoringRest => (Import::Ready, Signal::RequestFailover),
+            ImportPhase::Storing if self.speaks_for_shard() => (ImportPhase::WaitingForPause, Signal::RequestPause),
+            ImportPhase::StoringRest => (ImportPhase::Ready, Signal::RequestFailover),
             _ => return,
         };
         self.enter(at, Phase::Import(next));
         self.run_task(at, MoveTask::Send(signal));
     }
 
-    fn advance_import_in_doubt(&mut self, at: usize, phase: Import) {
+    fn advance_import_in_doubt(&mut self, at: usize, phase: ImportPhase) {
         let offset = self.moves.running[at].offset;
         let complete = self.working_replicas().into_iter().filter(|id| self.has_acked(id, offset));
         self.add_keepers(at, complete.chain(self.in_sync_replicas()).collect());
@@ -157,7 +157,7 @@ impl ClusterState {
         };
         let is_claimed = one.slots.iter().any(|slot| self.is_in_my_shard(slot));
         let has_expired = self.has_valkey_grant_expired(at);
-        if is_claimed || (phase == Import::Granted && !has_expired) {
+        if is_claimed || (phase == ImportPhase::Granted && !has_expired) {
             // A predecessor that has claimed the slots stays a primary, and stores nothing, until this node claims them.
             let is_owner = |id| self.find(id).is_some_and(|key| self.node(key).slots.intersects(&one.slots));
             let replicas = self.in_sync_replicas();
@@ -187,7 +187,7 @@ impl ClusterState {
         self.add_slots(slots);
         self.bump_epoch();
         self.set_outcome(at, Outcome::Success);
-        self.enter(at, Phase::Import(Import::Claimed));
+        self.enter(at, Phase::Import(ImportPhase::Claimed));
         self.broadcast_pong(|_, _| true);
         self.ask_about_move(at);
     }

@@ -1,4 +1,4 @@
-//! Atomic moves: a set of slots goes to another shard as one piece.
+//! Atomic moves: a set of slots goes to another shard as one piece. `by_key` has the other kind of move.
 //!
 //! ```text
 //! source (`export`)                                        target (`import`)
@@ -24,6 +24,7 @@
 //!
 //! A node with the record of a source does not claim the slots. So no new epoch of its shard can take them back.
 
+pub mod by_key;
 mod export;
 mod import;
 pub mod protocol;
@@ -56,8 +57,8 @@ const FINISHING_MS_MAX: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    Export(Export),
-    Import(Import),
+    Export(ExportPhase),
+    Import(ImportPhase),
     /// The owners of the slots are decided. The removal waits for a manual failover, whose offset must not change.
     Decided,
     /// This node removes the keys of the slots that it does not own.
@@ -70,7 +71,7 @@ pub enum Phase {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Export {
+pub enum ExportPhase {
     /// The target must first answer a ping. It then knows the slots and the epoch of this node.
     Announcing,
     Connecting,
@@ -84,7 +85,7 @@ pub enum Export {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Import {
+pub enum ImportPhase {
     /// This node has asked the source to begin.
     Requested,
     Preparing,
@@ -100,38 +101,41 @@ pub enum Import {
 impl Phase {
     /// Returns true if this node can end the move without the other side.
     fn may_give_up(self) -> bool {
-        matches!(self, Phase::Export(phase) if phase < Export::Granting)
-            || matches!(self, Phase::Import(phase) if phase < Import::Ready)
+        matches!(self, Phase::Export(phase) if phase < ExportPhase::Granting)
+            || matches!(self, Phase::Import(phase) if phase < ImportPhase::Ready)
     }
 
     fn is_export_in_doubt(self) -> bool {
-        matches!(self, Phase::Export(Export::Granting | Export::Granted) | Phase::Inherited(RecordKind::Export))
+        matches!(
+            self,
+            Phase::Export(ExportPhase::Granting | ExportPhase::Granted) | Phase::Inherited(RecordKind::Export)
+        )
     }
 
     fn is_import_in_doubt(self) -> bool {
-        matches!(self, Phase::Import(Import::Ready | Import::Granted))
+        matches!(self, Phase::Import(ImportPhase::Ready | ImportPhase::Granted))
     }
 
     /// Returns true if the owners of the slots are decided. A new move of these slots may then replace this one.
     fn is_decided(self) -> bool {
         matches!(
             self,
-            Phase::Import(Import::Claimed) | Phase::Decided | Phase::Removing | Phase::Finishing | Phase::Ended
+            Phase::Import(ImportPhase::Claimed) | Phase::Decided | Phase::Removing | Phase::Finishing | Phase::Ended
         )
     }
 
     /// Returns true if this node must not serve the slots, although it still owns them.
     fn holds_slots(self) -> bool {
-        matches!(self, Phase::Export(phase) if phase >= Export::Pausing) || self.is_export_in_doubt()
+        matches!(self, Phase::Export(phase) if phase >= ExportPhase::Pausing) || self.is_export_in_doubt()
     }
 
     /// Returns true if commands that can use any slot must wait.
     fn is_handover(self) -> bool {
-        self.holds_slots() || self == Phase::Import(Import::StoringRest) || self.is_import_in_doubt()
+        self.holds_slots() || self == Phase::Import(ImportPhase::StoringRest) || self.is_import_in_doubt()
     }
 
     fn waits_for_copies(self) -> bool {
-        matches!(self, Phase::Import(Import::Storing | Import::StoringRest) | Phase::Finishing)
+        matches!(self, Phase::Import(ImportPhase::Storing | ImportPhase::StoringRest) | Phase::Finishing)
     }
 }
 
@@ -313,7 +317,7 @@ impl ClusterState {
             (MoveEvent::Done(_), Phase::Removing) => self.enter(at, Phase::Finishing),
             (MoveEvent::Done(_), phase) if phase.waits_for_copies() => one.is_synced = true,
             (MoveEvent::Done(_), Phase::Export(phase)) => self.on_export_task_done(at, phase),
-            (MoveEvent::Done(_), Phase::Import(Import::Preparing)) => self.accept_import(at),
+            (MoveEvent::Done(_), Phase::Import(ImportPhase::Preparing)) => self.accept_import(at),
             (MoveEvent::Done(_), _) => {}
             (MoveEvent::Received(signal), _) => self.on_signal(at, signal),
             (MoveEvent::Broken(reason), _) => self.on_broken_link(at, reason),
@@ -325,15 +329,19 @@ impl ClusterState {
         one.heard_ms = self.environment.now_ms;
         match (signal, one.phase) {
             _ if signal == Signal::Ack || !one.has_link => {}
-            (Signal::RequestPause, Phase::Export(Export::Replicating)) => self.pause_export(at),
-            (Signal::RequestFailover, Phase::Export(Export::Paused)) => self.enter(at, Phase::Export(Export::Asked)),
-            (Signal::SnapshotEof, Phase::Import(Import::Receiving)) => self.enter(at, Phase::Import(Import::Storing)),
-            (Signal::Paused, Phase::Import(Import::WaitingForPause)) => {
-                self.enter(at, Phase::Import(Import::StoringRest));
+            (Signal::RequestPause, Phase::Export(ExportPhase::Replicating)) => self.pause_export(at),
+            (Signal::RequestFailover, Phase::Export(ExportPhase::Paused)) => {
+                self.enter(at, Phase::Export(ExportPhase::Asked))
             }
-            (Signal::FailoverGranted, Phase::Import(Import::Ready)) => self.on_granted_signal(at),
+            (Signal::SnapshotEof, Phase::Import(ImportPhase::Receiving)) => {
+                self.enter(at, Phase::Import(ImportPhase::Storing))
+            }
+            (Signal::Paused, Phase::Import(ImportPhase::WaitingForPause)) => {
+                self.enter(at, Phase::Import(ImportPhase::StoringRest));
+            }
+            (Signal::FailoverGranted, Phase::Import(ImportPhase::Ready)) => self.on_granted_signal(at),
             // The answer on the bus was faster.
-            (Signal::FailoverGranted, Phase::Import(Import::Granted)) => {}
+            (Signal::FailoverGranted, Phase::Import(ImportPhase::Granted)) => {}
             _ => self.on_broken_link(at, format!("The other node has sent {} at the wrong time", signal.name())),
         }
     }
@@ -361,7 +369,7 @@ impl ClusterState {
         for at in chosen.iter().copied() {
             match self.moves.running[at].phase {
                 // The move stays, so that the ESTABLISH of the source is refused.
-                Phase::Import(Import::Requested) => self.set_outcome(at, outcome.clone()),
+                Phase::Import(ImportPhase::Requested) => self.set_outcome(at, outcome.clone()),
                 _ => self.decide(at, outcome.clone()),
             }
         }
@@ -545,7 +553,7 @@ impl ClusterState {
                 self.decide(at, Outcome::Failed("The handover has taken too long".into()));
             } else if is_new_second
                 && one.has_link
-                && matches!(one.phase, Phase::Import(now) if now > Import::Preparing)
+                && matches!(one.phase, Phase::Import(now) if now > ImportPhase::Preparing)
             {
                 self.run_task(at, MoveTask::Send(Signal::Ack));
             }
@@ -593,7 +601,7 @@ impl ClusterState {
         let newest = self.peer_of(at).map(|peer| self.node(self.newest_primary(peer)).id);
         let one = &mut self.moves.running[at];
         let has_questions =
-            one.phase.is_export_in_doubt() || matches!(one.phase, Phase::Import(now) if now >= Import::Ready);
+            one.phase.is_export_in_doubt() || matches!(one.phase, Phase::Import(now) if now >= ImportPhase::Ready);
         if let Some(newest) = newest.filter(|newest| has_questions && *newest != one.peer) {
             (one.peer, one.pong_count, self.changes.config) = (newest, 0, true);
             self.close_move_link(at, None);

@@ -121,8 +121,14 @@ fn parse_establish(mut rest: &[&[u8]]) -> Result<Establish, String> {
     }
 }
 
+/// Returns the command that makes the owner of the slots move them to the node with the id `target`.
+pub fn migrate_words(slots: &SlotSet, target: &str) -> Vec<String> {
+    let start = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"].map(String::from).into_iter();
+    start.chain(range_words(slots)).chain(["NODE", target].map(String::from)).collect()
+}
+
 /// Returns the first and the last slot of each range.
-pub fn range_words(slots: &SlotSet) -> impl Iterator<Item = String> {
+fn range_words(slots: &SlotSet) -> impl Iterator<Item = String> {
     slots.ranges().into_iter().flat_map(|(first, last)| [first, last]).map(|slot| slot.number().to_string())
 }
 

@@ -4,7 +4,7 @@
 //! Valkey keeps no records and gives no answers. If the connection of the move has ended, its claims decide instead.
 
 use super::records::{MoveRecord, RecordKind};
-use super::{Export, Import, Move, MoveName, Outcome, Phase};
+use super::{ExportPhase, ImportPhase, Move, MoveName, Outcome, Phase};
 use crate::cluster::ClusterState;
 use crate::cluster::message::{Extensions, Header, HeartbeatKind, cairn_flag};
 use crate::cluster::node::{NodeKey, flag};
@@ -33,7 +33,7 @@ impl Answer {
 impl Phase {
     /// Returns true if this node waits for an answer of the other shard.
     fn has_question(self) -> bool {
-        matches!(self, Phase::Export(Export::Granted) | Phase::Import(Import::Ready | Import::Claimed))
+        matches!(self, Phase::Export(ExportPhase::Granted) | Phase::Import(ImportPhase::Ready | ImportPhase::Claimed))
     }
 }
 
@@ -50,7 +50,7 @@ impl ClusterState {
             return;
         }
         let is_asked = |id| {
-            id == one.peer && (one.phase.has_question() || one.phase == Phase::Export(Export::Announcing))
+            id == one.peer && (one.phase.has_question() || one.phase == Phase::Export(ExportPhase::Announcing))
                 || one.keepers.iter().any(|keeper| keeper.id == id) && !self.has_stored_record(at, &id)
         };
         // Several pings may be under way, because the first ones can be older than the question.
@@ -101,7 +101,7 @@ impl ClusterState {
             record.kind,
             own.filter(|phase| matches!(phase, Phase::Export(_) | Phase::Import(_) | Phase::Inherited(_))),
         ) {
-            (RecordKind::Import, Some(Phase::Export(Export::Granted))) => Some(Answer::Granted),
+            (RecordKind::Import, Some(Phase::Export(ExportPhase::Granted))) => Some(Answer::Granted),
             (RecordKind::Import, None) if self.claimed_slots(self.myself()).intersects(&record.slots) => {
                 self.speaks_for_shard().then_some(Answer::Refused)
             }
@@ -138,14 +138,14 @@ impl ClusterState {
                 (Phase::Export(_), Some(Answer::Refused)) => {
                     self.take_slots_back(at, "The target has given up the move")
                 }
-                (Phase::Import(Import::Ready), Some(Answer::Granted | Answer::Released)) => {
-                    self.enter(at, Phase::Import(Import::Granted));
+                (Phase::Import(ImportPhase::Ready), Some(Answer::Granted | Answer::Released)) => {
+                    self.enter(at, Phase::Import(ImportPhase::Granted));
                 }
                 // If this shard has claimed the slots, the answer comes from a node that has missed the move.
-                (Phase::Import(Import::Ready), Some(Answer::Refused)) if self.are_slots_in_other_shards(at) => {
+                (Phase::Import(ImportPhase::Ready), Some(Answer::Refused)) if self.are_slots_in_other_shards(at) => {
                     self.decide(at, Outcome::Failed("The source has given up the move".into()));
                 }
-                (Phase::Import(Import::Claimed), _) => {
+                (Phase::Import(ImportPhase::Claimed), _) => {
                     self.defend_claim(at, sender, is_claimed, !is_claimed && answer != Some(Answer::Granted));
                 }
                 _ => {}

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Export, Import, Keeper, Move, MoveName, Outcome, Phase};
+use super::{ExportPhase, ImportPhase, Keeper, Move, MoveName, Outcome, Phase};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::message::{Header, HeartbeatKind, cairn_flag};
@@ -81,8 +81,8 @@ impl Move {
     /// Returns `None` if nothing of the move must survive this process.
     pub(super) fn record_kind(&self) -> Option<RecordKind> {
         match self.phase {
-            Phase::Export(Export::Granting | Export::Granted) => Some(RecordKind::Export),
-            Phase::Export(_) | Phase::Import(Import::Requested) | Phase::Ended => None,
+            Phase::Export(ExportPhase::Granting | ExportPhase::Granted) => Some(RecordKind::Export),
+            Phase::Export(_) | Phase::Import(ImportPhase::Requested) | Phase::Ended => None,
             Phase::Import(_) => Some(RecordKind::Import),
             Phase::Decided | Phase::Removing | Phase::Finishing => Some(RecordKind::Remove),
             Phase::Inherited(kind) => Some(kind),
@@ -216,7 +216,7 @@ impl ClusterState {
     pub(super) fn take_over_record(&mut self, at: usize, kind: RecordKind) {
         self.moves.running[at].keepers.clear();
         match kind {
-            RecordKind::Import => self.enter(at, Phase::Import(Import::Ready)),
+            RecordKind::Import => self.enter(at, Phase::Import(ImportPhase::Ready)),
             RecordKind::Export => self.begin_granting(at),
             RecordKind::Remove | RecordKind::PartialImport => self.enter(at, Phase::Decided),
         }

@@ -1,12 +1,13 @@
 //! Tests of atomic moves. A fault hits a move after each of its steps, while clients use the keys. Afterwards each key must
 //! be linearizable and served, and no move may be left. Machine 0 is the source, and machine 1 the target.
 
+use super::large_clusters::{number_from, start_cluster};
 use super::random_failures::{for_each_seed, log_fault};
 use super::scenarios::settings;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::FailoverMode;
-use crate::cluster::moves::{Export, Outcome, Phase};
+use crate::cluster::moves::{ExportPhase, Outcome, Phase};
 use crate::cluster::{Settings, SlotSet};
 
 const TIMEOUT_MS: u64 = 4000;
@@ -14,8 +15,10 @@ const HEALING_MS: u64 = 40_000;
 /// A move has fewer changes of a phase than this.
 const STEPS: u64 = 23;
 const FAULTS: u64 = 8;
-/// The source, the target and their replicas.
-const VICTIMS: [MachineId; 4] = [0, 1, 3, 4];
+/// The source, the target and a replica of each.
+const VICTIMS: u64 = 4;
+/// This case kills the target during the handover.
+const FIRST_LARGE_CASE: u64 = 461;
 
 /// Returns a cluster of three shards with clients. `spare` more primaries have no slots.
 fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> World {
@@ -97,15 +100,31 @@ fn settings_of(seed: u64) -> Settings {
     Settings { replica_acks: seed as usize % 2, allow_replica_migration: false, ..settings(TIMEOUT_MS) }
 }
 
-/// The seeds go through all combinations of a step, a victim, a fault and `replica-acks`. Neighbors differ in all of them.
+/// Moves slots while one fault occurs. The cases go through all combinations of a step, a victim and a fault, and
+/// neighbors differ in all three. The first `primaries` machines are primaries, and their replicas follow in turn.
+fn move_with_fault(world: &mut World, primaries: usize, case: u64) {
+    let case = case * 37;
+    let (step, victim, fault) = (case % STEPS, case / STEPS % VICTIMS, case / STEPS / VICTIMS % FAULTS);
+    begin(world, 0, 1, slots(30)).unwrap();
+    run_steps(world, step);
+    cause_fault(world, [0, 1, primaries, primaries + 1][victim as usize], fault);
+    assert_settled(world);
+}
+
 fn run_one_fault(seed: u64) {
-    let case = seed / 2 * 37;
-    let (step, victim, fault) = (case % STEPS, case / STEPS % 4, case / STEPS / 4 % FAULTS);
-    let mut world = cluster(seed, 1 + seed as usize % 2, 0, &settings_of(seed));
-    begin(&mut world, 0, 1, slots(100)).unwrap();
-    run_steps(&mut world, step);
-    cause_fault(&mut world, VICTIMS[victim as usize], fault);
-    assert_settled(&mut world);
+    move_with_fault(&mut cluster(seed, 1 + seed as usize % 2, 0, &settings_of(seed)), 3, seed / 2);
+}
+
+/// CAIRN_CLUSTER_NODES sets the number of nodes, and CAIRN_CLUSTER_MOVES the number of cases. There are 736.
+#[test]
+fn a_large_cluster_moves_slots_with_a_fault() {
+    let (node_count, case_count) = (number_from("CAIRN_CLUSTER_NODES", 20), number_from("CAIRN_CLUSTER_MOVES", 1));
+    for case in (0..case_count as u64).map(|at| at + FIRST_LARGE_CASE) {
+        println!("case {case}");
+        let mut world = start_cluster(node_count, false, &settings_of(0));
+        world.start_clients();
+        move_with_fault(&mut world, node_count / 2, case);
+    }
 }
 
 /// `make sim` runs all 1472 combinations.
@@ -193,7 +212,7 @@ fn the_source_serves_no_granted_slot_until_an_operator_removes_a_lost_target() {
 
 fn run_until_granted(world: &mut World) {
     let end_ms = world.now_ms + HEALING_MS;
-    while !phases(world).contains(&Phase::Export(Export::Granted)) {
+    while !phases(world).contains(&Phase::Export(ExportPhase::Granted)) {
         assert!(world.now_ms < end_ms, "{:?}", phases(world));
         world.run(1);
     }

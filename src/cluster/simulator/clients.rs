@@ -12,6 +12,8 @@ use crate::cluster::SlotSet;
 
 /// `replica-acks-timeout`
 const TIMEOUT_MS: u64 = 1000;
+/// With more keys, each would get too few requests.
+const KEYS_MAX: usize = 5;
 /// Maximum time between two requests.
 const PAUSE_MS_MAX: u64 = 120;
 
@@ -74,9 +76,10 @@ impl Clients {
 }
 
 impl World {
-    /// Starts the clients, with a key in the first slot of each primary.
+    /// Starts the clients, with a key in the first slot of each primary, up to [`KEYS_MAX`].
     pub fn start_clients(&mut self) {
-        self.clients.slots = self.running().filter_map(|(_, state)| state.myself().slots.iter().next()).collect();
+        let first_slots = self.running().filter_map(|(_, state)| state.myself().slots.iter().next());
+        self.clients.slots = first_slots.take(KEYS_MAX).collect();
         self.schedule(0, Event::Request);
     }
 

@@ -25,9 +25,18 @@ fn cpu_ms() -> f64 {
     times.split_whitespace().next().expect("the first field").parse::<f64>().expect("a number") / 1e6
 }
 
+/// Returns the value of an environment variable.
+pub fn number_from(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}
+
+fn settings() -> Settings {
+    Settings { node_timeout_ms: NODE_TIMEOUT_MS, ..Settings::default() }
+}
+
 /// Starts a cluster from prepared files. The first half of the machines are primaries, each with one replica.
-fn start_cluster(node_count: usize, looks_like_redis: bool) -> World {
-    let mut world = World::new(1, node_count, &Settings { node_timeout_ms: NODE_TIMEOUT_MS, ..Settings::default() });
+pub fn start_cluster(node_count: usize, looks_like_redis: bool, settings: &Settings) -> World {
+    let mut world = World::new(1, node_count, settings);
     world.network.looks_like_redis = looks_like_redis;
     let primaries = node_count / 2;
     let describe = |id: MachineId| {
@@ -49,7 +58,7 @@ fn start_cluster(node_count: usize, looks_like_redis: bool) -> World {
     // Advance the time, so that the new processes ignore the pending timers of the killed processes.
     world.run(1);
     (0..node_count).for_each(|id| world.start(id));
-    world.run(NODE_TIMEOUT_MS + 1000);
+    world.run(settings.node_timeout_ms + 1000);
     world.agreed_owners().unwrap();
     world
 }
@@ -69,15 +78,15 @@ fn measure(world: &mut World) -> Load {
 #[test]
 fn cairn_nodes_send_each_other_a_quarter_of_what_redis_nodes_get() {
     let [cairn, redis] =
-        [false, true].map(|looks_like_redis| measure(&mut start_cluster(NODE_COUNT, looks_like_redis)));
+        [false, true].map(|looks_like_redis| measure(&mut start_cluster(NODE_COUNT, looks_like_redis, &settings())));
     assert!(cairn.sent_kb < redis.sent_kb / 4.0, "{} and {} KB", cairn.sent_kb, redis.sent_kb);
 }
 
 /// CAIRN_CLUSTER_NODES sets the number of nodes. 1,000 nodes need about 5 GB of memory.
 #[test]
 fn a_large_cluster_replaces_a_killed_and_an_isolated_primary() {
-    let node_count = std::env::var("CAIRN_CLUSTER_NODES").map_or(NODE_COUNT, |text| text.parse().expect("a number"));
-    let mut world = start_cluster(node_count, false);
+    let node_count = number_from("CAIRN_CLUSTER_NODES", NODE_COUNT);
+    let mut world = start_cluster(node_count, false, &settings());
     let Load { sent_kb, sent_messages, cpu_ms } = measure(&mut world);
     println!(
         "{node_count} nodes, each second: {sent_messages:.0} messages, {sent_kb:.1} KB, {cpu_ms:.2} ms of CPU time"

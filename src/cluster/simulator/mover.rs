@@ -9,7 +9,7 @@ use super::world::{Event, MachineId, World};
 use super::writes::Value;
 use crate::cluster::SlotSet;
 use crate::cluster::moves::protocol::{Establish, Signal};
-use crate::cluster::moves::{Export, MoveEvent, MoveName, MoveTask, Phase};
+use crate::cluster::moves::{ExportPhase, MoveEvent, MoveName, MoveTask, Phase};
 
 /// Maximum duration of a task, and of the way of a message.
 const STEP_MS_MAX: u64 = 30;
@@ -155,8 +155,8 @@ impl World {
                 }
             }
             Packet::Accepted => {
-                self.report_move_event(id, name, MoveEvent::Done(Phase::Export(Export::Connecting)));
-                self.report_later(id, name, MoveEvent::Done(Phase::Export(Export::Snapshotting)));
+                self.report_move_event(id, name, MoveEvent::Done(Phase::Export(ExportPhase::Connecting)));
+                self.report_later(id, name, MoveEvent::Done(Phase::Export(ExportPhase::Snapshotting)));
             }
             Packet::Signal(signal) => self.report_move_event(id, name, MoveEvent::Received(signal)),
             Packet::Values(values) => values.into_iter().for_each(|(key, value)| self.copy_value(id, key, value)),

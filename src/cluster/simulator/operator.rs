@@ -6,8 +6,8 @@ use super::checks::sample_slots;
 use super::world::{Event, MachineId, PORT, World};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::admin::{AdminResult, FailoverMode};
+use crate::cluster::moves::by_key::slot_change::{PendingSlotChange, SlotChange};
 use crate::cluster::node::{Node, NodeKey, flag};
-use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
 use crate::cluster::{ClusterState, NodeId, SlotSet};
 
 /// Maximum time between two steps of a move.

@@ -3,8 +3,8 @@
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::node::flag;
-use crate::cluster::slot_change::SlotChange;
 use crate::cluster::{ClusterState, Settings};
 
 pub fn settings(node_timeout_ms: u64) -> Settings {

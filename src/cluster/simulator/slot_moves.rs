@@ -7,7 +7,7 @@ use super::valkey::Valkey;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
-use crate::cluster::slot_change::{PendingSlotChange, SlotChange};
+use crate::cluster::moves::by_key::slot_change::{PendingSlotChange, SlotChange};
 use crate::cluster::{Action, Settings, SlotSet};
 
 /// Creates a small cluster in which all keys of slot 0 have moved from machine 0 to machine 1. The slot is still open.

@@ -3,7 +3,7 @@
 use super::{error, parse_id, parse_slot, require_cluster, require_intact, slot_from};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
-use crate::cluster::slot_change::SlotChange;
+use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::{ClusterState, SlotSet};
 use crate::commands::arguments::parse_integer;
 use crate::commands::generic::discard_data_set;

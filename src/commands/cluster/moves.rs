@@ -6,7 +6,7 @@ use super::{error, parse_id, read, require_cluster, require_intact};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::moves::protocol::{Signal, SyncCommand, parse_ranges};
-use crate::cluster::moves::{Export, Import, Move, MoveEvent, Outcome, Phase};
+use crate::cluster::moves::{ExportPhase, ImportPhase, Move, MoveEvent, Outcome, Phase};
 use crate::engine::session::ReplyMode;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::import_checks;
@@ -89,16 +89,18 @@ fn state_name(one: &Move) -> &'static str {
         (_, Phase::Decided | Phase::Removing) => "cleaning-up",
         (Some(Outcome::Cancelled), _) => "cancelled",
         (Some(Outcome::Failed(_)), _) | (None, Phase::Finishing | Phase::Ended) => "failed",
-        (None, Phase::Export(Export::Announcing | Export::Connecting)) => "connecting",
-        (None, Phase::Export(Export::Snapshotting)) => "snapshotting",
-        (None, Phase::Export(Export::Replicating)) => "replicating",
-        (None, Phase::Export(Export::Pausing)) => "waiting-to-pause",
-        (None, Phase::Export(Export::Paused | Export::Asked | Export::Granting)) => "failover-paused",
-        (None, Phase::Export(Export::Granted) | Phase::Import(Import::Granted | Import::Claimed)) => "failover-granted",
-        (None, Phase::Import(Import::Requested | Import::Preparing)) => "waiting-for-ack",
-        (None, Phase::Import(Import::Receiving | Import::Storing)) => "receiving-snapshot",
-        (None, Phase::Import(Import::WaitingForPause | Import::StoringRest)) => "waiting-for-paused",
-        (None, Phase::Import(Import::Ready)) => "failover-requested",
+        (None, Phase::Export(ExportPhase::Announcing | ExportPhase::Connecting)) => "connecting",
+        (None, Phase::Export(ExportPhase::Snapshotting)) => "snapshotting",
+        (None, Phase::Export(ExportPhase::Replicating)) => "replicating",
+        (None, Phase::Export(ExportPhase::Pausing)) => "waiting-to-pause",
+        (None, Phase::Export(ExportPhase::Paused | ExportPhase::Asked | ExportPhase::Granting)) => "failover-paused",
+        (None, Phase::Export(ExportPhase::Granted) | Phase::Import(ImportPhase::Granted | ImportPhase::Claimed)) => {
+            "failover-granted"
+        }
+        (None, Phase::Import(ImportPhase::Requested | ImportPhase::Preparing)) => "waiting-for-ack",
+        (None, Phase::Import(ImportPhase::Receiving | ImportPhase::Storing)) => "receiving-snapshot",
+        (None, Phase::Import(ImportPhase::WaitingForPause | ImportPhase::StoringRest)) => "waiting-for-paused",
+        (None, Phase::Import(ImportPhase::Ready)) => "failover-requested",
         (None, Phase::Inherited(_)) => "occurring-on-primary",
     }
 }

@@ -122,6 +122,12 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         if let Some(count) = state.in_sync_replica_count() {
             field("cluster_my_in_sync_replicas", &count);
         }
+        let history = state.slot_history();
+        let times = [
+            ("cluster_my_primary_since_ms", history.primary_since_ms),
+            ("cluster_shard_removed_ms", history.shard_removed_ms),
+        ];
+        times.iter().filter(|(_, time_ms)| *time_ms > 0).for_each(|(name, time_ms)| field(name, time_ms));
         let counts = state.message_counts();
         for (direction, counts) in [("sent", &counts.sent), ("received", &counts.received)] {
             for (name, count) in TYPE_NAMES.iter().zip(counts).filter(|(_, count)| **count > 0) {

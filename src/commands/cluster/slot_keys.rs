@@ -1,7 +1,8 @@
 //! The CLUSTER commands about the keys in a slot.
 
-use super::{parse_slot, require_cluster, slot_from};
+use super::{error, parse_slot, require_cluster, slot_from};
 use crate::base::key_slot::SlotId;
+use crate::cluster::moves::protocol::parse_ranges;
 use crate::commands::arguments::{parse_count, parse_integer};
 use crate::commands::generic::{flush_slots, free_databases, is_lazy_flush, with_database};
 use crate::engine::CommandKeyspace;
@@ -54,18 +55,51 @@ pub fn flushslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let slot = parse_slot(args[2])?;
     let is_lazy = is_lazy_flush(cx, &args[2..])?;
     if !cx.session.must_obey() {
-        redirect::check(cx.worker, cx.session, cx.command, args, |_, _| true)?;
+        match redirect::check(cx.worker, cx.session, cx.command, args, |_, _| true) {
+            // The handover has begun after this command, and waits for it.
+            Err(error) if error == redirect::HANDING_OVER => {}
+            checked => drop(checked?),
+        }
     }
+    remove_keys(cx, &[slot], is_lazy)
+}
+
+/// TRIMSLOTS RANGES count first last [first last ...]: removes the keys of slots that this shard does not own. Redis 8
+/// sends it to its replicas after a move.
+pub fn trimslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    require_cluster(cx)?;
+    if !args[1].eq_ignore_ascii_case(b"ranges") {
+        return Err(error("missing ranges argument"));
+    }
+    if parse_count(args[2]).ok().and_then(|count| count.checked_mul(2)) != Some(args.len() - 3) {
+        return Err(error("invalid number of ranges"));
+    }
+    let (slots, []) = parse_ranges(&args[3..]).map_err(error)? else {
+        return Err(error("Invalid or out of range slot"));
+    };
+    if let Some(topology) = cx.engine().cluster.topology().filter(|_| !cx.session.must_obey()) {
+        let is_used = |slot: &SlotId| {
+            topology.is_in_my_shard(*slot) || topology.is_importing(*slot) || topology.moving.importing.contains(*slot)
+        };
+        if let Some(slot) = slots.iter().find(is_used) {
+            return Err(error(format!("the slot {} is served by this node", slot.number())));
+        }
+    }
+    remove_keys(cx, &slots.iter().collect::<Vec<_>>(), true)
+}
+
+/// Removes the keys of the slots in all databases, and replies.
+fn remove_keys(cx: &mut Cx<'_>, slots: &[SlotId], is_lazy: bool) -> CommandResult {
     let databases = 0..cx.keyspace.shared_keyspace().database_count();
     let mut replicated_keys = Vec::new();
     if cx.keyspace.pending_effects.are_replicated() {
-        for db in databases.clone() {
+        for (db, slot) in databases.clone().flat_map(|db| slots.iter().map(move |slot| (db, *slot))) {
             let keys = with_database(&mut cx.keyspace, db, |keyspace| keys_in_slot(keyspace, slot, usize::MAX));
             replicated_keys.extend(keys.into_iter().map(|key| (db, key)));
         }
     }
-    let flushed = flush_slots(cx, std::iter::once(slot), databases)?;
-    // Replicas with Redis 7 do not know CLUSTER FLUSHSLOT. So replicas receive a DEL for each key.
+    let flushed = flush_slots(cx, slots.iter().copied(), databases)?;
+    // Replicas with Redis 7 know neither command. So replicas receive a DEL for each key.
     for (db, key) in &replicated_keys {
         cx.keyspace.pending_effects.add_replica_command(*db, &[b"DEL", key]);
     }

@@ -3,7 +3,7 @@
 use crate::commands::{cluster, valkey_stream};
 use crate::execution::Handler;
 use crate::execution::spec::*;
-use category::{CONNECTION, KEYSPACE};
+use category::{CONNECTION, DANGEROUS, KEYSPACE};
 
 const fn connection_row(name: &'static str, flags: Flags, handler: Handler) -> CommandSpec {
     CommandSpec::new(CommandGroup::Cluster, name, 1, flags, CONNECTION, handler)
@@ -23,6 +23,7 @@ const NODE_ID: &[ArgSpec] = &[string("node-id")];
 const SLOTS: &[ArgSpec] = &[integer("slot").multiple()];
 const SLOT_RANGES: &[ArgSpec] = &[block("range", SLOT_RANGE).multiple()];
 const SLOT_RANGE: &[ArgSpec] = &[integer("start-slot"), integer("end-slot")];
+const TRIMMED_RANGES: &[ArgSpec] = &[integer("numranges").token("RANGES"), block("range", SLOT_RANGE).multiple()];
 const MOVE: &[ArgSpec] = &[block("range", SLOT_RANGE).token("SLOTSRANGE").multiple(), string("node-id").token("NODE")];
 const MOVES: &[ArgSpec] = &[block("move", MOVE).multiple()];
 const MOVE_CHOICE: &[ArgSpec] = &[string("id").token("ID"), word("all", "ALL")];
@@ -205,4 +206,14 @@ pub static ROWS: &[CommandSpec] = &[
         "O(1)",
     ),
     connection_row("readwrite", LOADING | STALE | FAST, cluster::readwrite).doc("3.0.0", "Reverts READONLY.", "O(1)"),
+    CommandSpec::new(
+        CommandGroup::Cluster,
+        "trimslots",
+        -5,
+        WRITE | ALL_SLOTS,
+        KEYSPACE | DANGEROUS,
+        cluster::trimslots,
+    )
+    .doc("8.4.0", "Deletes the keys in slots of other shards.", "O(N), N: keys in the slots")
+    .args(TRIMMED_RANGES),
 ];

@@ -221,7 +221,11 @@ impl FullSyncs {
     fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> Arc<FullSync> {
         let mut open = self.open.lock();
         let fits = |copy: &FullSync| {
-            copy.content == options.rdb_content && wanted.method.can_join(copy.method, options.supports_eof)
+            // A backup must not get a data set from before its request.
+            let is_too_old = options.rdb_only && copy.is_started.load(Ordering::Relaxed);
+            !is_too_old
+                && copy.content == options.rdb_content
+                && wanted.method.can_join(copy.method, options.supports_eof)
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
         let copy = fitting.unwrap_or_else(|| {
@@ -229,6 +233,7 @@ impl FullSyncs {
             open[open.len() - 1].clone()
         });
         copy.add_client(client);
+        copy.is_urgent.fetch_or(options.rdb_only, Ordering::Relaxed);
         self.changed.notify_all();
         copy
     }

@@ -9,11 +9,14 @@ use crate::engine::feeds::FullSyncStart;
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
 use crate::execution::slot_filter::write_select;
-use crate::log::checkpoint::NoPacer;
 use crate::persistence::live_reader::{KeyEncoder, LiveReader};
+use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 use crate::resp::write_command;
 use crate::store::value_reader::{Item, LargeKey, StreamOrder};
 use crate::store::{DbIndex, EntryRef};
+
+/// CPU share of the export, in percent. The pauses let a worker on the same core run. The target is still the slower side.
+const EXPORT_PERCENT: u64 = 50;
 
 struct CommandEncoder {
     has_several_databases: bool,
@@ -64,7 +67,8 @@ impl PersistenceService {
         let encoder = CommandEncoder { has_several_databases: engine.keyspace.database_count() > 1 };
         let reader = Arc::new(LiveReader::of_slots(&engine.keyspace, slots.iter(), Box::new(encoder), 1));
         let FullSyncStart { observer, cursor, .. } = engine.begin_full_sync(reader.clone());
-        reader.read(&engine.keyspace, &mut NoPacer, &mut |commands, _| write(commands, &cursor))?;
+        let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
+        reader.read(&engine.keyspace, &mut pacer, &mut |commands, _| write(commands, &cursor))?;
         drop(observer);
         Ok(cursor)
     }

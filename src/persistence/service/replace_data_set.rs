@@ -193,13 +193,13 @@ mod tests {
         service.set_log_enabled(true);
         service.shut_down(ShutdownKind::NoSave).unwrap();
         let log = OfflineLog::open(&offline_log::find_log_directory(&directory).unwrap(), RecoveryMode::Check).unwrap();
-        let (earliest_ms, _) = restore::earliest_restorable(&log).unwrap();
+        let (earliest_ms, _) = restore::earliest_in(&log.version).unwrap();
         assert!(earliest_ms >= started_ms);
         let into = directory.join("restored");
         assert!(restore::restore(&log, earliest_ms - 1, &into, &mut |_| ()).unwrap_err().contains("too early"));
         assert_eq!(restore::restore(&log, earliest_ms, &into, &mut |_| ()).unwrap().records, 3);
         let restored = OfflineLog::open(&into, RecoveryMode::Check).unwrap();
-        assert_eq!(restore::earliest_restorable(&restored).unwrap().0, earliest_ms);
+        assert_eq!(restore::earliest_in(&restored.version).unwrap().0, earliest_ms);
         drop(restored);
         std::fs::remove_dir_all(&directory).unwrap();
     }

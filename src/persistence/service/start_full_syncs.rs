@@ -1,11 +1,12 @@
 //! Starts the full syncs for replicas. This has its own thread, because a checkpoint or a new log can occupy the thread
 //! `persistence` for minutes.
 
+use std::io;
 use std::sync::Arc;
 
 use super::{PersistenceService, run_job};
 use crate::engine::replicas::full_sync::FullSync;
-use crate::persistence::full_sync::run_full_sync;
+use crate::persistence::full_sync::{run_full_sync, run_with, write_earlier_rdb};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 
 /// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait
@@ -26,10 +27,19 @@ impl PersistenceService {
     }
 
     fn write_full_sync(&self, full_sync: &Arc<FullSync>) {
-        let _data_set = self.data_set_lock.lock_shared();
         let mut pacer = CpuSharePacer::new(CpuShare::new(FULL_SYNC_PERCENT));
         let work = || {
-            run_full_sync(&self.engine, full_sync, &mut pacer);
+            if let Some(moment_ms) = full_sync.content.moment_ms {
+                run_with(&self.engine, full_sync, || {
+                    let log = self.log.lock().clone().ok_or_else(|| io::Error::other("the log is off"))?;
+                    let version = self.checkpointed_version(&log).map_err(io::Error::other)?;
+                    drop(log);
+                    write_earlier_rdb(&self.engine, full_sync, &version, moment_ms, &mut pacer)
+                });
+            } else {
+                let _data_set = self.data_set_lock.lock_shared();
+                run_full_sync(&self.engine, full_sync, &mut pacer);
+            }
             Ok(())
         };
         if run_job(work).is_err() {

@@ -398,7 +398,7 @@ mod tests {
             ("SET k v\r\n", "an invalid start of a command at offset 0"),
             ("\0\0\0", "an invalid start of a command at offset 0"),
             ("REDI", "an invalid start of a command at offset 0"),
-            ("REDIS9999", "RDB: version 9999 is not supported, only 1 to 12 (Redis) and 80 (Valkey)"),
+            ("REDIS9999", "RDB: version 9999 is not supported, only 1 to 14 (Redis) and 80 (Valkey)"),
             ("*0\r\n", "a command without arguments at offset 0"),
             ("*-1\r\n", "a command without arguments at offset 0"),
             ("*x\r\n", "an invalid number at offset 1"),

@@ -53,6 +53,9 @@ const TYPE_NAMES: &[(u8, &str)] = &[
     (23, "hash-listpack-with-expiries-early"),
     (24, "hash-with-expiries"),
     (25, "hash-listpack-with-expiries"),
+    (26, "stream-listpacks-4"),
+    (27, "stream-listpacks-5"),
+    (28, "array"),
 ];
 
 /// A value to write, or a value that was read.
@@ -148,7 +151,9 @@ pub(super) fn read<'a, R: Read>(
         | hash::EXPIRING_PRE_GA..=hash::EXPIRING_LISTPACK => {
             hash::read(source, type_byte, buffer.dialect, &mut buffer.bytes, buffer.limits.hash)
         }
-        stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 => stream::read(source, type_byte, active_times),
+        stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 | stream::LISTPACKS_4 | stream::LISTPACKS_5 => {
+            stream::read(source, type_byte, active_times)
+        }
         _ => {
             let key = key.to_vec();
             let fault = match type_name(type_byte) {

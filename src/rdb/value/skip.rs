@@ -20,9 +20,10 @@ enum Part {
     TextScore,
     /// A count, and then these parts that many times.
     Repeat(&'static [Part]),
+    Sequence(&'static [Part]),
 }
 
-use Part::{Bytes, Length, Repeat, String, TextScore};
+use Part::{Bytes, Length, Repeat, Sequence, String, TextScore};
 
 const BLOCKS: Part = Repeat(&[String, String]);
 const PENDING: Part = Repeat(&[Bytes(16 + 8), Length]);
@@ -31,6 +32,11 @@ const CONSUMERS_3: Part = Repeat(&[String, Bytes(8 + 8), Repeat(&[Bytes(16)])]);
 const GROUPS: Part = Repeat(&[String, Length, Length, PENDING, CONSUMERS]);
 const GROUPS_2: Part = Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS]);
 const GROUPS_3: Part = Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3]);
+const GROUPS_5: Part = Repeat(&[String, Length, Length, Length, PENDING, CONSUMERS_3, Repeat(&[Bytes(16)])]);
+/// The number of entries, three ids, and the number of entries ever added.
+const COUNTERS: Part = Sequence(&[Length; 8]);
+const PRODUCERS: Part =
+    Sequence(&[Length, Length, Repeat(&[String, Repeat(&[String, Length, Length])]), Length, Length]);
 
 fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
     Some(match type_byte {
@@ -46,8 +52,10 @@ fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
         hash::EXPIRING => &[Bytes(8), Repeat(&[Length, String, String])],
         hash::EXPIRING_LISTPACK => &[Bytes(8), String],
         stream::LISTPACKS => &[BLOCKS, Length, Length, Length, GROUPS],
-        stream::LISTPACKS_2 => &[BLOCKS, Length, Length, Length, Length, Length, Length, Length, Length, GROUPS_2],
-        stream::LISTPACKS_3 => &[BLOCKS, Length, Length, Length, Length, Length, Length, Length, Length, GROUPS_3],
+        stream::LISTPACKS_2 => &[BLOCKS, COUNTERS, GROUPS_2],
+        stream::LISTPACKS_3 => &[BLOCKS, COUNTERS, GROUPS_3],
+        stream::LISTPACKS_4 => &[BLOCKS, COUNTERS, GROUPS_3, PRODUCERS],
+        stream::LISTPACKS_5 => &[BLOCKS, COUNTERS, GROUPS_5, PRODUCERS],
         _ => return None,
     })
 }
@@ -66,6 +74,7 @@ fn skip_parts<R: Read>(source: &mut ChecksumReader<R>, parts: &[Part]) -> Result
             length @ ..253 => source.skip_bytes(length.into()),
             253.. => Ok(()),
         },
+        Sequence(parts) => skip_parts(source, parts),
         Repeat(parts) => (0..source.read_length()?).try_for_each(|_| skip_parts(source, parts)),
     })
 }

@@ -15,11 +15,13 @@
 //!   consumers: a length, then for each consumer
 //!     name: a string
 //!     last seen time: 8 bytes
-//!     [last active time: 8 bytes, all bits set for never]                                     type 21
+//!     [last active time: 8 bytes, all bits set for never]                                     from type 21 on
 //!     pending entries: a length, then an id of 16 bytes for each
+//!   [released entries: a length, then an id of 16 bytes for each]                             type 27
+//! [two limits: lengths; producers: a length, then their records; two counters: lengths]       from type 26 on
 //! ```
 //! Ids of 16 bytes are big-endian. Times are little-endian, in Unix milliseconds. The reader checks everything: it
-//! returns a valid stream or an error.
+//! returns a valid stream or an error. It refuses released entries (XNACK) and producers (XADD IDMP).
 //!
 //! Redis 7.0 cannot read type 21. So Cairn writes type 19, and puts the active times into the AUX field
 //! [`ACTIVE_TIMES`]: 8 bytes for each consumer of each group, in the order above. In a file, this field comes before its
@@ -44,6 +46,10 @@ pub const LISTPACKS: u8 = 15;
 pub const LISTPACKS_2: u8 = 19;
 /// Type byte of the third stream format. It adds the last active time of each consumer.
 pub const LISTPACKS_3: u8 = 21;
+/// Type byte of the fourth stream format. It adds idempotent producers.
+pub const LISTPACKS_4: u8 = 26;
+/// Type byte of the fifth stream format. It adds pending entries that belong to no consumer.
+pub const LISTPACKS_5: u8 = 27;
 
 /// Name of the AUX field with the active times of the consumers of a stream.
 pub const ACTIVE_TIMES: &[u8] = b"cairn-active-times";
@@ -94,6 +100,12 @@ pub fn read<'a, R: Read>(
             return Err(source.error(RdbFault::Damaged("a duplicate consumer group")));
         }
     }
+    if type_byte >= LISTPACKS_4 {
+        // The limits and the counters matter only to producers.
+        let _limits = (source.read_length()?, source.read_length()?);
+        require_none(source, "a stream with idempotent producers")?;
+        let _counters = (source.read_length()?, source.read_length()?);
+    }
     let field = match active_times {
         ActiveTimes::Missing => None,
         ActiveTimes::Found(field) => Some(field),
@@ -103,6 +115,11 @@ pub fn read<'a, R: Read>(
         return Err(source.error(RdbFault::Damaged("a wrong number of active times")));
     }
     Ok(RdbValue::Decoded(CollectionValue::Large(Box::new(stream))))
+}
+
+/// Reads the number of items that Cairn cannot store, and fails unless it is 0.
+fn require_none<R: Read>(source: &mut ChecksumReader<R>, what: &str) -> Result<(), RdbError> {
+    if source.read_length()? == 0 { Ok(()) } else { Err(source.error(RdbFault::Unsupported(what.into()))) }
 }
 
 /// Reads a count and caps it at [`COUNT_MAX`]. Files of Redis can contain larger counts.
@@ -164,6 +181,9 @@ fn read_group<R: Read>(
     for _ in 0..source.read_length()? {
         read_consumer(source, type_byte, &mut group, &mut pending)?;
     }
+    if type_byte >= LISTPACKS_5 {
+        require_none(source, "a stream with released entries")?;
+    }
     if !pending.is_empty() {
         return Err(source.error(RdbFault::Damaged("a pending entry without a consumer")));
     }
@@ -184,7 +204,7 @@ fn read_consumer<R: Read>(
         return Err(source.error(RdbFault::Damaged("a duplicate consumer")));
     }
     let active_time_ms = match type_byte {
-        LISTPACKS_3 => to_active_ms(source.read_array()?),
+        LISTPACKS_3.. => to_active_ms(source.read_array()?),
         // Older types do not have the last active time. The last seen time replaces it.
         _ => Some(seen_time_ms),
     };

@@ -155,6 +155,7 @@ mod tests {
             bus_port: "2".into(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: primary.map(str::to_owned),
+            epoch: 1,
             is_connected: true,
             ranges: ranges.to_vec(),
             moving: Vec::new(),

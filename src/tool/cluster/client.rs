@@ -38,10 +38,20 @@ fn open_stream(address: &str) -> io::Result<TcpStream> {
     result
 }
 
+/// Calls `work` for all items at the same time, each on its own thread. Returns the results in their order.
+pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().map(|thread| thread.join().expect("the work does not panic")).collect()
+    })
+}
+
 pub struct Client {
     address: String,
     stream: TcpStream,
     received: Vec<u8>,
+    /// Number of the bytes at the start of `received` that are decoded.
+    decoded_bytes: usize,
 }
 
 impl Client {
@@ -55,7 +65,7 @@ impl Client {
         let stream = open_stream(address).map_err(failed)?;
         stream.set_read_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        let mut client = Client { address: address.to_owned(), stream, received: Vec::new() };
+        let mut client = Client { address: address.to_owned(), stream, received: Vec::new(), decoded_bytes: 0 };
         match (&credentials.user, &credentials.password) {
             (Some(user), Some(password)) => client.run(&["AUTH", user, password])?,
             (None, Some(password)) => client.run(&["AUTH", password])?,
@@ -79,18 +89,39 @@ impl Client {
 
     /// Sends a command and returns its reply. An error reply is an `Err`.
     pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
-        let address = &self.address;
+        self.send_command(command)?;
+        self.read_reply()
+    }
+
+    fn send_command(&mut self, command: &[impl AsRef<[u8]>]) -> Result<(), String> {
         let mut bytes = Vec::new();
         write_command(&mut bytes, command);
-        self.stream.write_all(&bytes).map_err(|error| format!("{address}: {error}"))?;
+        self.send(&bytes)
+    }
+
+    /// Sends a command whose reply the caller reads from the returned socket.
+    pub fn send_last(mut self, command: &[&str]) -> Result<TcpStream, String> {
+        self.send_command(command).map(|()| self.stream)
+    }
+
+    /// Sends encoded commands.
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.stream.write_all(bytes).map_err(|error| format!("{}: {error}", self.address))
+    }
+
+    /// Returns the next reply. An error reply is an `Err`.
+    pub fn read_reply(&mut self) -> Result<OwnedFrame, String> {
+        let address = &self.address;
         loop {
-            if let Some((reply, length)) = decode(&self.received).map_err(|error| format!("{address}: {error}"))? {
-                self.received.drain(..length);
+            let rest = &self.received[self.decoded_bytes..];
+            if let Some((reply, length)) = decode(rest).map_err(|error| format!("{address}: {error}"))? {
+                self.decoded_bytes += length;
                 return match reply {
                     OwnedFrame::Error(error) => Err(format!("{address}: {error}")),
                     reply => Ok(reply),
                 };
             }
+            self.received.drain(..std::mem::take(&mut self.decoded_bytes));
             // Each attempt decodes the reply from its start, so read as much as possible.
             let mut chunk = vec![0; self.received.len().max(16 * 1024)];
             match self.stream.read(&mut chunk) {

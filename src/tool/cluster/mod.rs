@@ -2,7 +2,7 @@
 //! Valkey.
 
 mod check;
-mod client;
+pub(super) mod client;
 mod interrupt;
 mod local;
 mod members;
@@ -11,7 +11,7 @@ mod plan;
 mod rebalance;
 mod status;
 mod transfer;
-mod view;
+pub(super) mod view;
 
 use std::path::PathBuf;
 

@@ -4,7 +4,6 @@
 //! After a failover, two nodes can have different copies of a key, and either can be newer. Clients use the copy on the
 //! owner of the slot, so this copy stays. The other copy is first saved to a file.
 
-use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,6 +16,8 @@ use super::members::wait;
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
 use crate::base::directory;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::resp::write_command;
 use crate::tool::ToolStatus;
 
@@ -41,8 +42,9 @@ pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
     nodes.retain(|node| node.has("master") && (node.slot_count() > 0 || !node.is_silent()));
     let connect = |known: &NodeView| Primary::connect(known, &node.credentials);
     let mut primaries: Vec<Primary<'_>> = nodes.iter().map(connect).collect::<Result<_, _>>()?;
-    let marks = primaries.iter().flat_map(|primary| &primary.view.moving);
-    let slots: BTreeSet<u16> = marks.filter_map(|mark| mark.split('-').next()?.parse().ok()).collect();
+    let open: SlotSet =
+        primaries.iter().flat_map(|primary| primary.view.open_slots().iter().collect::<Vec<_>>()).collect();
+    let slots: Vec<u16> = open.iter().map(SlotId::number).collect();
     slots.iter().try_for_each(|slot| announce_owner(&mut primaries, *slot))?;
     for Primary { client, view, .. } in &mut primaries {
         let what = format!("waiting until the cluster works on {}", view.address);
@@ -127,8 +129,19 @@ impl<'c> KeyMover<'c> {
     }
 
     pub fn move_slot(&mut self, slot: u16) -> Result<(), String> {
+        self.check_databases(slot)?;
         let failed = |reason| format!("slot {slot}: {reason}\nThe slot may be open. Run: cairn cluster finish-moves");
         move_slot(&mut self.source, &mut self.target, slot).map_err(failed)
+    }
+
+    /// Fails if the slot has keys in a database that the target lacks. Such a move could not be completed.
+    fn check_databases(&mut self, slot: u16) -> Result<(), String> {
+        for db in self.source.databases_with(slot)? {
+            let refused =
+                |error| format!("{error}\nThe slot {slot} cannot move there: it has keys in the database {db}.");
+            self.target.client.run(&["SELECT", &db]).map_err(refused)?;
+        }
+        Ok(())
     }
 }
 
@@ -159,11 +172,22 @@ impl<'c> Primary<'c> {
         self.client.run(&[&["CLUSTER", "SETSLOT", &slot.to_string()], change].concat()).map(drop)
     }
 
+    /// Returns the numbers of the databases in which the slot has keys.
+    fn databases_with(&mut self, slot: u16) -> Result<Vec<String>, String> {
+        let (info, mut found) = (self.client.text(&["INFO", "keyspace"])?, Vec::new());
+        for db in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
+            self.client.run(&["SELECT", db])?;
+            if self.client.run(&["CLUSTER", "COUNTKEYSINSLOT", &slot.to_string()])? != OwnedFrame::Integer(0) {
+                found.push(db.to_owned());
+            }
+        }
+        Ok(found)
+    }
+
     /// Moves the keys of a slot in all databases. If both nodes have a key, the value of the owner stays.
     fn move_keys(&mut self, slot: u16, to: &mut Self) -> Result<(), String> {
         let is_owner = self.view.owns(slot);
-        let info = self.client.text(&["INFO", "keyspace"])?;
-        for db in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
+        for db in &self.databases_with(slot)? {
             self.client.run(&["SELECT", db])?;
             to.client.run(&["SELECT", db])?;
             while let OwnedFrame::Array(keys) =

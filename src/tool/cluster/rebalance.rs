@@ -106,26 +106,6 @@ fn parse_slots(text: &str) -> Result<Box<SlotSet>, String> {
     Ok(slots)
 }
 
-/// Returns what each working primary says about itself. Fails if the slots cannot move safely now.
-fn read_primaries(node: &NodeArguments) -> Result<Vec<NodeView>, String> {
-    let mut known = view::read(&mut Client::to_node(node)?)?;
-    known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
-    known.sort_by_key(|known| (known.ranges.first().map_or(u16::MAX, |(first, _)| *first), known.id.clone()));
-    let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
-    for (known, report) in known.iter().zip(view::read_reports(&known, &node.credentials)) {
-        let own = report?.myself().filter(|own| own.id == known.id).cloned();
-        let own = own.ok_or(format!("{} has another id now", known.address))?;
-        if !own.moving.is_empty() {
-            return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {}", known.address, node.node));
-        }
-        if !own.slots().filter_map(SlotId::new).all(|slot| slots.insert(slot)) {
-            return Err(format!("two nodes claim the same slot. Try again, or run: cairn cluster check {}", node.node));
-        }
-        primaries.extend(own.has("master").then(|| NodeView { address: known.address.clone(), ..own.clone() }));
-    }
-    Ok(primaries)
-}
-
 fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
     match (0..primaries.len()).filter(|at| primaries[*at].id.starts_with(id)).collect::<Vec<_>>()[..] {
         [at] => Ok(at),
@@ -172,7 +152,7 @@ fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Re
 }
 
 pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result<ToolStatus, String> {
-    let primaries = read_primaries(node)?;
+    let primaries = view::read_primaries(&node.node, &node.credentials)?;
     let mut weights = vec![1.0; primaries.len()];
     for (id, weight) in &arguments.weight {
         weights[find_primary(&primaries, id)?] = *weight;
@@ -182,7 +162,7 @@ pub fn rebalance(node: &NodeArguments, arguments: &RebalanceArguments) -> Result
 
 /// Gives all slots of a primary to the other primaries with slots.
 pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
-    let primaries = read_primaries(node)?;
+    let primaries = view::read_primaries(&node.node, &node.credentials)?;
     // Weights that follow the present sizes move no slot between the other primaries.
     let weight = |primary: &NodeView| if primary.id == id { 0.0 } else { primary.slot_count() as f64 };
     balance(node, &primaries, &primaries.iter().map(weight).collect::<Vec<_>>(), &RebalanceArguments::default())
@@ -216,7 +196,7 @@ fn balance(
 }
 
 pub fn reshard(node: &NodeArguments, arguments: &ReshardArguments) -> Result<ToolStatus, String> {
-    let primaries = read_primaries(node)?;
+    let primaries = view::read_primaries(&node.node, &node.credentials)?;
     let (target, wanted) = (&primaries[find_primary(&primaries, &arguments.to)?], &arguments.slots);
     if let Some(slot) = wanted.iter().find(|slot| !primaries.iter().any(|primary| primary.owns(slot.number()))) {
         return Err(format!("the slot {} has no owner", slot.number()));

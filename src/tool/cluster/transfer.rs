@@ -8,12 +8,12 @@ use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::Client;
 use super::interrupt::Interrupt;
-use super::view::NodeView;
+use super::view::{NodeView, is_valkey};
 use super::{Credentials, moves};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-use crate::cluster::moves::protocol::range_words;
+use crate::cluster::moves::protocol::migrate_words;
 use crate::tool::ToolStatus;
 use crate::tool::progress::ProgressBar;
 
@@ -73,7 +73,7 @@ impl Run<'_> {
     fn transfer(&mut self, Transfer { source, target, slots }: &Transfer<'_>) -> Result<(), String> {
         let [from, to] = [source, target].map(|node| Client::connect(&node.address, self.credentials));
         let (mut from, mut to, slots) = (from?, to?, slots.iter().collect::<Vec<SlotId>>());
-        if !has_atomic_moves(&mut from)? || !has_atomic_moves(&mut to)? {
+        if !can_move_atomically(&mut from, &mut to)? {
             let mut mover = moves::KeyMover::connect(source, target, self.credentials)?;
             return slots.iter().try_for_each(|slot| self.run_batch(1, |_| mover.move_slot(slot.number())));
         }
@@ -100,6 +100,15 @@ impl Run<'_> {
     }
 }
 
+fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool, String> {
+    if !has_atomic_moves(source)? || !has_atomic_moves(target)? {
+        return Ok(false);
+    }
+    // Valkey does not select database 0 for the changes that follow its keys, and a Valkey target does not correct this.
+    let are_valkey = is_valkey(&source.text(&["INFO", "server"])?) && is_valkey(&target.text(&["INFO", "server"])?);
+    Ok(!are_valkey || source.run(&["SELECT", "1"]).is_err())
+}
+
 fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
     match client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
         Err(error) if error.to_ascii_lowercase().contains("unknown subcommand") => Ok(false),
@@ -109,8 +118,7 @@ fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
 
 /// Starts a move on its source, and waits for its end. Cancels it after an interrupt.
 fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interrupt: &Interrupt) -> Result<(), String> {
-    let start = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"].map(String::from).into_iter();
-    source.run(&start.chain(range_words(slots)).chain(["NODE", target_id].map(String::from)).collect::<Vec<_>>())?;
+    source.run(&migrate_words(slots, target_id))?;
     let (ranges, mut is_cancelled) = (slots.range_text(), false);
     loop {
         let moves = source.run(&["CLUSTER", "GETSLOTMIGRATIONS"])?;

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use super::Credentials;
-use super::client::{Client, split_address};
+use super::client::{Client, in_parallel, split_address};
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -16,6 +18,7 @@ pub struct NodeView {
     pub flags: Vec<String>,
     /// Id of its primary, if it is a replica.
     pub primary: Option<String>,
+    pub epoch: u64,
     pub is_connected: bool,
     /// First and last slot of each range.
     pub ranges: Vec<(u16, u16)>,
@@ -26,7 +29,7 @@ pub struct NodeView {
 impl NodeView {
     fn parse(line: &str) -> Option<NodeView> {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let [id, address, flags, primary, _, _, _, link, slots @ ..] = &words[..] else { return None };
+        let [id, address, flags, primary, _, _, epoch, link, slots @ ..] = &words[..] else { return None };
         let (mut ranges, mut moving) = (Vec::new(), Vec::new());
         for slot in slots {
             match slot.strip_prefix('[').and_then(|slot| slot.strip_suffix(']')) {
@@ -43,6 +46,7 @@ impl NodeView {
             bus_port: address.split(['@', ',']).nth(1)?.to_owned(),
             flags: flags.split(',').map(str::to_owned).collect(),
             primary: Some(*primary).filter(|primary| *primary != "-").map(str::to_owned),
+            epoch: epoch.parse().ok()?,
             is_connected: *link == "connected",
             ranges,
             moving,
@@ -66,6 +70,14 @@ impl NodeView {
         self.ranges.iter().flat_map(|(first, last)| *first..=*last)
     }
 
+    pub fn slot_set(&self) -> SlotSet {
+        self.slots().filter_map(SlotId::new).collect()
+    }
+
+    pub fn open_slots(&self) -> SlotSet {
+        self.moving.iter().filter_map(|mark| SlotId::new(mark.split('-').next()?.parse().ok()?)).collect()
+    }
+
     pub fn slot_count(&self) -> usize {
         self.ranges.iter().map(|(first, last)| usize::from(last - first) + 1).sum()
     }
@@ -85,6 +97,23 @@ pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
         Ok(node)
     };
     text.lines().map(parse).collect()
+}
+
+/// Like [`read`]. Returns `None` if cluster mode is off on the server.
+pub fn read_if_cluster(client: &mut Client) -> Result<Option<Vec<NodeView>>, String> {
+    let is_cluster = Client::field(&client.text(&["INFO", "cluster"])?, "cluster_enabled") == "1";
+    is_cluster.then(|| read(client)).transpose()
+}
+
+/// `info` is the reply of a server to INFO.
+pub fn is_valkey(info: &str) -> bool {
+    !Client::field(info, "valkey_version").is_empty()
+}
+
+/// Returns the number of keys in all databases, from the reply to INFO.
+pub fn key_count(info: &str) -> u64 {
+    let count = |line: &str| line.strip_prefix("db")?.split([',', '=']).nth(1)?.parse::<u64>().ok();
+    info.lines().filter_map(count).sum()
 }
 
 /// The replies of one node to CLUSTER NODES and INFO.
@@ -109,10 +138,8 @@ impl NodeReport {
         self.view.iter().find(|node| node.has("myself"))
     }
 
-    /// Returns the number of keys in all databases.
     pub fn key_count(&self) -> u64 {
-        let count = |line: &str| line.strip_prefix("db")?.split([',', '=']).nth(1)?.parse::<u64>().ok();
-        self.info.lines().filter_map(count).sum()
+        key_count(&self.info)
     }
 
     /// Returns true for a replica that does not receive the writes of its primary.
@@ -123,12 +150,29 @@ impl NodeReport {
 
 /// Returns the report of each node. Asks all nodes at the same time, because some may not answer.
 pub fn read_reports(nodes: &[NodeView], credentials: &Credentials) -> Vec<Result<NodeReport, String>> {
-    let read_report =
-        |node: &NodeView| NodeReport::read(&mut Client::connect_within(&node.address, credentials, REPORT_TIMEOUT)?);
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = nodes.iter().map(|node| scope.spawn(move || read_report(node))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("reading a report does not panic")).collect()
+    in_parallel(nodes, |node| {
+        NodeReport::read(&mut Client::connect_within(&node.address, credentials, REPORT_TIMEOUT)?)
     })
+}
+
+/// Returns what each working primary says about itself. Fails if a slot is open or has two owners.
+pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<NodeView>, String> {
+    let mut known = read(&mut Client::connect(address, credentials)?)?;
+    known.retain(|known| known.has("master") && (known.slot_count() > 0 || !known.is_silent() && !known.has("noaddr")));
+    known.sort_by_key(|known| (known.ranges.first().map_or(u16::MAX, |(first, _)| *first), known.id.clone()));
+    let (mut primaries, mut slots) = (Vec::new(), SlotSet::default());
+    for (known, report) in known.iter().zip(read_reports(&known, credentials)) {
+        let own = report?.myself().filter(|own| own.id == known.id).cloned();
+        let own = own.ok_or(format!("{} has another id now", known.address))?;
+        if !own.moving.is_empty() {
+            return Err(format!("{} has an open slot. Run: cairn cluster finish-moves {address}", known.address));
+        }
+        if !own.slots().filter_map(SlotId::new).all(|slot| slots.insert(slot)) {
+            return Err(format!("two nodes claim the same slot. Try again, or run: cairn cluster check {address}"));
+        }
+        primaries.extend(own.has("master").then(|| NodeView { address: known.address.clone(), ..own.clone() }));
+    }
+    Ok(primaries)
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Stops and kills each server in a chain of three. All must have the same data afterwards. If the server has kept its
 //! position, none may need a full sync. Cairn always keeps it, Redis and Valkey only in the snapshot of a stop.
-//!
-//! Redis 8.8 is always the last server, because Cairn cannot read its snapshots.
 
 use super::{Peer, assert_copy, wait_for_copy, wait_for_rounds, while_writing, write_rounds};
 use crate::support::Program::{self, Cairn, Redis, Redis8, Valkey};

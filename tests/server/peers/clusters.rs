@@ -1,11 +1,14 @@
-//! Restarts, kills and upgrades the six nodes of a cluster with the default configuration, while clients write.
+//! Restarts, kills and upgrades the six nodes of a cluster with the default configuration, while clients write. Also
+//! lets Cairn replicas follow the moves of Redis 8.8.
 
 use std::process::Command;
 
 use super::full_syncs;
+use crate::atomic_moves::{RANGE, read_all_types, stored_keys, write_all_types};
 use crate::replication::wait_until_in_sync;
 use crate::support::{
-    Counters, Load, Node, Program, Reply, SILENT_TIMEOUT, check, start_cluster, wait_until, wait_within,
+    Counters, Load, Node, Program, Reply, SILENT_TIMEOUT, check, start_cluster, start_cluster_with, wait_until,
+    wait_within,
 };
 
 const SHARDS: usize = 3;
@@ -120,4 +123,20 @@ fn a_cluster_of_the_old_release_is_upgraded_node_by_node() {
         }
         restart_all(nodes, counters);
     });
+}
+
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn cairn_replicas_follow_the_moves_of_redis8() {
+    let nodes = start_cluster_with("88cc", 2, &["--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0"]);
+    write_all_types(&mut nodes[0].server.client());
+    // The digests of Redis 8 and Cairn differ for hash fields that expire.
+    wait_until_in_sync(&mut nodes[0].server.client(), &mut nodes[2].server.client());
+    let expected = read_all_types(&nodes[2], 0);
+    for (source, target) in [(0, 1), (1, 0)] {
+        wait_until("the move begins", || !nodes[target].run(&format!("CLUSTER MIGRATION IMPORT {RANGE}")).is_error());
+        wait_until("the replica has all values", || read_all_types(&nodes[target + 2], 0) == expected);
+        wait_until("the other replica has no keys", || stored_keys(&nodes[source + 2]).is_empty());
+    }
+    assert!(nodes[..2].iter().all(|node| node.server.client().info("stats", "sync_full") == "1"));
 }

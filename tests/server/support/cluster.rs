@@ -23,6 +23,7 @@ impl Node {
             'c' => Program::Cairn,
             'o' => Program::OldCairn,
             'r' => Program::Redis,
+            '8' => Program::Redis8,
             'v' => Program::Valkey,
             _ => panic!("no program has the letter {kind}"),
         };
@@ -66,8 +67,8 @@ impl Node {
     }
 }
 
-/// Starts a cluster. `kinds` has a letter for each node: `c` for Cairn, `o` for its old release, `r` for Redis and `v`
-/// for Valkey. The first `primaries` nodes are primaries, and the others their replicas, in turn.
+/// Starts a cluster. `kinds` has a letter for each node: `c` for Cairn, `o` for its old release, `r` for Redis 7, `8` for
+/// Redis 8 and `v` for Valkey. The first `primaries` nodes are primaries, and the others their replicas, in turn.
 pub fn start_cluster(kinds: &str, primaries: usize) -> Vec<Node> {
     start_cluster_with(kinds, primaries, &[])
 }

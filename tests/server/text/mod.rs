@@ -76,6 +76,7 @@ fn changed_files_are_refused_or_read_back_equal() {
         (round_trips::CONFIGURATION, round_trips::configuration as fn(&[u8]) -> bool),
         (round_trips::ACL_FILE, round_trips::acl_file),
         (round_trips::NODES_FILE, round_trips::nodes_file),
+        (round_trips::BACKUP_MANIFEST, round_trips::backup_manifest),
     ] {
         assert!(check(file.as_bytes()) && check(file.replace('\n', "\r\n").as_bytes()), "{file}");
         let mut accepted = 0;
@@ -86,6 +87,18 @@ fn changed_files_are_refused_or_read_back_equal() {
         }
         assert!((50..950).contains(&accepted), "{accepted} changes of {file}");
     }
+}
+
+#[test]
+fn changed_commands_of_moves_are_refused_or_read_back_equal() {
+    let mut random = seeded();
+    let accepts = |_: &usize| {
+        let (mut line, at) =
+            (round_trips::SYNC_COMMAND.as_bytes().to_vec(), random.below(round_trips::SYNC_COMMAND.len()));
+        line[at] = random.pick(b"0123456789 -a\xff");
+        round_trips::sync_command(&line)
+    };
+    assert!((50..950).contains(&(0..1000).filter(accepts).count()));
 }
 
 #[test]

@@ -5,11 +5,15 @@
 
 use cairn::acl::{self, RuleContext, User};
 use cairn::base::quoting::split_arguments;
+use cairn::cluster::moves::protocol::SyncCommand;
 use cairn::cluster::node::flag;
 use cairn::cluster::{ClusterState, Settings};
 use cairn::config::{self, CommandLine, Config, ConfigFile, CurrentUsers, LoadError, RewriteOptions};
 use cairn::execution::acl_check::{describe_user_line, rule_context};
 use cairn::replication::loss_file::LossFile;
+use cairn::replication::stream_parser;
+use cairn::resp::parser;
+use cairn::tool::backup::manifest::Manifest;
 
 pub const CONFIGURATION: &str = "\
     # comment\nbind 127.0.0.1 -::1\nreplicaof host 6379\nrequirepass \"a b\"\nsave 1 2\nsave \"3 4\"\nmaxmemory 1gb\n\
@@ -22,7 +26,14 @@ pub const NODES_FILE: &str = "\
     1111111111111111111111111111111111111111 10.0.0.1:7000@17000,one.example,nodename=one myself,master - 0 0 3 \
     connected 0-100 [7->-2222222222222222222222222222222222222222]\n\
     2222222222222222222222222222222222222222 ::1:7000@17000,,nodename=two master,fail - 0 0 4 disconnected 200\n\
-    vars currentEpoch 4 lastVoteEpoch 0\n";
+    vars currentEpoch 4 lastVoteEpoch 0 primarySince 5 \
+    slotMove 3333333333333333333333333333333333333333,export,2222222222222222222222222222222222222222,3,10-19,30-30\n";
+pub const BACKUP_MANIFEST: &str = r#"{"format":1,"time_ms":5,"parts":[
+    {"file":"dump-0.rdb","node":"one.example:7000","slots":[[0,9],[20,16383]],"keys":2,"bytes":100,"sha256":"0123"},
+    {"file":"dump-10.rdb","node":"two.example:7000","slots":[[10,19]],"keys":0,"bytes":90,"sha256":"abcd"}]}"#;
+pub const SYNC_COMMAND: &str = "\
+    ESTABLISH SOURCE 1111111111111111111111111111111111111111 NAME 2222222222222222222222222222222222222222 \
+    SLOTSRANGE 0 10 20 20 100 200 300 400 500 600 700 800 900 1000 1100 1200 1300 1400 1500 1600 1700 1800";
 pub const LOSS_FILE: &str =
     "00000000001700000000 1111111111111111111111111111111111111111 00000000000000000085 00000000000000000109\n";
 
@@ -107,6 +118,7 @@ pub fn nodes_file(text: &[u8]) -> bool {
             .collect()
     };
     assert_eq!(read(&written).map(|again| nodes(&again)), Ok(nodes(&state)), "{written}");
+    assert_eq!(read(&written).map(|again| again.topology().moving), Ok(state.topology().moving), "{written}");
     true
 }
 
@@ -115,5 +127,21 @@ pub fn loss_file(text: &[u8]) -> bool {
     let Some(file) = LossFile::decode(&String::from_utf8_lossy(text)) else { return false };
     let written = LossFile::encode(Some(&file));
     assert_eq!((written.len(), LossFile::decode(&written)), (LOSS_FILE.len(), Some(file)), "{}", text.escape_ascii());
+    true
+}
+
+pub fn backup_manifest(text: &[u8]) -> bool {
+    let Ok(manifest) = Manifest::decode(text) else { return false };
+    assert_eq!(Manifest::decode(manifest.encode().as_bytes()), Ok(manifest));
+    true
+}
+
+/// `line` has the arguments of CLUSTER SYNCSLOTS.
+pub fn sync_command(line: &[u8]) -> bool {
+    let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    let Ok(command) = SyncCommand::parse(&words) else { return false };
+    let (bytes, mut written) = (command.encode(), Vec::new());
+    parser::parse(&bytes, stream_parser::LIMITS, &mut written);
+    assert_eq!(SyncCommand::parse(&written[2..]), Ok(command));
     true
 }

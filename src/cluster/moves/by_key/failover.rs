@@ -12,14 +12,15 @@
 //! 7>id,8<id,
 //! ```
 
-use super::message::{Header, OpenSlot};
-use super::node::{Node, NodeKey};
-use super::node_id::NodeId;
+use super::KeyMove;
 use super::slot_change::SlotChange;
-use super::state::{Changes, ClusterState};
-use super::step::{Action, LinkId};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::cluster::message::{Header, OpenSlot};
+use crate::cluster::node::{Node, NodeKey};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::state::{Changes, ClusterState};
+use crate::cluster::step::{Action, LinkId};
 
 impl OpenSlot {
     /// Returns true if the primary owns the slot that it imports, or no longer owns the slot that it exports.
@@ -28,7 +29,7 @@ impl OpenSlot {
     }
 
     /// Returns `None` if the text is not a list of open slots.
-    pub(super) fn parse_list(text: &str) -> Option<Vec<OpenSlot>> {
+    pub(in crate::cluster) fn parse_list(text: &str) -> Option<Vec<OpenSlot>> {
         let parse = |item: &str| {
             let (number, id) = item.split_once(['<', '>'])?;
             let slot = SlotId::new(number.parse().ok()?)?;
@@ -37,7 +38,7 @@ impl OpenSlot {
         text.split_terminator(',').map(parse).collect()
     }
 
-    pub(super) fn list_text(list: &[OpenSlot]) -> String {
+    pub(in crate::cluster) fn list_text(list: &[OpenSlot]) -> String {
         let item =
             |open: &OpenSlot| format!("{}{}{},", open.slot.number(), if open.is_import { '<' } else { '>' }, open.peer);
         list.iter().map(item).collect()
@@ -46,37 +47,36 @@ impl OpenSlot {
 
 impl ClusterState {
     /// Returns the open slots for a heartbeat to `receiver`.
-    pub(super) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
+    pub(in crate::cluster) fn open_slots_for(&self, receiver: Option<NodeKey>) -> Vec<OpenSlot> {
         if !receiver.map(|key| self.node(key)).is_some_and(|node| node.is_cairn && node.primary == Some(self.myself)) {
             return Vec::new();
         }
-        self.own_open_slots().chain(self.unchecked_exports.iter().copied()).collect()
+        self.own_open_slots().chain(self.key_moves.unchecked_exports.iter().copied()).collect()
     }
 
     fn own_open_slots(&self) -> impl Iterator<Item = OpenSlot> {
-        let exports = self.migrating_to.iter().map(|entry| (entry, false));
-        let entries = exports.chain(self.importing_from.iter().map(|entry| (entry, true)));
-        entries.map(|((slot, key), is_import)| OpenSlot { slot: *slot, is_import, peer: self.node(*key).id })
+        let open = self.key_moves.open.iter();
+        open.map(|(slot, one)| OpenSlot { slot: *slot, is_import: one.is_import(), peer: self.node(one.peer()).id })
     }
 
     /// Returns the open slots that `primary` has taken over from this node, and does not list in its heartbeats.
-    pub(super) fn open_slots_of_successor(&self, primary: NodeKey) -> Vec<OpenSlot> {
+    pub(in crate::cluster) fn open_slots_of_successor(&self, primary: NodeKey) -> Vec<OpenSlot> {
         let node = self.node(primary);
         let is_successor = self.myself().is_primary() && node.shard_id == self.myself().shard_id;
         self.own_open_slots().filter(|_| is_successor && !node.is_cairn).collect()
     }
 
     /// Updates the open slots of the primary from its heartbeat. `listed` is empty unless the primary is Cairn.
-    pub(super) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
-        let mut open_slots = self.open_slots_of_primary.clone();
+    pub(in crate::cluster) fn read_open_slots(&mut self, header: &Header, listed: &[OpenSlot]) {
+        let mut open_slots = self.key_moves.open_on_primary.clone();
         for open in open_slots.iter().filter(|open| header.is_cairn && !open.is_import) {
             if !header.slots.contains(open.slot) {
-                self.exported_by_primary.insert(open.slot);
+                self.key_moves.exported_by_primary.insert(open.slot);
             }
         }
         // If keys were left, the primary lists the slot as importing.
         for open in listed {
-            self.exported_by_primary.remove(open.slot);
+            self.key_moves.exported_by_primary.remove(open.slot);
         }
         // Redis would never report that a slot is closed.
         let is_redis = !header.is_cairn && !self.my_primary().is_some_and(|key| self.node(key).is_valkey());
@@ -92,10 +92,10 @@ impl ClusterState {
 
     /// Returns true if the list has changed.
     fn set_open_slots_of_primary(&mut self, open_slots: Vec<OpenSlot>) -> bool {
-        let has_changed = self.open_slots_of_primary != open_slots;
+        let has_changed = self.key_moves.open_on_primary != open_slots;
         self.changes.topology |= has_changed;
         self.changes.config |= has_changed;
-        self.open_slots_of_primary = open_slots;
+        self.key_moves.open_on_primary = open_slots;
         has_changed
     }
 
@@ -113,16 +113,16 @@ impl ClusterState {
 
     /// Returns the slots that the primary of this replica is moving to another node. With each slot, returns the node
     /// to ask for a missing key: the target of the move, or the primary if this replica does not know the target.
-    pub(super) fn exports_of_primary(&self) -> impl Iterator<Item = (SlotId, NodeKey)> {
-        self.open_slots_of_primary.iter().filter(|open| !open.is_import).filter_map(|open| {
+    pub(in crate::cluster) fn exports_of_primary(&self) -> impl Iterator<Item = (SlotId, NodeKey)> {
+        self.key_moves.open_on_primary.iter().filter(|open| !open.is_import).filter_map(|open| {
             let primary = self.my_primary()?;
             let target = self.find(&open.peer).map(|peer| self.successor_of(peer).unwrap_or(peer));
             Some((open.slot, target.unwrap_or(primary)))
         })
     }
 
-    pub(super) fn is_primary_importing(&self) -> bool {
-        self.open_slots_of_primary.iter().any(|open| open.is_import) || self.has_atomic_import()
+    pub(in crate::cluster) fn is_primary_importing(&self) -> bool {
+        self.key_moves.open_on_primary.iter().any(|open| open.is_import) || self.has_atomic_import()
     }
 
     /// Returns true if a replica of this node needs CLUSTER SETSLOT in the replication stream.
@@ -138,7 +138,7 @@ impl ClusterState {
         // Keep a completed move until the bus confirms the new owner.
         let is_completed =
             |open: &OpenSlot| matches!(change, SlotChange::OwnedBy(owner) if open.has_moved(owner == primary_id));
-        let mut open_slots = self.open_slots_of_primary.clone();
+        let mut open_slots = self.key_moves.open_on_primary.clone();
         open_slots.retain(|open| open.slot != slot || is_completed(open));
         if let SlotChange::ImportingFrom(peer) | SlotChange::MigratingTo(peer) = change {
             let is_import = matches!(change, SlotChange::ImportingFrom(_));
@@ -149,8 +149,8 @@ impl ClusterState {
     }
 
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
-    pub(super) fn inherit_open_slots(&mut self) {
-        for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.open_slots_of_primary) {
+    pub(in crate::cluster) fn inherit_open_slots(&mut self) {
+        for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.key_moves.open_on_primary) {
             let Some(peer) = self
                 .find(&peer)
                 .map(|peer| self.successor_of(peer).unwrap_or(peer))
@@ -160,18 +160,19 @@ impl ClusterState {
             };
             // If the owner has changed since the last heartbeat, the move is complete.
             match (is_import, self.is_mine(slot)) {
-                (true, false) => self.importing_from.insert(slot, peer),
-                (false, true) => self.migrating_to.insert(slot, peer),
+                (true, false) => {
+                    self.key_moves.open.insert(slot, KeyMove::Importing { source: peer, is_inherited: true })
+                }
+                (false, true) => self.key_moves.open.insert(slot, KeyMove::Migrating { target: peer }),
                 _ => None,
             };
         }
-        self.inherited_imports = self.importing_from.keys().copied().collect();
     }
 
     /// Handles the keys that this new primary has in slots of other shards. If the old primary had moved them, this
     /// node has only missed their deletion. Otherwise they may be the only copy.
-    pub(super) fn check_inherited_keys(&mut self) {
-        self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.exported_by_primary))));
+    pub(in crate::cluster) fn check_inherited_keys(&mut self) {
+        self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.key_moves.exported_by_primary))));
         if self.is_synced() && self.has_slots_or_imports() {
             self.check_exports(
                 SlotId::all().filter(|slot| !self.is_mine(*slot) && !self.has_move_record(*slot)).collect(),
@@ -181,7 +182,7 @@ impl ClusterState {
 
     /// Follows the successor of this node or its primary, and of each target. If a shard only imports its first slot,
     /// no claim to a slot shows its failover.
-    pub(super) fn follow_successors(&mut self) {
+    pub(in crate::cluster) fn follow_successors(&mut self) {
         if let Some(successor) = self.successor_of(self.my_primary().unwrap_or(self.myself)) {
             tracing::warn!("The shard has the new primary {}. This node becomes its replica.", self.node(successor).id);
             self.follow(successor);
@@ -190,7 +191,7 @@ impl ClusterState {
     }
 
     /// Tells a primary without slots that it was replaced.
-    pub(super) fn report_successor(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
+    pub(in crate::cluster) fn report_successor(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
         if header.is_cairn
             && header.primary.is_none()
             && let Some(successor) = self.successor_of(sender)
@@ -202,7 +203,7 @@ impl ClusterState {
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
     /// just before it failed. Clients have written to this node since, so only this node has the current keys.
-    pub(super) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
+    pub(in crate::cluster) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
         // Only the successor may do this. With a new epoch, the replaced primary would take back the whole shard.
         let myself = self.myself();
         if myself.shard_id != self.node(claimant).shard_id || myself.config_epoch <= epoch {
@@ -210,14 +211,14 @@ impl ClusterState {
         }
         // The claim could also be from the time before the slot left this shard. Then the old primary was not importing
         // the slot, and its epoch is not higher than that of the source.
-        let is_complete = |(slot, source): &(&SlotId, &NodeKey)| {
-            let is_new_claim = self.inherited_imports.contains(**slot) || self.node(**source).config_epoch < epoch;
-            claimed.contains(**slot) && **source != claimant && is_new_claim
+        let is_complete = |(slot, one): &(&SlotId, &KeyMove)| {
+            let KeyMove::Importing { source, is_inherited } = **one else { return false };
+            claimed.contains(**slot) && source != claimant && (is_inherited || self.node(source).config_epoch < epoch)
         };
-        let complete: SlotSet = self.importing_from.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
+        let complete: SlotSet = self.key_moves.open.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
         if !complete.is_empty() {
             self.add_slots(&complete);
-            self.imported_ms.extend(complete.iter().map(|slot| (slot, self.environment.now_ms)));
+            self.key_moves.imported_ms.extend(complete.iter().map(|slot| (slot, self.environment.now_ms)));
             self.take_next_epoch();
             self.broadcast_pong(|_, _| true);
         }
@@ -225,7 +226,7 @@ impl ClusterState {
 
     /// Tells a new primary about the slots that its failed predecessor still owns. Perhaps the predecessor announced
     /// its last slot only to this node.
-    pub(super) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
+    pub(in crate::cluster) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
         let node = self.node(successor);
         if !self.has_failed_voters || !node.is_cairn || !node.is_primary() {
             return;
@@ -237,16 +238,16 @@ impl ClusterState {
 
     /// Updates the targets of all moves after a failover.
     fn follow_replaced_targets(&mut self) {
-        let targets =
-            self.migrating_to.iter().map(|(slot, key)| (*slot, self.successor_of(*key).unwrap_or(*key))).collect();
-        if self.migrating_to != targets {
-            self.migrating_to = targets;
+        let replace = |(slot, old)| Some((slot, KeyMove::Migrating { target: self.successor_of(old)? }));
+        let replaced: Vec<_> = self.key_moves.exports().filter_map(replace).collect();
+        if !replaced.is_empty() {
+            self.key_moves.open.extend(replaced);
             self.changes.add(Changes::visible());
         }
     }
 
     /// Returns the other node that has replaced the primary `key`, also after several failovers.
-    pub(super) fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
+    pub(in crate::cluster) fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
         let next = |key: &NodeKey| {
             let old = self.node(*key);
             let replaced_by =

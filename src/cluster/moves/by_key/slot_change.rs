@@ -15,12 +15,13 @@
 
 use std::task::Poll;
 
-use super::admin::AdminResult;
-use super::message::HeartbeatKind;
-use super::node::{Node, NodeKey, flag};
-use super::node_id::NodeId;
-use super::state::{Changes, ClusterState};
+use super::KeyMove;
 use crate::base::key_slot::SlotId;
+use crate::cluster::admin::AdminResult;
+use crate::cluster::message::HeartbeatKind;
+use crate::cluster::node::{Node, NodeKey, flag};
+use crate::cluster::node_id::NodeId;
+use crate::cluster::state::{Changes, ClusterState};
 
 const MAY_BE_REPLACED: &str = "A replica may have replaced this node. Try again later.";
 
@@ -69,7 +70,7 @@ impl ClusterState {
         Ok((has_replicas && opens_slot).then(|| self.pending_slot_change(None)))
     }
 
-    /// Continues CLUSTER SETSLOT. Call this after [`Action::ReplicaAnswered`](super::Action::ReplicaAnswered), and
+    /// Continues CLUSTER SETSLOT. Call this after [`Action::ReplicaAnswered`](crate::cluster::Action::ReplicaAnswered), and
     /// from time to time.
     pub fn poll_slot_change(&mut self, pending: &mut PendingSlotChange) -> Poll<AdminResult> {
         let replicas = || self.replicas_of(self.myself).map(|(_, node)| node);
@@ -109,7 +110,7 @@ impl ClusterState {
     }
 
     /// Fails if this node has fewer replicas than `replica-acks`. Then it could not serve the keys that move to it.
-    pub(super) fn require_replicas_for_acks(&self) -> AdminResult {
+    pub(in crate::cluster) fn require_replicas_for_acks(&self) -> AdminResult {
         let (found, needed) = (self.replicas_of(self.myself).count(), self.settings.replica_acks);
         if found >= needed {
             return Ok(());
@@ -120,10 +121,10 @@ impl ClusterState {
     }
 
     fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
-        change == SlotChange::OwnedBy(self.myself().id) && self.importing_from.contains_key(&slot)
+        change == SlotChange::OwnedBy(self.myself().id) && self.importing_from(slot).is_some()
     }
 
-    pub(super) fn ping_replicas(&mut self) {
+    pub(in crate::cluster) fn ping_replicas(&mut self) {
         for link in self.connected_links(|_, node| node.primary == Some(self.myself)) {
             self.send_heartbeat(link, HeartbeatKind::Ping);
         }
@@ -148,7 +149,7 @@ impl ClusterState {
                 let target = self.find_primary(&id, "I don't know about node")?;
                 // A replica may have replaced the target since the previous step.
                 let target = self.successor_of(target).unwrap_or(target);
-                self.migrating_to.insert(slot, target);
+                self.key_moves.open.insert(slot, KeyMove::Migrating { target });
                 // The target must know the epoch of this node, because it needs a higher epoch to keep the slot.
                 self.broadcast_pong(|key, _| key == target);
             }
@@ -158,14 +159,13 @@ impl ClusterState {
                 }
                 let source = self.find_primary(&id, "I don't know about node")?;
                 // A move that has begun must be able to continue.
-                if !self.importing_from.contains_key(&slot) {
+                if self.importing_from(slot).is_none() {
                     self.require_replicas_for_acks()?;
                 }
-                self.importing_from.insert(slot, source);
+                self.key_moves.open.insert(slot, KeyMove::importing_from(source));
             }
             SlotChange::Stable => {
-                self.importing_from.remove(&slot);
-                self.migrating_to.remove(&slot);
+                self.key_moves.open.remove(&slot);
             }
             SlotChange::OwnedBy(id) => {
                 let owner = self.find_primary(&id, "Unknown node")?;
@@ -181,7 +181,7 @@ impl ClusterState {
                 self.give_slot(slot, owner, has_keys);
             }
         }
-        self.inherited_imports.remove(slot);
+        self.key_moves.adopt_import(slot);
         self.ping_replicas();
         self.changes.add(Changes::visible());
         Ok(())
@@ -195,7 +195,7 @@ impl ClusterState {
     fn give_slot(&mut self, slot: SlotId, owner: NodeKey, has_keys: bool) {
         let was_mine = self.is_mine(slot);
         if !has_keys {
-            self.migrating_to.remove(&slot);
+            self.key_moves.end_export(slot);
         }
         self.set_owner(slot, Some(owner));
         if was_mine {
@@ -203,8 +203,8 @@ impl ClusterState {
         }
         // Sync nodes.conf if this node gains the slot. Otherwise no node would claim the slot after a power failure.
         self.changes.commitment |= owner == self.myself && !was_mine;
-        if owner == self.myself && self.importing_from.remove(&slot).is_some() {
-            self.imported_ms.insert(slot, self.environment.now_ms);
+        if owner == self.myself && self.key_moves.end_import(slot) {
+            self.key_moves.imported_ms.insert(slot, self.environment.now_ms);
             // The other nodes accept the new owner only if it has a higher epoch.
             self.bump_epoch();
             self.broadcast_pong(|_, _| true);

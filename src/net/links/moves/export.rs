@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::peer;
 use crate::base::{clock, memory};
 use crate::cluster::moves::protocol::{Establish, Signal, SyncCommand};
-use crate::cluster::moves::{Export, MoveEvent, Phase};
+use crate::cluster::moves::{ExportPhase, MoveEvent, Phase};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::engine::replicas::replication_stream::ReplicationCursor;
@@ -102,7 +102,7 @@ impl SlotExport {
         )?;
         let socket = input.get_ref().try_clone()?;
         socket.set_write_timeout(Some(CLOSE_POLL))?;
-        self.report_done(Export::Connecting);
+        self.report_done(ExportPhase::Connecting);
         let had_stream = engine.feeds.replication_stream.accepts_effects();
         let outcome = std::thread::scope(|scope| {
             let read =
@@ -123,7 +123,7 @@ impl SlotExport {
         outcome
     }
 
-    fn report_done(&self, phase: Export) {
+    fn report_done(&self, phase: ExportPhase) {
         self.engine.report_move_event(self.establish.name, MoveEvent::Done(Phase::Export(phase)));
     }
 
@@ -151,7 +151,7 @@ impl SlotExport {
             let offset = offset_of(&cursor)?;
             if !is_caught_up && self.stream_end() - offset <= CAUGHT_UP_BYTES_MAX {
                 is_caught_up = true;
-                self.report_done(Export::Snapshotting);
+                self.report_done(ExportPhase::Snapshotting);
             }
             // Later commands see that the slots are held.
             if drain == Drain::WaitingForWrites && self.engine.have_writes_ended() {
@@ -160,7 +160,7 @@ impl SlotExport {
             if matches!(drain, Drain::Until { offset: end } if end <= offset) {
                 drain = Drain::Complete;
                 self.check_refused_slots()?;
-                self.report_done(Export::Pausing);
+                self.report_done(ExportPhase::Pausing);
             }
             match self.orders.recv_timeout(if is_idle { STREAM_POLL } else { Duration::ZERO }) {
                 Ok(Order::Send(signal)) => {

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use self::export::{ExportHandle, Order};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
-use crate::cluster::moves::protocol::range_words;
+use crate::cluster::moves::protocol::migrate_words;
 use crate::cluster::moves::{MoveEvent, MoveName, MoveTask, Phase};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
@@ -106,10 +106,8 @@ fn spawn(
 
 /// Asks the owner of the slots to move them to `target`.
 fn request(engine: &Engine, address: &NodeAddress, slots: &SlotSet, target: NodeId) -> io::Result<()> {
-    let start = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"].map(String::from).into_iter();
-    let words: Vec<String> = start.chain(range_words(slots)).chain(["NODE".into(), target.to_string()]).collect();
     let mut command = Vec::new();
-    write_command(&mut command, &words);
+    write_command(&mut command, &migrate_words(slots, target.as_str()));
     peer::connect(&engine.config.load(), address, &command).map(drop)
 }
 

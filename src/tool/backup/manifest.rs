@@ -1,0 +1,166 @@
+//! The file backup.json, which lists the RDB files of a backup. docs/backup.md has its format.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use crate::base::directory;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+
+pub(super) const FILE_NAME: &str = "backup.json";
+const TEMPORARY_NAME: &str = "backup.json.new";
+const FORMAT: u64 = 1;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    /// Unix time at which the backup began, or the time of `--at`.
+    pub(super) time_ms: u64,
+    /// Each slot is in exactly one part.
+    pub(super) parts: Vec<Part>,
+}
+
+/// An RDB file of a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Part {
+    pub file: String,
+    /// The address of the node that has sent the file.
+    pub node: String,
+    pub slots: SlotSet,
+    pub keys: u64,
+    pub bytes: u64,
+    pub sha256: String,
+}
+
+/// Returns the name of the RDB file that begins with this slot.
+pub(super) fn part_name(first: SlotId) -> String {
+    format!("dump-{}.rdb", first.number())
+}
+
+fn is_part_name(name: &str) -> bool {
+    let number = name.strip_prefix("dump-").and_then(|rest| rest.strip_suffix(".rdb")?.parse().ok());
+    number.and_then(SlotId::new).is_some()
+}
+
+/// Returns true if a backup can have a file with this name.
+pub(super) fn is_own_file(name: &str) -> bool {
+    is_part_name(name) || [FILE_NAME, TEMPORARY_NAME].contains(&name)
+}
+
+/// Creates a file that only its owner can read. Fails if it exists.
+pub(super) fn create_file(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Reads ranges of the form `[[first, last], ...]`.
+pub(super) fn parse_slots(ranges: &Value) -> Option<SlotSet> {
+    let slot = |value: &Value| SlotId::new(value.as_u64()?.try_into().ok()?);
+    let mut slots = SlotSet::default();
+    for range in ranges.as_array()? {
+        let [first, last] = range.as_array()?.as_slice() else { return None };
+        let (first, last) = slot(first).zip(slot(last)).filter(|(first, last)| first <= last)?;
+        SlotId::range(first, last).all(|slot| slots.insert(slot)).then_some(())?;
+    }
+    Some(slots)
+}
+
+impl Part {
+    fn to_json(&self) -> Value {
+        let Part { file, node, slots, keys, bytes, sha256 } = self;
+        let ranges: Vec<_> = slots.ranges().iter().map(|(first, last)| [first.number(), last.number()]).collect();
+        json!({ "file": file, "node": node, "slots": ranges, "keys": keys, "bytes": bytes, "sha256": sha256 })
+    }
+
+    fn from_json(part: &Value) -> Option<Part> {
+        Some(Part {
+            file: part["file"].as_str().filter(|name| is_part_name(name))?.into(),
+            node: part["node"].as_str()?.into(),
+            slots: parse_slots(&part["slots"])?,
+            keys: part["keys"].as_u64()?,
+            bytes: part["bytes"].as_u64()?,
+            sha256: part["sha256"].as_str()?.into(),
+        })
+    }
+}
+
+impl Manifest {
+    pub fn encode(&self) -> String {
+        let parts: Vec<String> = self.parts.iter().map(|part| part.to_json().to_string()).collect();
+        format!("{{\"format\":{FORMAT},\"time_ms\":{},\"parts\":[\n{}\n]}}\n", self.time_ms, parts.join(",\n"))
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Manifest, String> {
+        let all: Value = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        if let Some(format) = all["format"].as_u64().filter(|format| *format != FORMAT) {
+            return Err(format!("the backup has the format {format}. This version of Cairn reads only {FORMAT}"));
+        }
+        let parts = all["parts"].as_array().and_then(|parts| parts.iter().map(Part::from_json).collect());
+        let fields = all["format"].as_u64().and(all["time_ms"].as_u64()).zip(parts);
+        let (time_ms, parts) = fields.ok_or("a field is missing or invalid")?;
+        let manifest = Manifest { time_ms, parts };
+        manifest.check_slots().map(|()| manifest)
+    }
+
+    fn check_slots(&self) -> Result<(), String> {
+        let mut missing = SlotSet::all();
+        if let Some(slot) = self.parts.iter().flat_map(|part| part.slots.iter()).find(|slot| !missing.remove(*slot)) {
+            return Err(format!("the slot {} is in two files", slot.number()));
+        }
+        missing.iter().next().map_or(Ok(()), |slot| Err(format!("the slot {} is in no file", slot.number())))
+    }
+
+    /// Writes the file into a directory, and syncs both.
+    pub(super) fn write(&self, into: &Path) -> io::Result<()> {
+        assert_eq!(self.check_slots(), Ok(()));
+        let temporary = into.join(TEMPORARY_NAME);
+        let mut file = create_file(&temporary)?;
+        file.write_all(self.encode().as_bytes())?;
+        file.sync_all()?;
+        directory::sync_name(&temporary)?;
+        directory::rename(&temporary, &into.join(FILE_NAME))
+    }
+}
+
+/// A file whose length and checksum are computed while it is read or written.
+pub(super) struct HashedFile {
+    pub file: File,
+    hasher: Sha256,
+    bytes: u64,
+}
+
+impl HashedFile {
+    pub fn new(file: File) -> HashedFile {
+        HashedFile { file, hasher: Sha256::new(), bytes: 0 }
+    }
+
+    fn add(&mut self, bytes: &[u8]) -> usize {
+        self.hasher.update(bytes);
+        self.bytes += bytes.len() as u64;
+        bytes.len()
+    }
+
+    /// Returns the number of bytes, and their SHA-256 in hexadecimal digits.
+    pub fn finish(self) -> (u64, String) {
+        (self.bytes, self.hasher.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
+    }
+}
+
+impl Read for HashedFile {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.file.read(into).map(|count| self.add(&into[..count]))
+    }
+}
+
+impl Write for HashedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write(bytes).map(|count| self.add(&bytes[..count]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}

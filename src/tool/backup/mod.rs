@@ -1,0 +1,117 @@
+//! Backups of running servers and clusters, and their restore.
+//!
+//! ```text
+//! cairn backup   live (now), earlier (--at) --> download: one RDB file from one node --> manifest: backup.json
+//! cairn restore  source: finds and checks the files --> load: sends their keys to the primaries
+//! ```
+//! The manifest is written last. So a directory without it is no backup.
+
+mod download;
+mod earlier;
+mod live;
+pub(super) mod load;
+pub mod manifest;
+mod source;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::{ArgGroup, Args};
+
+use self::manifest::Manifest;
+use self::source::Source;
+use super::cluster::Credentials;
+use super::cluster::client::parse_address;
+use super::command_line::parse_timestamp;
+use super::{ToolStatus, new_directory};
+use crate::base::{clock, directory, timestamp};
+
+/// Copy the data of a running server or cluster into a directory
+///
+/// Writes RDB files with the keys and the functions, and the file backup.json with the slots and the checksum of each.
+/// Each slot is in exactly one file, or the command fails and leaves nothing. `cairn restore DIR --server HOST:PORT`
+/// brings the data back.
+#[derive(Args)]
+#[command(group(ArgGroup::new("task").required(true).multiple(true)))]
+pub struct BackupArguments {
+    /// The directory of the backup. For a new backup, it must be empty or missing
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// The server, or any node of the cluster
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, group = "task")]
+    server: Option<String>,
+    /// Read the backup, and check its files and keys. Without --server, this checks an existing backup
+    #[arg(long, group = "task")]
+    verify: bool,
+    /// Copy the keys of an earlier time. It needs log-retention. RFC 3339, "YYYY-MM-DD HH:MM:SS" in local time, or Unix seconds
+    #[arg(long, value_name = "TIME", value_parser = parse_timestamp, requires = "server")]
+    at: Option<u64>,
+    /// Give up if no further slot can be copied for this time, for example during a failover
+    #[arg(long, value_name = "SECONDS", default_value_t = 30)]
+    timeout: u32,
+    #[command(flatten)]
+    credentials: Credentials,
+}
+
+pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, String> {
+    let (path, mut status) = (&arguments.directory, ToolStatus::Intact);
+    if let Some(server) = &arguments.server {
+        let is_new = !new_directory::exists_empty(path)?;
+        directory::create(path).map_err(|error| with_path(path, error))?;
+        status = write(arguments, server).map_err(|reason| {
+            remove_files(path, is_new);
+            format!("{reason}\nNo backup was written.")
+        })?;
+    }
+    if arguments.verify {
+        let source = Source::open(path)?;
+        status = status.max(source.print_warnings());
+        println!(
+            "{} is intact: {} keys, {} function libraries.",
+            path.display(),
+            source.key_count,
+            source.libraries.len()
+        );
+    }
+    Ok(status)
+}
+
+fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, String> {
+    let (path, credentials) = (&arguments.directory, &arguments.credentials);
+    let time_ms = arguments.at.unwrap_or_else(clock::unix_ms);
+    let (mut parts, status) = match arguments.at {
+        None => (live::copy(server, credentials, path, u64::from(arguments.timeout) * 1000)?, ToolStatus::Intact),
+        Some(moment_ms) => earlier::copy(server, credentials, path, moment_ms)?,
+    };
+    parts.sort_by_key(|part| part.slots.iter().next());
+    let manifest = Manifest { time_ms, parts };
+    manifest.write(path).map_err(|error| with_path(path, error))?;
+    for part in &manifest.parts {
+        println!(
+            "{}: {} slots, {} keys, {} bytes, from {}",
+            part.file,
+            part.slots.len(),
+            part.keys,
+            part.bytes,
+            part.node
+        );
+    }
+    let keys: u64 = manifest.parts.iter().map(|part| part.keys).sum();
+    println!("{} has the {keys} keys of {}.", path.display(), timestamp::format(time_ms));
+    Ok(status)
+}
+
+/// Removes the files of a failed backup. Ignores errors, because such files only use disk space.
+fn remove_files(path: &Path, is_new: bool) {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_str().is_some_and(manifest::is_own_file)) {
+        let _ = fs::remove_file(entry.path());
+    }
+    if is_new {
+        let _ = fs::remove_dir(path);
+    }
+}
+
+fn with_path(path: &Path, error: impl std::fmt::Display) -> String {
+    format!("{}: {error}", path.display())
+}

@@ -1,0 +1,183 @@
+//! The files that a restore reads: a backup of `cairn backup`, one of `redis-cli --cluster backup`, or one RDB file.
+//! Opening them reads and checks everything, so that a restore writes nothing from a damaged backup.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use super::manifest::{self, HashedFile, Manifest, Part};
+use super::with_path;
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
+use crate::engine::script::flags::parse_library_header;
+use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, SavedKey};
+use crate::tool::ToolStatus;
+
+/// The list of nodes in a backup of redis-cli.
+const NODES_FILE_NAME: &str = "nodes.json";
+
+struct SourceFile {
+    path: PathBuf,
+    /// The slots that the node of this file owned.
+    slots: SlotSet,
+    /// What the manifest says about the file, if there is one.
+    part: Option<Part>,
+}
+
+#[derive(Default)]
+pub(super) struct Source {
+    files: Vec<SourceFile>,
+    pub key_count: u64,
+    /// Number of the keys outside the slots of their file. Only redis-cli writes such keys, if slots move meanwhile.
+    foreign_key_count: u64,
+    /// The slots that have keys.
+    pub used_slots: SlotSet,
+    pub highest_db: u64,
+    /// The code of each function library, by its name.
+    pub libraries: BTreeMap<String, Vec<u8>>,
+    /// The names of the libraries whose code differs between the files. The first file wins.
+    conflicts: Vec<String>,
+}
+
+impl Source {
+    pub fn open(path: &Path) -> Result<Source, String> {
+        let mut source = Source::default();
+        for file in find_files(path)? {
+            source.check(&file).map_err(|reason| with_path(&file.path, reason))?;
+            source.files.push(file);
+        }
+        Ok(source)
+    }
+
+    fn check(&mut self, file: &SourceFile) -> Result<(), String> {
+        let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
+        let (keys_before, foreign_before) = (self.key_count, self.foreign_key_count);
+        read_events(&mut input, |db, event| match event {
+            RdbEvent::Key(saved) => {
+                let slot = SlotId::of_key(saved.key);
+                self.key_count += 1;
+                self.foreign_key_count += u64::from(!file.slots.contains(slot));
+                self.used_slots.insert(slot);
+                self.highest_db = self.highest_db.max(db);
+                Ok(())
+            }
+            RdbEvent::Library(code) => self.add_library(code),
+            _ => Ok(()),
+        })?;
+        let Some(part) = &file.part else { return Ok(()) };
+        io::copy(&mut input, &mut io::sink()).map_err(|error| error.to_string())?;
+        if input.finish() != (part.bytes, part.sha256.clone()) {
+            Err(format!("its length or checksum differs from that in {}", manifest::FILE_NAME))
+        } else if self.key_count - keys_before != part.keys || self.foreign_key_count != foreign_before {
+            Err(format!("its keys or slots differ from those in {}", manifest::FILE_NAME))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn add_library(&mut self, code: &[u8]) -> Result<(), String> {
+        let name = parse_library_header(code)?.name;
+        if self.libraries.entry(name.clone()).or_insert_with(|| code.to_vec()) != code
+            && !self.conflicts.contains(&name)
+        {
+            self.conflicts.push(name);
+        }
+        Ok(())
+    }
+
+    /// Prints what a restore cannot do exactly.
+    pub fn print_warnings(&self) -> ToolStatus {
+        for name in &self.conflicts {
+            println!(
+                "The nodes had different code for the function library {name}. A restore uses that of the first file."
+            );
+        }
+        if self.foreign_key_count > 0 {
+            println!(
+                "{} keys are in the file of a node that did not own their slot, because slots were moving. A restore uses \
+                 them unless the owner has the same key. So deleted keys can return.",
+                self.foreign_key_count
+            );
+        }
+        if self.conflicts.is_empty() && self.foreign_key_count == 0 {
+            ToolStatus::Intact
+        } else {
+            ToolStatus::Incomplete
+        }
+    }
+
+    /// Calls `visit` with each key and its database. If a key is in two files, the copy of the owner comes last.
+    pub fn for_each_key(&self, mut visit: impl FnMut(u64, SavedKey<'_>) -> Result<(), String>) -> Result<(), String> {
+        for wants_own in [false, true].into_iter().skip(usize::from(self.foreign_key_count == 0)) {
+            for file in &self.files {
+                let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;
+                read_events(input, |db, event| match event {
+                    RdbEvent::Key(saved) if file.slots.contains(SlotId::of_key(saved.key)) == wants_own => {
+                        visit(db, saved)
+                    }
+                    _ => Ok(()),
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Calls `visit` with each event of an RDB file, and the selected database.
+fn read_events(input: impl Read, mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), String>) -> Result<(), String> {
+    let mut reader =
+        RdbReader::new(input, RdbReadOptions::without_length_limit()).map_err(|error| error.to_string())?;
+    let mut db = 0;
+    loop {
+        match reader.next().map_err(|error| error.to_string())? {
+            RdbEvent::End => return Ok(()),
+            RdbEvent::SelectDb(number) => db = number,
+            event => visit(db, event)?,
+        }
+    }
+}
+
+fn find_files(path: &Path) -> Result<Vec<SourceFile>, String> {
+    if fs::metadata(path).map_err(|error| with_path(path, error))?.is_file() {
+        return Ok(vec![SourceFile { path: path.into(), slots: SlotSet::all(), part: None }]);
+    }
+    let [own, of_cli] = [manifest::FILE_NAME, NODES_FILE_NAME].map(|name| path.join(name));
+    let read = |list: &Path| fs::read(list).map_err(|error| with_path(list, error));
+    if own.exists() {
+        let parts = Manifest::decode(&read(&own)?).map_err(|reason| with_path(&own, reason))?.parts;
+        let file = |part: Part| SourceFile { path: path.join(&part.file), slots: part.slots.clone(), part: Some(part) };
+        Ok(parts.into_iter().map(file).collect())
+    } else if of_cli.exists() {
+        find_files_of_nodes(path, &read(&of_cli)?).map_err(|reason| with_path(&of_cli, reason))
+    } else {
+        Err(with_path(
+            path,
+            format!("this is no complete backup: it has neither {} nor {NODES_FILE_NAME}", manifest::FILE_NAME),
+        ))
+    }
+}
+
+/// Finds the file of each primary in a backup of redis-cli. Its name ends with the id of the node.
+fn find_files_of_nodes(directory: &Path, nodes: &[u8]) -> Result<Vec<SourceFile>, String> {
+    const INVALID: &str = "this is no list of nodes with their names and slots";
+    let nodes: Value = serde_json::from_slice(nodes).map_err(|error| error.to_string())?;
+    let entries =
+        fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(|error| error.to_string())?;
+    let file = |node: &Value| {
+        let (id, slots) = node["name"].as_str().zip(manifest::parse_slots(&node["slots"])).ok_or(INVALID)?;
+        let end = format!("-{id}.rdb");
+        match entries.iter().filter(|entry| entry.file_name().to_string_lossy().ends_with(&end)).collect::<Vec<_>>()[..]
+        {
+            [entry] => Ok(SourceFile { path: entry.path(), slots, part: None }),
+            ref found => {
+                Err(format!("the node {} has {} RDB files here, but needs one", id.escape_debug(), found.len()))
+            }
+        }
+    };
+    let primaries = nodes.as_array().ok_or(INVALID)?.iter().filter(|node| node["replicate"].is_null());
+    let files: Vec<SourceFile> = primaries.map(file).collect::<Result<_, _>>()?;
+    if files.is_empty() { Err(INVALID.into()) } else { Ok(files) }
+}
