@@ -215,6 +215,7 @@ impl ClusterState {
         let others: Vec<NodeKey> = self.keys_of(|node| !node.has(flag::MYSELF));
         others.into_iter().for_each(|key| self.remove_node(key));
         SlotId::all().for_each(|slot| self.set_owner(slot, None));
+        self.slot_history.shard_removed_ms = 0;
         self.forgotten.clear();
         self.in_sync_sets.clear();
         self.leave_shard();

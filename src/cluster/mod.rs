@@ -44,6 +44,7 @@ mod slot_claims;
 pub mod slot_history;
 pub mod state;
 pub mod step;
+mod successors;
 pub mod topology;
 pub mod wire;
 

@@ -75,8 +75,10 @@ impl ClusterState {
         let _ = self.in_sync_sets.values().try_for_each(|set| write!(text, " inSyncSet {set}"));
         let _ = self.open_votes.iter().try_for_each(|vote| write!(text, " openVote {vote}"));
         let _ = self.move_records().try_for_each(|record| write!(text, " slotMove {record}"));
-        let times =
-            [("primarySince", self.history.primary_since_ms), ("shardRemovedAt", self.history.shard_removed_ms)];
+        let times = [
+            ("primarySince", self.slot_history.primary_since_ms),
+            ("shardRemovedAt", self.slot_history.shard_removed_ms),
+        ];
         let _ = times.iter().filter(|(_, ms)| *ms > 0).try_for_each(|(name, ms)| write!(text, " {name} {ms}"));
         text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
         text
@@ -241,8 +243,8 @@ impl ClusterState {
                 }
                 "openVote" => self.open_votes.push(OpenVote::parse(value)?),
                 "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
-                "primarySince" => self.history.primary_since_ms = value.parse().ok()?,
-                "shardRemovedAt" => self.history.shard_removed_ms = value.parse().ok()?,
+                "primarySince" => self.slot_history.primary_since_ms = value.parse().ok()?,
+                "shardRemovedAt" => self.slot_history.shard_removed_ms = value.parse().ok()?,
                 "lacksWrites" => self.own_data = OwnData::Doubtful,
                 _ => {}
             }

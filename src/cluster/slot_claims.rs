@@ -1,18 +1,14 @@
 //! Handles the claims of other nodes to slots. If two nodes claim a slot, the higher epoch wins.
 
-use super::message::OpenSlot;
 use super::moves::by_key::KeyMove;
 use super::node::NodeKey;
 use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
-use super::state::{Changes, ClusterState};
+use super::state::ClusterState;
 use super::step::Action;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-
-/// For this time after an import, the source may still claim the slot.
-const RECENT_IMPORT_MS: u64 = 60_000;
 
 impl ClusterState {
     /// Reads the slots that a primary claims with this epoch. If this node or its primary loses its last slot, this
@@ -79,57 +75,8 @@ impl ClusterState {
                 self.actions.push(Action::DropKeys(Box::new(lost)));
             }
             if !exported.is_empty() {
-                let peer = self.node(claimant).id;
-                self.key_moves.unchecked_exports.extend(exported.iter().map(|slot| OpenSlot {
-                    slot,
-                    is_import: false,
-                    peer,
-                }));
-                self.check_exports(exported);
+                self.check_exports_to(claimant, exported);
             }
-        }
-    }
-
-    /// Returns true if another shard takes a slot that this node has just imported. Then the source got a new epoch
-    /// before it learned of the move, for example in a failover. Only this node has the keys.
-    fn undoes_import(&self, slot: SlotId, claimant: NodeKey) -> bool {
-        let is_recent = |time_ms: &u64| self.environment.now_ms < time_ms + RECENT_IMPORT_MS;
-        self.is_mine(slot)
-            && self.key_moves.imported_ms.get(&slot).is_some_and(is_recent)
-            && self.node(claimant).shard_id != self.myself().shard_id
-    }
-
-    pub(super) fn check_exports(&mut self, slots: SlotSet) {
-        self.key_moves.running_export_checks += 1;
-        self.actions.push(Action::CheckExports(Box::new(slots)));
-    }
-
-    /// Completes [`Action::CheckExports`] for the `exported` slots. Marks the slots with keys as importing.
-    ///
-    /// An operator may have removed the owner of such a slot meanwhile. This node must not take the slot then: it would
-    /// lose the slot again to the real owner, and remove the keys.
-    pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
-        self.key_moves.running_export_checks -= 1;
-        for slot in slots_with_keys.iter() {
-            let target = || self.find(&self.key_moves.unchecked_exports.iter().rfind(|open| open.slot == slot)?.peer);
-            if let Some(owner) = self.owner(slot).or_else(target) {
-                self.mark_as_importing(slot, owner);
-            }
-        }
-        self.key_moves.unchecked_exports.retain(|open| !exported.contains(open.slot));
-        if !slots_with_keys.is_empty() {
-            self.ping_replicas();
-        } else if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
-            self.follow_if_empty(owner);
-        }
-    }
-
-    /// Keeps the keys that this primary has in a slot of `owner`, so that an operator can move them.
-    pub(super) fn mark_as_importing(&mut self, slot: SlotId, owner: NodeKey) {
-        if self.myself().is_primary() && owner != self.myself && self.importing_from(slot).is_none() {
-            tracing::warn!("There are keys for the slot {} of another node. It is marked as importing.", slot.number());
-            self.key_moves.open.insert(slot, KeyMove::importing_from(owner));
-            self.changes.add(Changes::visible());
         }
     }
 

@@ -83,7 +83,7 @@ pub struct ClusterState {
     pub(super) unclaimed: SlotSet,
     pub(super) moves: Moves,
     pub(super) key_moves: KeyMoves,
-    pub(super) history: SlotHistory,
+    pub(super) slot_history: SlotHistory,
     /// True if this node has learned its IP address from a connection since it started.
     pub(super) knows_own_address: bool,
     pub(super) current_epoch: u64,
@@ -159,7 +159,7 @@ impl ClusterState {
             unclaimed: SlotSet::default(),
             moves: Moves::default(),
             key_moves: KeyMoves::default(),
-            history: SlotHistory::default(),
+            slot_history: SlotHistory::default(),
             knows_own_address: false,
             current_epoch: 0,
             last_vote_epoch: 0,
@@ -369,10 +369,10 @@ impl ClusterState {
             node.set(flag::MIGRATE_TO, node.has(flag::MIGRATE_TO) || attracts_replicas);
         }
         if owner == Some(self.myself) {
-            self.key_moves.adopt_import(slot);
+            self.key_moves.clear_inherited(slot);
         }
-        if let Some((old, new)) = before.zip(owner) {
-            self.note_new_owner(old, new);
+        if let Some(old) = before {
+            self.note_lost_slot(old, owner);
         }
         self.unclaimed.remove(slot);
         self.changes.add(Changes::visible());
@@ -408,7 +408,7 @@ impl ClusterState {
         }
         let is_other = key != self.myself;
         if !is_other {
-            self.history.primary_since_ms = self.environment.now_ms;
+            self.slot_history.primary_since_ms = self.environment.now_ms;
         }
         let node = self.node_mut(key);
         node.set(flag::REPLICA, false);

@@ -251,6 +251,12 @@ impl ClusterState {
         }
     }
 
+    pub(super) fn ping_replicas(&mut self) {
+        for link in self.connected_links(|_, node| node.primary == Some(self.myself)) {
+            self.send_heartbeat(link, HeartbeatKind::Ping);
+        }
+    }
+
     pub(super) fn connected_links(&self, filter: impl Fn(NodeKey, &Node) -> bool) -> Vec<LinkId> {
         let matching = self.nodes.iter().filter(|(key, node)| {
             node.is_connected && !node.has(flag::MYSELF | flag::HANDSHAKE) && filter(**key, node)

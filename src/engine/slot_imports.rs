@@ -88,7 +88,7 @@ impl SlotImport {
 pub struct SlotImports {
     /// The oldest is first. No other lock of the cluster is taken while this one is held.
     all: Mutex<Vec<Arc<SlotImport>>>,
-    /// See `ClusterState::can_free_imported_keys`.
+    /// A copy of `ClusterState::can_free_imported_keys`, which workers read without the lock of the cluster.
     pub(super) can_free_imported_keys: AtomicBool,
 }
 
@@ -126,7 +126,7 @@ impl Engine {
             failure: Mutex::default(),
             disk_checked_ms: AtomicU64::new(0),
         });
-        // The tasks of the move can run before the state returns.
+        // Register the import first. The tasks of the move need it, and can run before the next call returns.
         self.cluster.imports.all.lock().push(import.clone());
         let begun = self.administer_cluster(|state| state.begin_import(establish)).expect("cluster mode is on");
         begun.inspect_err(|_| self.cluster.imports.remove(&import)).map(|()| import)

@@ -110,7 +110,7 @@ fn write_live_rdb(
 }
 
 /// Writes the keys that the slot logs had at the Unix time `moment_ms`, and the current function libraries.
-pub(super) fn write_earlier_rdb(
+fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
     version: &TablespaceVersion,
@@ -145,14 +145,25 @@ impl Pacer for CancellablePacer<'_> {
 /// Runs a full sync of the live data set. `pacer` limits only an RDB file: a slot copy runs at full speed.
 pub fn run_full_sync(engine: &Arc<Engine>, full_sync: &Arc<FullSync>, pacer: &mut dyn Pacer) {
     let config = engine.config.load();
-    run_with(engine, full_sync, || match full_sync.method {
+    write_and_finish(engine, full_sync, || match full_sync.method {
         SyncMethod::SlotCopy => slot_copy_writer::write_slot_copy(engine, full_sync, &config),
         _ => write_live_rdb(engine, full_sync, &config, pacer),
     });
 }
 
+/// Runs a full sync of the data set at the Unix time `moment_ms`. `read_logs` returns the slot logs with all changes so far.
+pub(super) fn run_earlier_full_sync(
+    engine: &Engine,
+    full_sync: &Arc<FullSync>,
+    moment_ms: u64,
+    read_logs: impl FnOnce() -> io::Result<Arc<TablespaceVersion>>,
+    pacer: &mut dyn Pacer,
+) {
+    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, &*read_logs()?, moment_ms, pacer));
+}
+
 /// Calls `write`, logs its result, and ends the full sync.
-pub(super) fn run_with(engine: &Engine, full_sync: &Arc<FullSync>, write: impl FnOnce() -> io::Result<SnapshotStats>) {
+fn write_and_finish(engine: &Engine, full_sync: &Arc<FullSync>, write: impl FnOnce() -> io::Result<SnapshotStats>) {
     let started_ms = clock::unix_ms();
     let outcome = if engine.slots.has_refused() && full_sync.content.keys {
         Err(io::Error::other("some slots are refused, so the data set would be incomplete"))

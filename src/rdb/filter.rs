@@ -38,11 +38,16 @@ pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(&[u8]) -
     // The header comes first.
     let (mut start, mut is_kept, mut key_count) = (0, true, 0);
     loop {
-        let length = reader.offset() - std::mem::replace(&mut start, reader.offset());
+        let length = reader.offset() - start;
+        start += length;
         pass_on(&mut recorded.borrow_mut(), length as usize, is_kept.then_some(&mut out)).map_err(CopyError::Write)?;
         is_kept = match reader.next().map_err(CopyError::Read)? {
             RdbEvent::End => return finish(out).map(|()| key_count).map_err(CopyError::Write),
-            RdbEvent::SkippedKey(key) => keeps(key).then(|| key_count += 1).is_some(),
+            RdbEvent::SkippedKey(key) if keeps(key) => {
+                key_count += 1;
+                true
+            }
+            RdbEvent::SkippedKey(_) => false,
             RdbEvent::Key(_) | RdbEvent::EmptyKey(_) => unreachable!("the reader skips all values"),
             // These counts would include keys that are left out.
             RdbEvent::SlotInfo { .. } => false,

@@ -1,15 +1,15 @@
 //! `cairn restore`: writes the data set at an earlier time to a new data directory. With `--server`, `backup::load` does
 //! the work.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::ToolStatus;
 use super::backup::load::{self, OldData};
 use super::cluster::Credentials;
 use super::cluster::client::parse_address;
 use super::command_line::parse_timestamp;
+use super::new_directory::NewDirectory;
 use super::progress::ProgressBar;
-use super::{ToolStatus, new_directory};
 use crate::base::quoting::one_line;
 use crate::base::timestamp;
 use crate::log::journal_recovery::RecoveryMode;
@@ -61,17 +61,12 @@ pub fn run(
 
 fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<ToolStatus, String> {
     let path = find_log_directory(directory).map_err(|error| error.to_string())?;
-    let is_new = !new_directory::exists_empty(into)?;
+    let new_directory = NewDirectory::require_empty(into)?;
     let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;
     let mut progress = ProgressBar::new("Restoring", offline_log.slots().len() as u64);
     let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.advance(1));
     drop(progress);
-    let restored = stats.inspect_err(|_| {
-        if is_new {
-            // If the restore has created the directory, it is empty now.
-            let _ = fs::remove_dir(into);
-        }
-    })?;
+    let restored = stats.inspect_err(|_| new_directory.abandon())?;
     println!(
         "{} has the state of {}: {} slots, {} records, {}",
         into.display(),

@@ -73,7 +73,9 @@ class Node:
         command = [self.cluster.server, "--port", self.port, "--protected-mode", "no", "--dir", self.folder,
                    "--cluster-enabled", "yes"]
         if self.cluster.has_network:
-            command = ["ip", "netns", "exec", self.name, *command, "--cluster-announce-hostname", self.name]
+            # Lettuce knows a node by its hostname. It would close the connection to an IP address that it got with MOVED.
+            command = ["ip", "netns", "exec", self.name, *command, "--cluster-announce-hostname", self.name,
+                       "--cluster-preferred-endpoint-type", "hostname"]
         with open(self.folder / "log", "a") as log:
             self.process = subprocess.Popen([str(part) for part in command], stdin=subprocess.DEVNULL, stdout=log,
                                             stderr=subprocess.STDOUT, start_new_session=True)

@@ -112,6 +112,18 @@ fn all_types_and_databases_are_restored() {
 }
 
 #[test]
+fn the_data_of_a_full_server_can_be_replaced() {
+    let (server, directory) = (Server::start(), Directory::new());
+    fill([&server], "a");
+    let (mut client, path) = (server.client(), directory.text("backup"));
+    backup(&path, &server, &[]).expect(0, "is intact");
+    let limit = client.info("memory", "used_memory").parse::<u64>().unwrap() + 20_000_000;
+    check(&mut client, &format!("SETRANGE large 40000000 x => :40000001\nCONFIG SET maxmemory {limit}"));
+    assert!(client.run("SET more 1").is_error());
+    restore(&path, &server, &["--replace"]).expect(0, "Restored 600 keys and 1 function");
+}
+
+#[test]
 fn a_truncated_or_changed_backup_is_refused_before_anything_is_written() {
     let (nodes, target, directory) = (start_cluster("cc", 2), Server::start(), Directory::new());
     fill(primaries(&nodes), "a");
@@ -248,7 +260,17 @@ fn a_cluster_returns_to_the_moment_before_flushall() {
 
     cairn(&["cluster", "reshard", &nodes[2].address(), "--slots", "0-16383", "--to", &nodes[2].id()])
         .expect(0, "moved");
-    backup(&directory.text("drained"), &nodes[2].server, &["--at", &before]).expect(2, "has given up its last slot");
+    backup(&directory.text("drained"), &nodes[2].server, &["--at", &before]).expect(2, "has lost its last slot");
+}
+
+#[test]
+fn a_moment_before_a_shard_was_forgotten_is_refused() {
+    let (mut nodes, directory) = (start_cluster_with("cc", 2, &RETENTION), Directory::new());
+    fill(primaries(&nodes), "a");
+    let (before, lost) = (moment(), nodes[1].id());
+    nodes[1].server.kill();
+    check(&mut nodes[0].server.client(), &format!("CLUSTER FORGET {lost}\nCLUSTER ADDSLOTSRANGE 8192 16383"));
+    backup(&directory.text("backup"), &nodes[0].server, &["--at", &before]).expect(2, "has lost its last slot");
 }
 
 #[test]
@@ -271,5 +293,6 @@ fn a_moment_that_the_log_lacks_is_refused() {
             && client.info("persistence", "log_restorable_from_ms") != "0"
     });
     backup(&directory.text("replica"), &replica, &["--at", &before]).expect(2, "The history in the log begins at");
+    backup(&directory.text("replica"), &replica, &["--at", &moment()]).expect(1, "may have been a replica");
     restore(&path, &replica, &[]).expect(2, "is a replica");
 }

@@ -132,7 +132,7 @@ impl ClusterState {
         self.broadcast_pong(|key, node| Some(key) == peer && !node.is_cairn);
     }
 
-    /// Returns true if each replica that could take over soon has the record.
+    /// Returns true if each working replica has stored the record. After [`KEEPER_MS_MAX`], only the in-sync replicas count.
     fn is_export_stored(&self, at: usize) -> bool {
         let one = &self.moves.running[at];
         let is_late = self.environment.now_ms > one.since_ms + KEEPER_MS_MAX;

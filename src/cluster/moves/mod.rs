@@ -27,6 +27,8 @@
 pub mod by_key;
 mod export;
 mod import;
+mod peers;
+mod phase;
 pub mod protocol;
 mod questions;
 pub mod records;
@@ -34,11 +36,12 @@ pub mod records;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+pub use self::phase::{ExportPhase, ImportPhase, Phase};
 use self::protocol::{Establish, Signal};
 pub use self::questions::Answer;
 use self::records::RecordKind;
 use super::admin::AdminResult;
-use super::node::{NodeAddress, NodeKey};
+use super::node::NodeAddress;
 use super::node_id::NodeId;
 use super::state::ClusterState;
 use super::step::Action;
@@ -55,90 +58,6 @@ const HANDOVER_MS_MAX: u64 = 5000;
 /// Longest wait for the log and the replicas after the keys are removed.
 const FINISHING_MS_MAX: u64 = 10_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Phase {
-    Export(ExportPhase),
-    Import(ImportPhase),
-    /// The owners of the slots are decided. The removal waits for a manual failover, whose offset must not change.
-    Decided,
-    /// This node removes the keys of the slots that it does not own.
-    Removing,
-    /// The record stays until the log and the replicas have the removal.
-    Finishing,
-    /// The record of the primary of this replica, or one that this node has read at its start.
-    Inherited(RecordKind),
-    Ended,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ExportPhase {
-    /// The target must first answer a ping. It then knows the slots and the epoch of this node.
-    Announcing,
-    Connecting,
-    Snapshotting,
-    Replicating,
-    Pausing,
-    Paused,
-    Asked,
-    Granting,
-    Granted,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ImportPhase {
-    /// This node has asked the source to begin.
-    Requested,
-    Preparing,
-    Receiving,
-    Storing,
-    WaitingForPause,
-    StoringRest,
-    Ready,
-    Granted,
-    Claimed,
-}
-
-impl Phase {
-    /// Returns true if this node can end the move without the other side.
-    fn may_give_up(self) -> bool {
-        matches!(self, Phase::Export(phase) if phase < ExportPhase::Granting)
-            || matches!(self, Phase::Import(phase) if phase < ImportPhase::Ready)
-    }
-
-    fn is_export_in_doubt(self) -> bool {
-        matches!(
-            self,
-            Phase::Export(ExportPhase::Granting | ExportPhase::Granted) | Phase::Inherited(RecordKind::Export)
-        )
-    }
-
-    fn is_import_in_doubt(self) -> bool {
-        matches!(self, Phase::Import(ImportPhase::Ready | ImportPhase::Granted))
-    }
-
-    /// Returns true if the owners of the slots are decided. A new move of these slots may then replace this one.
-    fn is_decided(self) -> bool {
-        matches!(
-            self,
-            Phase::Import(ImportPhase::Claimed) | Phase::Decided | Phase::Removing | Phase::Finishing | Phase::Ended
-        )
-    }
-
-    /// Returns true if this node must not serve the slots, although it still owns them.
-    fn holds_slots(self) -> bool {
-        matches!(self, Phase::Export(phase) if phase >= ExportPhase::Pausing) || self.is_export_in_doubt()
-    }
-
-    /// Returns true if commands that can use any slot must wait.
-    fn is_handover(self) -> bool {
-        self.holds_slots() || self == Phase::Import(ImportPhase::StoringRest) || self.is_import_in_doubt()
-    }
-
-    fn waits_for_copies(self) -> bool {
-        matches!(self, Phase::Import(ImportPhase::Storing | ImportPhase::StoringRest) | Phase::Finishing)
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Success,
@@ -146,7 +65,7 @@ pub enum Outcome {
     Failed(String),
 }
 
-/// What the caller must do for a move. It reports [`MoveEvent::Done`] where the comment says so.
+/// The I/O that a move needs. The caller reports the end of some tasks with [`MoveEvent::Done`].
 #[derive(Clone, Debug)]
 pub enum MoveTask {
     /// Connect to the target, send ESTABLISH, and report `Connecting` as done. Then send the keys and their changes.
@@ -559,66 +478,5 @@ impl ClusterState {
             }
             self.ask_about_move(at);
         }
-    }
-
-    // ---- the nodes of a move ------------------------------------------------------------------------------------
-
-    /// Returns the newest primary in the shard of a node. That primary may not claim any slot yet.
-    fn newest_primary(&self, key: NodeKey) -> NodeKey {
-        let chain = std::iter::successors(Some(key), |key| self.node(*key).primary);
-        let last = chain.take(self.nodes.len()).last().unwrap_or(key);
-        let newer = self.nodes().filter(|(_, node)| node.is_primary() && node.is_newer_in_shard_of(self.node(last)));
-        newer.max_by_key(|(_, node)| node.config_epoch).map_or(last, |(key, _)| key)
-    }
-
-    /// Returns true if this node may make a decision for its shard, and take a new epoch for it.
-    fn speaks_for_shard(&self) -> bool {
-        self.myself().is_primary()
-            && self.is_certainly_current()
-            && !self.manual_failover.is_running()
-            && self.newest_primary(self.myself) == self.myself
-    }
-
-    fn is_in_shard_of(&self, one: NodeKey, other: NodeKey) -> bool {
-        self.node(one).shard_id == self.node(other).shard_id
-    }
-
-    fn is_in_my_shard(&self, slot: SlotId) -> bool {
-        self.owner(slot).is_some_and(|owner| self.is_in_shard_of(owner, self.myself))
-    }
-
-    fn is_in_other_shard(&self, slot: SlotId) -> bool {
-        self.owner(slot).is_some() && !self.is_in_my_shard(slot)
-    }
-
-    /// Returns `None` if the peer was removed from the cluster.
-    fn peer_of(&self, at: usize) -> Option<NodeKey> {
-        self.find(&self.moves.running[at].peer)
-    }
-
-    /// Lets a move that is in doubt continue with the successor of its peer.
-    fn follow_peer(&mut self, at: usize) {
-        let newest = self.peer_of(at).map(|peer| self.node(self.newest_primary(peer)).id);
-        let one = &mut self.moves.running[at];
-        let has_questions =
-            one.phase.is_export_in_doubt() || matches!(one.phase, Phase::Import(now) if now >= ImportPhase::Ready);
-        if let Some(newest) = newest.filter(|newest| has_questions && *newest != one.peer) {
-            (one.peer, one.pong_count, self.changes.config) = (newest, 0, true);
-            self.close_move_link(at, None);
-        }
-    }
-
-    /// Call this before a node is removed. Its moves that are in doubt continue with another node of its shard.
-    pub(super) fn replace_peer_of_moves(&mut self, removed: NodeKey) {
-        let others = self.nodes().filter(|(key, _)| *key != removed && self.is_in_shard_of(*key, removed));
-        let Some(other) = others.max_by_key(|(_, node)| node.config_epoch).map(|(_, node)| node.id) else { return };
-        let id = self.node(removed).id;
-        for one in self.moves.running.iter_mut().filter(|one| one.peer == id && !one.phase.may_give_up()) {
-            one.peer = other;
-        }
-    }
-
-    fn has_acked(&self, replica: &NodeId, offset: u64) -> bool {
-        self.find(replica).is_some_and(|key| self.acked_offset(self.node(key)) >= Some(offset))
     }
 }

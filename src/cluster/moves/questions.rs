@@ -30,13 +30,6 @@ impl Answer {
         [Answer::Stored, Answer::Granted, Answer::Released, Answer::Refused];
 }
 
-impl Phase {
-    /// Returns true if this node waits for an answer of the other shard.
-    fn has_question(self) -> bool {
-        matches!(self, Phase::Export(ExportPhase::Granted) | Phase::Import(ImportPhase::Ready | ImportPhase::Claimed))
-    }
-}
-
 impl ClusterState {
     /// Returns false if the other side is Valkey. Before its first message, a node counts as Cairn.
     pub(super) fn peer_keeps_records(&self, at: usize) -> bool {

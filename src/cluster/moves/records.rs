@@ -23,7 +23,8 @@ pub enum RecordKind {
     Export,
     /// This node may have keys in the slots, but must remove them unless it owns their slot.
     Remove,
-    /// Only in a heartbeat: an import of which the receiver may lack keys. It counts as `Remove`, but replaces no `Import`.
+    /// Only in a heartbeat: the primary imports, but this replica may lack some keys. The replica stores `Remove`, unless
+    /// it already has `Import` for this move.
     PartialImport,
 }
 

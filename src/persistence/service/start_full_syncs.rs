@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{PersistenceService, run_job};
 use crate::engine::replicas::full_sync::FullSync;
-use crate::persistence::full_sync::{run_full_sync, run_with, write_earlier_rdb};
+use crate::persistence::full_sync::{run_earlier_full_sync, run_full_sync};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 
 /// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait
@@ -30,12 +30,11 @@ impl PersistenceService {
         let mut pacer = CpuSharePacer::new(CpuShare::new(FULL_SYNC_PERCENT));
         let work = || {
             if let Some(moment_ms) = full_sync.content.moment_ms {
-                run_with(&self.engine, full_sync, || {
+                let read_logs = || {
                     let log = self.log.lock().clone().ok_or_else(|| io::Error::other("the log is off"))?;
-                    let version = self.checkpointed_version(&log).map_err(io::Error::other)?;
-                    drop(log);
-                    write_earlier_rdb(&self.engine, full_sync, &version, moment_ms, &mut pacer)
-                });
+                    self.checkpointed_version(&log).map_err(io::Error::other)
+                };
+                run_earlier_full_sync(&self.engine, full_sync, moment_ms, read_logs, &mut pacer);
             } else {
                 let _data_set = self.data_set_lock.lock_shared();
                 run_full_sync(&self.engine, full_sync, &mut pacer);

@@ -15,11 +15,9 @@ use crate::rdb::filter::{CopyError, copy_keys};
 use crate::replication::psync::PsyncReply;
 use crate::replication::replica::VALKEY_VERSION;
 use crate::tool::cluster::Credentials;
-use crate::tool::cluster::client::Client;
+use crate::tool::cluster::client::{Client, REPLY_TIMEOUT};
 use crate::tool::cluster::view::is_valkey;
 
-/// Longest time for which a server may send nothing.
-const SILENCE_MAX: Duration = Duration::from_secs(120);
 const LINE_BYTES_MAX: u64 = 4096;
 
 /// Why a file was not written.
@@ -30,27 +28,41 @@ pub(super) enum Failure {
     Permanent(String),
 }
 
-/// Classifies an error of [`Client`].
+/// Classifies an error of [`Client`]. It has the reply of the server after the address.
 impl From<String> for Failure {
     fn from(error: String) -> Failure {
-        let is_refusal = ["NOAUTH ", "NOPERM ", "WRONGPASS ", "ERR "].iter().any(|code| error.contains(code));
-        if is_refusal { Failure::Permanent(error) } else { Failure::Temporary(error) }
+        let is_refusal =
+            ["NOAUTH", "NOPERM", "WRONGPASS", "ERR"].iter().any(|code| error.contains(&format!(": {code} ")));
+        if is_refusal && !error.contains("ERR max number of clients") {
+            Failure::Permanent(error)
+        } else {
+            Failure::Temporary(error)
+        }
     }
 }
 
-/// A full sync that has begun. The server has fixed the state that it sends.
-pub(super) struct Download {
+/// The settings for all downloads of a backup.
+pub(super) struct Downloader<'a> {
+    pub credentials: &'a Credentials,
+    pub directory: &'a Path,
+    /// Longest time without progress.
+    pub timeout: Duration,
+}
+
+/// A full sync that has begun. Later writes on the server do not change its keys.
+pub(super) struct Download<'a> {
     address: String,
+    directory: &'a Path,
     input: BufReader<TcpStream>,
-    /// The position of this state in the replication stream.
+    /// The position of these keys in the replication stream.
     pub replication_id: String,
     pub offset: u64,
 }
 
-impl Download {
+impl Downloader<'_> {
     /// Asks a server for its current data set, or for that of the Unix time `moment_ms`.
-    pub fn begin(address: &str, credentials: &Credentials, moment_ms: Option<u64>) -> Result<Download, Failure> {
-        let mut client = Client::connect_within(address, credentials, SILENCE_MAX)?;
+    pub fn begin(&self, address: &str, moment_ms: Option<u64>) -> Result<Download<'_>, Failure> {
+        let mut client = Client::connect_within(address, self.credentials, self.timeout.max(REPLY_TIMEOUT))?;
         client.run(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
         if let Some(moment_ms) = moment_ms {
             client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()])?;
@@ -61,23 +73,35 @@ impl Download {
         let mut input = BufReader::new(client.send_last(&["PSYNC", "?", "-1"])?);
         let line = read_line(&mut input, address)?;
         let Ok(PsyncReply::FullSync { replication_id, offset, .. }) = PsyncReply::parse(&line) else {
-            return Err(format!("{address}: {}", line.escape_debug()).into());
+            return Err(format!("{address}: {}", line.trim_start_matches('-').escape_debug()).into());
         };
-        Ok(Download { address: address.into(), input, replication_id: replication_id.into(), offset })
+        Ok(Download {
+            address: address.into(),
+            directory: self.directory,
+            input,
+            replication_id: replication_id.into(),
+            offset,
+        })
     }
+}
 
-    /// Writes the keys of `slots` to the file `name` in `directory`, and syncs it. Also returns the slots that have keys.
+impl Download<'_> {
+    /// Writes the keys of `slots` to the file `name`, and syncs it. Also returns the slots that have keys.
     /// After an error, there is no file.
-    pub fn store(mut self, directory: &Path, name: String, slots: SlotSet) -> Result<(Part, SlotSet), Failure> {
-        let (address, path) = (&self.address, directory.join(&name));
-        // The line has the length or the delimiter. An RDB file needs neither, because it marks its own end.
+    pub fn store(mut self, name: String, slots: SlotSet) -> Result<(Part, SlotSet), Failure> {
+        let (address, path) = (&self.address, self.directory.join(&name));
+        // The rest of this line tells where the data ends. It is not needed, because an RDB file marks its own end.
         if !read_line(&mut self.input, address)?.starts_with('$') {
             return Err(Failure::Temporary(format!("{address} has sent no data set")));
         }
         let failed = |error| Failure::Permanent(with_path(&path, error));
         let (mut file, mut used) = (HashedFile::new(manifest::create_file(&path).map_err(failed)?), SlotSet::default());
         let keeps = |key: &[u8]| {
-            Some(SlotId::of_key(key)).filter(|slot| slots.contains(*slot)).map(|slot| used.insert(slot)).is_some()
+            let slot = SlotId::of_key(key);
+            if slots.contains(slot) {
+                used.insert(slot);
+            }
+            slots.contains(slot)
         };
         let copied = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
             CopyError::Write(error) => failed(error),

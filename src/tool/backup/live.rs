@@ -1,15 +1,14 @@
 //! Copies the current data set of a server or a cluster, so that each slot is in exactly one file.
 //!
-//! The work has rounds. Each round asks the owners of the missing slots for a snapshot. A slot counts if its node owned it
-//! right before and right after the snapshot began, with the same epoch. A slot that has moved away and back would have
-//! raised the epoch. The keys of all other slots are left out of the file.
+//! The work has rounds. Each round asks the owners of the missing slots for a snapshot. The file gets only the slots that the
+//! node owned both before and after the snapshot began. Its epoch must be the same at both times, because a slot may
+//! have moved away and back in between.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
-use super::download::{Download, Failure};
+use super::download::{Downloader, Failure};
 use super::manifest::{Part, part_name};
 use crate::base::clock;
 use crate::base::slot_set::SlotSet;
@@ -23,23 +22,19 @@ const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=2000;
 /// A node, and the slots to copy from it.
 type Task = (String, SlotSet);
 
-/// Fails if no round has copied a slot for `timeout_ms`.
-pub(super) fn copy(
-    server: &str,
-    credentials: &Credentials,
-    directory: &Path,
-    timeout_ms: u64,
-) -> Result<Vec<Part>, String> {
+/// Fails if all rounds fail for the timeout. That time begins at the end of the first round that has failed.
+pub(super) fn copy(server: &str, downloader: &Downloader<'_>) -> Result<Vec<Part>, String> {
+    let (credentials, timeout_ms) = (downloader.credentials, downloader.timeout.as_millis() as u64);
     let mut nodes = view::read_if_cluster(&mut Client::connect(server, credentials)?)?;
     let (mut parts, mut missing) = (Vec::new(), SlotSet::all());
-    let (mut deadline_ms, mut pause_ms) = (clock::steady_ms() + timeout_ms, *PAUSE_MS.start());
+    let (mut deadline_ms, mut pause_ms) = (None, *PAUSE_MS.start());
     loop {
         let (tasks, mut reasons) = match &mut nodes {
             None => (vec![(server.to_owned(), missing.clone())], Vec::new()),
             Some(nodes) => plan_round(nodes, credentials, &missing),
         };
         let count_before = parts.len();
-        for result in in_parallel(&tasks, |task| copy_slots(task, credentials, directory)) {
+        for result in in_parallel(&tasks, |task| copy_slots(task, downloader)) {
             match result {
                 Ok(part) => {
                     missing = missing.without(&part.slots);
@@ -50,9 +45,10 @@ pub(super) fn copy(
             }
         }
         let Some(first) = missing.iter().next() else { return Ok(parts) };
+        let now_ms = clock::steady_ms();
         if parts.len() > count_before {
-            (deadline_ms, pause_ms) = (clock::steady_ms() + timeout_ms, *PAUSE_MS.start());
-        } else if clock::steady_ms() >= deadline_ms {
+            (deadline_ms, pause_ms) = (None, *PAUSE_MS.start());
+        } else if now_ms >= *deadline_ms.get_or_insert(now_ms + timeout_ms) {
             reasons.push(format!("{} slots could not be copied. The first is {}.", missing.len(), first.number()));
             return Err(reasons.join("\n"));
         }
@@ -65,7 +61,10 @@ pub(super) fn copy(
 fn plan_round(nodes: &mut Vec<NodeView>, credentials: &Credentials, missing: &SlotSet) -> (Vec<Task>, Vec<String>) {
     let (mut reports, mut reasons) = (Vec::new(), Vec::new());
     for report in view::read_reports(nodes, credentials) {
-        report.map_or_else(|reason| reasons.push(reason), |report| reports.push(report));
+        match report {
+            Ok(report) => reports.push(report),
+            Err(reason) => reasons.push(reason),
+        }
     }
     let mut left = missing.clone();
     for node in reports.iter().filter_map(NodeReport::myself).filter(|node| !node.moving.is_empty()) {
@@ -109,7 +108,7 @@ impl Ownership {
             return Ok(Ownership { slots: SlotSet::all(), epoch: 0 });
         };
         // A node that is cut off from the others may have been replaced.
-        if Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") != "ok" {
+        if !view::is_cluster_up(client)? {
             return Err(format!("{address}: the cluster is down"));
         }
         let myself = nodes.iter().find(|node| node.has("myself")).ok_or(format!("{address} does not list itself"))?;
@@ -117,12 +116,12 @@ impl Ownership {
     }
 }
 
-fn copy_slots((address, wanted): &Task, credentials: &Credentials, directory: &Path) -> Result<Part, Failure> {
-    // One connection proves that the process has not restarted.
-    let mut client = Client::connect(address, credentials)?;
+fn copy_slots((address, wanted): &Task, downloader: &Downloader<'_>) -> Result<Part, Failure> {
+    // If the server restarts between the two reads, this connection fails.
+    let mut client = Client::connect(address, downloader.credentials)?;
     let before = Ownership::read(&mut client, address)?;
     let position = client.text(&["INFO", "replication"])?;
-    let download = Download::begin(address, credentials, None)?;
+    let download = downloader.begin(address, None)?;
     let after = Ownership::read(&mut client, address)?;
     // Redis can answer with a snapshot that it has begun earlier, for a replica.
     let offset: u64 = Client::field(&position, "master_repl_offset").parse().unwrap_or(0);
@@ -132,5 +131,5 @@ fn copy_slots((address, wanted): &Task, credentials: &Credentials, directory: &P
     let slots = wanted.common(&before.slots).common(&after.slots);
     let first = slots.iter().next().filter(|_| before.epoch == after.epoch);
     let first = first.ok_or_else(|| Failure::Temporary(format!("the slots of {address} have changed")))?;
-    download.store(directory, part_name(first), slots).map(|(part, _)| part)
+    download.store(part_name(first), slots).map(|(part, _)| part)
 }

@@ -82,7 +82,7 @@ fn connect(
     }
     let connect = |(slots, address): (SlotSet, String)| {
         let mut client = Client::connect_within(&address, credentials, REPLY_TIMEOUT)?;
-        if is_cluster && Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") != "ok" {
+        if is_cluster && !view::is_cluster_up(&mut client)? {
             return Err(format!("{address}: the cluster is down"));
         }
         check_primary(&mut client, &address, source, old_data)?;
@@ -129,14 +129,9 @@ fn read_evicted(client: &mut Client) -> Result<u64, String> {
 /// Returns the number of keys that were left out because they had expired.
 fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Result<u64, String> {
     // The functions come first. If a server refuses their code, all keys are still there.
-    if old_data == OldData::Replace || !source.libraries.is_empty() {
-        let payload = libraries::encode(source.libraries.values().map(Vec::as_slice), true);
-        primaries.iter_mut().try_for_each(|primary| {
-            primary.client.run(&[b"FUNCTION", &b"RESTORE"[..], &payload, b"FLUSH"]).map(drop)
-        })?;
-    }
+    primaries.iter_mut().try_for_each(|primary| primary.restore_functions(source, old_data))?;
     if old_data == OldData::Replace {
-        primaries.iter_mut().try_for_each(|primary| primary.client.run(&["FLUSHALL", "SYNC"]).map(drop))?;
+        primaries.iter_mut().try_for_each(Primary::remove_keys)?;
     }
     let mut owners = vec![0; SLOT_COUNT];
     for (at, primary) in primaries.iter().enumerate() {
@@ -157,6 +152,27 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
 }
 
 impl Primary {
+    fn restore_functions(&mut self, source: &Source, old_data: OldData) -> Result<(), String> {
+        let payload = libraries::encode(source.libraries.values().map(Vec::as_slice), true);
+        let command: &[&[u8]] = match (source.libraries.is_empty(), old_data) {
+            (true, OldData::Refuse) => return Ok(()),
+            (true, OldData::Replace) => &[b"FUNCTION", b"FLUSH"],
+            (false, _) => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
+        };
+        match self.client.run(command) {
+            // A server whose memory is full takes no functions.
+            Err(error) if old_data == OldData::Replace && error.contains(": OOM ") => {
+                self.remove_keys()?;
+                self.client.run(command).map(drop)
+            }
+            result => result.map(drop),
+        }
+    }
+
+    fn remove_keys(&mut self) -> Result<(), String> {
+        self.client.run(&["FLUSHALL", "SYNC"]).map(drop)
+    }
+
     fn add_key(&mut self, db: u64, SavedKey { key, value, expiry_ms, .. }: SavedKey<'_>) -> Result<(), String> {
         if self.selected_db.replace(db) != Some(db) {
             self.add_command(&[b"SELECT", db.to_string().as_bytes()])?;

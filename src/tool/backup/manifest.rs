@@ -8,12 +8,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::base::directory;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 
 pub(super) const FILE_NAME: &str = "backup.json";
-const TEMPORARY_NAME: &str = "backup.json.new";
 const FORMAT: u64 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,19 +34,14 @@ pub(super) struct Part {
     pub sha256: String,
 }
 
-/// Returns the name of the RDB file that begins with this slot.
+/// Returns the name of an RDB file. `first` is its lowest slot.
 pub(super) fn part_name(first: SlotId) -> String {
     format!("dump-{}.rdb", first.number())
 }
 
-fn is_part_name(name: &str) -> bool {
+pub(super) fn is_part_name(name: &str) -> bool {
     let number = name.strip_prefix("dump-").and_then(|rest| rest.strip_suffix(".rdb")?.parse().ok());
     number.and_then(SlotId::new).is_some()
-}
-
-/// Returns true if a backup can have a file with this name.
-pub(super) fn is_own_file(name: &str) -> bool {
-    is_part_name(name) || [FILE_NAME, TEMPORARY_NAME].contains(&name)
 }
 
 /// Creates a file that only its owner can read. Fails if it exists.
@@ -63,7 +56,11 @@ pub(super) fn parse_slots(ranges: &Value) -> Option<SlotSet> {
     for range in ranges.as_array()? {
         let [first, last] = range.as_array()?.as_slice() else { return None };
         let (first, last) = slot(first).zip(slot(last)).filter(|(first, last)| first <= last)?;
-        SlotId::range(first, last).all(|slot| slots.insert(slot)).then_some(())?;
+        for slot in SlotId::range(first, last) {
+            if !slots.insert(slot) {
+                return None;
+            }
+        }
     }
     Some(slots)
 }
@@ -105,23 +102,14 @@ impl Manifest {
         manifest.check_slots().map(|()| manifest)
     }
 
-    fn check_slots(&self) -> Result<(), String> {
+    pub(super) fn check_slots(&self) -> Result<(), String> {
         let mut missing = SlotSet::all();
-        if let Some(slot) = self.parts.iter().flat_map(|part| part.slots.iter()).find(|slot| !missing.remove(*slot)) {
-            return Err(format!("the slot {} is in two files", slot.number()));
+        for slot in self.parts.iter().flat_map(|part| part.slots.iter()) {
+            if !missing.remove(slot) {
+                return Err(format!("the slot {} is in two files", slot.number()));
+            }
         }
         missing.iter().next().map_or(Ok(()), |slot| Err(format!("the slot {} is in no file", slot.number())))
-    }
-
-    /// Writes the file into a directory, and syncs both.
-    pub(super) fn write(&self, into: &Path) -> io::Result<()> {
-        assert_eq!(self.check_slots(), Ok(()));
-        let temporary = into.join(TEMPORARY_NAME);
-        let mut file = create_file(&temporary)?;
-        file.write_all(self.encode().as_bytes())?;
-        file.sync_all()?;
-        directory::sync_name(&temporary)?;
-        directory::rename(&temporary, &into.join(FILE_NAME))
     }
 }
 

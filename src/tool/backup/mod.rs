@@ -4,7 +4,7 @@
 //! cairn backup   live (now), earlier (--at) --> download: one RDB file from one node --> manifest: backup.json
 //! cairn restore  source: finds and checks the files --> load: sends their keys to the primaries
 //! ```
-//! The manifest is written last. So a directory without it is no backup.
+//! The manifest is written last (`unfinished`). So a directory without it is no backup.
 
 mod download;
 mod earlier;
@@ -12,19 +12,23 @@ mod live;
 pub(super) mod load;
 pub mod manifest;
 mod source;
+mod unfinished;
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 
+use self::download::Downloader;
 use self::manifest::Manifest;
 use self::source::Source;
+use self::unfinished::UnfinishedBackup;
+use super::ToolStatus;
 use super::cluster::Credentials;
 use super::cluster::client::parse_address;
 use super::command_line::parse_timestamp;
-use super::{ToolStatus, new_directory};
-use crate::base::{clock, directory, timestamp};
+use super::new_directory::NewDirectory;
+use crate::base::{clock, timestamp};
 
 /// Copy the data of a running server or cluster into a directory
 ///
@@ -56,10 +60,9 @@ pub struct BackupArguments {
 pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, String> {
     let (path, mut status) = (&arguments.directory, ToolStatus::Intact);
     if let Some(server) = &arguments.server {
-        let is_new = !new_directory::exists_empty(path)?;
-        directory::create(path).map_err(|error| with_path(path, error))?;
+        let new_directory = NewDirectory::require_empty(path)?;
         status = write(arguments, server).map_err(|reason| {
-            remove_files(path, is_new);
+            new_directory.abandon();
             format!("{reason}\nNo backup was written.")
         })?;
     }
@@ -77,15 +80,18 @@ pub fn run(arguments: &BackupArguments) -> Result<ToolStatus, String> {
 }
 
 fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, String> {
-    let (path, credentials) = (&arguments.directory, &arguments.credentials);
+    let path = &arguments.directory;
+    let unfinished = UnfinishedBackup::begin(path).map_err(|error| with_path(path, error))?;
+    let timeout = Duration::from_secs(arguments.timeout.into());
+    let downloader = Downloader { credentials: &arguments.credentials, directory: path, timeout };
     let time_ms = arguments.at.unwrap_or_else(clock::unix_ms);
     let (mut parts, status) = match arguments.at {
-        None => (live::copy(server, credentials, path, u64::from(arguments.timeout) * 1000)?, ToolStatus::Intact),
-        Some(moment_ms) => earlier::copy(server, credentials, path, moment_ms)?,
+        None => (live::copy(server, &downloader)?, ToolStatus::Intact),
+        Some(moment_ms) => earlier::copy(server, &downloader, moment_ms)?,
     };
     parts.sort_by_key(|part| part.slots.iter().next());
     let manifest = Manifest { time_ms, parts };
-    manifest.write(path).map_err(|error| with_path(path, error))?;
+    unfinished.finish(&manifest).map_err(|error| with_path(path, error))?;
     for part in &manifest.parts {
         println!(
             "{}: {} slots, {} keys, {} bytes, from {}",
@@ -99,17 +105,6 @@ fn write(arguments: &BackupArguments, server: &str) -> Result<ToolStatus, String
     let keys: u64 = manifest.parts.iter().map(|part| part.keys).sum();
     println!("{} has the {keys} keys of {}.", path.display(), timestamp::format(time_ms));
     Ok(status)
-}
-
-/// Removes the files of a failed backup. Ignores errors, because such files only use disk space.
-fn remove_files(path: &Path, is_new: bool) {
-    let entries = fs::read_dir(path).into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| entry.file_name().to_str().is_some_and(manifest::is_own_file)) {
-        let _ = fs::remove_file(entry.path());
-    }
-    if is_new {
-        let _ = fs::remove_dir(path);
-    }
 }
 
 fn with_path(path: &Path, error: impl std::fmt::Display) -> String {

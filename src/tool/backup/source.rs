@@ -54,7 +54,7 @@ impl Source {
 
     fn check(&mut self, file: &SourceFile) -> Result<(), String> {
         let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
-        let (keys_before, foreign_before) = (self.key_count, self.foreign_key_count);
+        let (keys_before, foreign_before, mut empty_count) = (self.key_count, self.foreign_key_count, 0);
         read_events(&mut input, |db, event| match event {
             RdbEvent::Key(saved) => {
                 let slot = SlotId::of_key(saved.key);
@@ -64,6 +64,10 @@ impl Source {
                 self.highest_db = self.highest_db.max(db);
                 Ok(())
             }
+            RdbEvent::EmptyKey(_) => {
+                empty_count += 1;
+                Ok(())
+            }
             RdbEvent::Library(code) => self.add_library(code),
             _ => Ok(()),
         })?;
@@ -71,7 +75,7 @@ impl Source {
         io::copy(&mut input, &mut io::sink()).map_err(|error| error.to_string())?;
         if input.finish() != (part.bytes, part.sha256.clone()) {
             Err(format!("its length or checksum differs from that in {}", manifest::FILE_NAME))
-        } else if self.key_count - keys_before != part.keys || self.foreign_key_count != foreign_before {
+        } else if self.key_count - keys_before + empty_count != part.keys || self.foreign_key_count != foreign_before {
             Err(format!("its keys or slots differ from those in {}", manifest::FILE_NAME))
         } else {
             Ok(())
@@ -111,7 +115,8 @@ impl Source {
 
     /// Calls `visit` with each key and its database. If a key is in two files, the copy of the owner comes last.
     pub fn for_each_key(&self, mut visit: impl FnMut(u64, SavedKey<'_>) -> Result<(), String>) -> Result<(), String> {
-        for wants_own in [false, true].into_iter().skip(usize::from(self.foreign_key_count == 0)) {
+        let passes: &[bool] = if self.foreign_key_count == 0 { &[true] } else { &[false, true] };
+        for &wants_own in passes {
             for file in &self.files {
                 let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;
                 read_events(input, |db, event| match event {

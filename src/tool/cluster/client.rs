@@ -14,7 +14,7 @@ use super::{Credentials, NodeArguments};
 use crate::resp::write_command;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns an address of the command line without the brackets that an IPv6 host may have.
 pub fn parse_address(text: &str) -> Result<String, Infallible> {

@@ -48,7 +48,7 @@ pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
     slots.iter().try_for_each(|slot| announce_owner(&mut primaries, *slot))?;
     for Primary { client, view, .. } in &mut primaries {
         let what = format!("waiting until the cluster works on {}", view.address);
-        wait(&what, || Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok"))?;
+        wait(&what, || view::is_cluster_up(client))?;
     }
     for slot in slots {
         let failed = |reason| format!("slot {slot}: {reason}\nWhen all primaries work, run this command again.");

@@ -105,6 +105,10 @@ pub fn read_if_cluster(client: &mut Client) -> Result<Option<Vec<NodeView>>, Str
     is_cluster.then(|| read(client)).transpose()
 }
 
+pub fn is_cluster_up(client: &mut Client) -> Result<bool, String> {
+    Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
+}
+
 /// `info` is the reply of a server to INFO.
 pub fn is_valkey(info: &str) -> bool {
     !Client::field(info, "valkey_version").is_empty()

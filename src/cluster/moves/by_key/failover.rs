@@ -17,10 +17,10 @@ use super::slot_change::SlotChange;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::message::{Header, OpenSlot};
-use crate::cluster::node::{Node, NodeKey};
+use crate::cluster::node::NodeKey;
 use crate::cluster::node_id::NodeId;
 use crate::cluster::state::{Changes, ClusterState};
-use crate::cluster::step::{Action, LinkId};
+use crate::cluster::step::Action;
 
 impl OpenSlot {
     /// Returns true if the primary owns the slot that it imports, or no longer owns the slot that it exports.
@@ -180,27 +180,6 @@ impl ClusterState {
         }
     }
 
-    /// Follows the successor of this node or its primary, and of each target. If a shard only imports its first slot,
-    /// no claim to a slot shows its failover.
-    pub(in crate::cluster) fn follow_successors(&mut self) {
-        if let Some(successor) = self.successor_of(self.my_primary().unwrap_or(self.myself)) {
-            tracing::warn!("The shard has the new primary {}. This node becomes its replica.", self.node(successor).id);
-            self.follow(successor);
-        }
-        self.follow_replaced_targets();
-    }
-
-    /// Tells a primary without slots that it was replaced.
-    pub(in crate::cluster) fn report_successor(&mut self, link: LinkId, sender: NodeKey, header: &Header) {
-        if header.is_cairn
-            && header.primary.is_none()
-            && let Some(successor) = self.successor_of(sender)
-            && header.slots.is_empty()
-        {
-            self.send_update(link, successor);
-        }
-    }
-
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
     /// just before it failed. Clients have written to this node since, so only this node has the current keys.
     pub(in crate::cluster) fn complete_inherited_imports(&mut self, claimant: NodeKey, epoch: u64, claimed: &SlotSet) {
@@ -224,39 +203,14 @@ impl ClusterState {
         }
     }
 
-    /// Tells a new primary about the slots that its failed predecessor still owns. Perhaps the predecessor announced
-    /// its last slot only to this node.
-    pub(in crate::cluster) fn report_slots_of_predecessor(&mut self, link: LinkId, successor: NodeKey) {
-        let node = self.node(successor);
-        if !self.has_failed_voters || !node.is_cairn || !node.is_primary() {
-            return;
-        }
-        let is_predecessor =
-            |old: &Node| old.is_voter() && old.is_failed() && old.shard_id == node.shard_id && old.id != node.id;
-        self.keys_of(is_predecessor).into_iter().for_each(|key| self.send_update(link, key));
-    }
-
     /// Updates the targets of all moves after a failover.
-    fn follow_replaced_targets(&mut self) {
+    pub(in crate::cluster) fn follow_replaced_targets(&mut self) {
         let replace = |(slot, old)| Some((slot, KeyMove::Migrating { target: self.successor_of(old)? }));
         let replaced: Vec<_> = self.key_moves.exports().filter_map(replace).collect();
         if !replaced.is_empty() {
             self.key_moves.open.extend(replaced);
             self.changes.add(Changes::visible());
         }
-    }
-
-    /// Returns the other node that has replaced the primary `key`, also after several failovers.
-    pub(in crate::cluster) fn successor_of(&self, key: NodeKey) -> Option<NodeKey> {
-        let next = |key: &NodeKey| {
-            let old = self.node(*key);
-            let replaced_by =
-                old.replaced_by.filter(|new| !old.is_voter() && self.node(*new).is_newer_in_shard_of(old));
-            old.primary.or(replaced_by)
-        };
-        // The limit ends loops, which outdated messages can cause.
-        let last = std::iter::successors(next(&key), next).take(self.nodes.len()).last();
-        last.filter(|last| next(last).is_none() && *last != self.myself && self.node(*last).is_primary())
     }
 }
 

@@ -4,9 +4,10 @@
 //! source:  owner --- SETSLOT MIGRATING --> Migrating --- SETSLOT NODE --> closed, not the owner
 //! target:  other --- SETSLOT IMPORTING --> Importing --- SETSLOT NODE --> closed, the owner
 //! ```
-//! `slot_change` has these steps. `failover` lets a replica continue the move.
+//! `slot_change` has these steps. `failover` lets a replica continue the move. `left_keys` keeps the keys that have not moved.
 
 mod failover;
+mod left_keys;
 pub mod slot_change;
 
 use std::collections::BTreeMap;
@@ -83,7 +84,7 @@ impl KeyMoves {
     }
 
     /// Makes the import of the slot, if there is one, count as not inherited.
-    pub fn adopt_import(&mut self, slot: SlotId) {
+    pub fn clear_inherited(&mut self, slot: SlotId) {
         if let Some(KeyMove::Importing { is_inherited, .. }) = self.open.get_mut(&slot) {
             *is_inherited = false;
         }

@@ -18,7 +18,6 @@ use std::task::Poll;
 use super::KeyMove;
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::AdminResult;
-use crate::cluster::message::HeartbeatKind;
 use crate::cluster::node::{Node, NodeKey, flag};
 use crate::cluster::node_id::NodeId;
 use crate::cluster::state::{Changes, ClusterState};
@@ -109,25 +108,8 @@ impl ClusterState {
         }
     }
 
-    /// Fails if this node has fewer replicas than `replica-acks`. Then it could not serve the keys that move to it.
-    pub(in crate::cluster) fn require_replicas_for_acks(&self) -> AdminResult {
-        let (found, needed) = (self.replicas_of(self.myself).count(), self.settings.replica_acks);
-        if found >= needed {
-            return Ok(());
-        }
-        Err(format!(
-            "This node has {found} replicas, but replica-acks is {needed}. Add a replica before you move slots to it."
-        ))
-    }
-
     fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
         change == SlotChange::OwnedBy(self.myself().id) && self.importing_from(slot).is_some()
-    }
-
-    pub(in crate::cluster) fn ping_replicas(&mut self) {
-        for link in self.connected_links(|_, node| node.primary == Some(self.myself)) {
-            self.send_heartbeat(link, HeartbeatKind::Ping);
-        }
     }
 
     /// Changes a slot without waiting for the replicas. `has_keys` is true if this server has keys in the slot.
@@ -181,7 +163,7 @@ impl ClusterState {
                 self.give_slot(slot, owner, has_keys);
             }
         }
-        self.key_moves.adopt_import(slot);
+        self.key_moves.clear_inherited(slot);
         self.ping_replicas();
         self.changes.add(Changes::visible());
         Ok(())

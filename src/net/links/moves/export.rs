@@ -153,7 +153,7 @@ impl SlotExport {
                 is_caught_up = true;
                 self.report_done(ExportPhase::Snapshotting);
             }
-            // Later commands see that the slots are held.
+            // Wait only for the running writes. A write that begins now sees that its slot is held, and waits.
             if drain == Drain::WaitingForWrites && self.engine.have_writes_ended() {
                 drain = Drain::Until { offset: self.stream_end() };
             }

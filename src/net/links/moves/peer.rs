@@ -15,7 +15,8 @@ use crate::resp::write_command;
 /// Maximum length of a reply.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Connects, logs in and sends `command`. Fails unless the reply is OK. A read of the result fails after `repl-timeout`.
+/// Connects, logs in and sends `command`. Fails unless the reply is OK. Reads from the returned socket
+/// time out after `repl-timeout`.
 pub(super) fn connect(config: &Config, address: &NodeAddress, command: &[u8]) -> io::Result<BufReader<TcpStream>> {
     let failed = |error| io::Error::other(format!("Unable to connect to {}:{}: {error}", address.ip, address.port));
     let mut socket = BufReader::new(open(config, address).map_err(failed)?);
