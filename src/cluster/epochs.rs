@@ -1,6 +1,6 @@
 //! An epoch is the version number of a cluster configuration. If two nodes claim a slot, the higher epoch wins.
 
-use super::message::Header;
+use super::message::{Body, Header};
 use super::node::NodeKey;
 use super::state::ClusterState;
 
@@ -36,13 +36,15 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn read_epochs_and_offset(&mut self, sender: NodeKey, header: &Header) {
+    /// Takes the configuration epoch of the sender only from a heartbeat, whose claims are read next. A known epoch
+    /// without its claims would make this node ignore each UPDATE about the sender.
+    pub(super) fn read_epochs_and_offset(&mut self, sender: NodeKey, header: &Header, body: &Body) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
         }
         let node = self.node_mut(sender);
         node.offset = header.offset;
-        if header.config_epoch > node.config_epoch {
+        if header.config_epoch > node.config_epoch && matches!(body, Body::Heartbeat { .. }) {
             node.config_epoch = header.config_epoch;
             self.changes.commitment = true;
         }

@@ -191,7 +191,7 @@ impl ClusterState {
         node.address = address.clone();
         node.set(flag::NO_ADDRESS, false);
         if self.my_primary() == Some(key) {
-            self.actions.push(Action::Follow { address, is_same_shard: true });
+            self.actions.push(Action::Follow { address, is_same_shard: true, is_drained: false });
         }
         (self.changes.config, self.changes.topology) = (true, true);
     }

@@ -69,7 +69,8 @@ impl ClusterState {
             // If a failover and a move happened together, this node stays in its shard.
             let primary = successor.unwrap_or(claimant);
             tracing::warn!("All slots have moved. This node becomes a replica of {}.", self.node(primary).id);
-            self.follow(primary);
+            let is_drained = self.myself().is_primary() && successor.is_none() && lost.is_empty();
+            self.become_replica(primary, is_drained);
         } else {
             if !lost.is_empty() {
                 self.actions.push(Action::DropKeys(Box::new(lost)));
@@ -86,12 +87,17 @@ impl ClusterState {
         let is_empty = self.myself().is_primary() && !self.has_slots_or_imports();
         if is_empty && self.key_moves.running_export_checks == 0 && self.settings.allow_replica_migration {
             tracing::warn!("The last slot has moved to {}. This node becomes its replica.", self.node(owner).id);
-            self.follow(owner);
+            self.become_replica(owner, true);
         }
     }
 
     /// Makes this node a replica of `primary`. This node must have no slots.
     pub(super) fn follow(&mut self, primary: NodeKey) {
+        self.become_replica(primary, false);
+    }
+
+    /// See [`Action::Follow`] for `is_drained`.
+    fn become_replica(&mut self, primary: NodeKey, is_drained: bool) {
         let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
             self.key_moves.open.clear();
@@ -116,7 +122,7 @@ impl ClusterState {
         self.changes.commitment = true;
         self.reset_manual_failover();
         let address = self.node(primary).address.clone();
-        self.actions.push(Action::Follow { address, is_same_shard });
+        self.actions.push(Action::Follow { address, is_same_shard, is_drained });
         // Announce the new role now. Otherwise other nodes would learn only seconds later that the primary has this
         // replica.
         self.broadcast_pong(|_, _| true);

@@ -121,6 +121,8 @@ pub enum Action {
     Follow {
         address: NodeAddress,
         is_same_shard: bool,
+        /// True if this node was a primary, and has moved all its keys away. So its next sync discards no write.
+        is_drained: bool,
     },
     /// Stop being a replica. The data stays.
     BecomePrimary,
@@ -199,7 +201,7 @@ impl ClusterState {
         if let Some(key) = sender {
             self.node_mut(key).data_received_ms = self.environment.now_ms;
             if !self.node(key).has(flag::HANDSHAKE) {
-                self.read_epochs_and_offset(key, &header);
+                self.read_epochs_and_offset(key, &header, &body);
             }
         }
         match (body, sender) {

@@ -67,19 +67,16 @@ impl Engine {
             let mut slot = self.keyspace.lock(id);
             let is_foreign = self.cluster.topology().is_some_and(|topology| foreign.contains(&topology, id));
             let Some((index, _)) = slot.dbs().find(|(_, db)| is_foreign && !db.is_empty()) else { return count };
-            count += self.remove_some_keys(id, &mut slot, index, &mut cursor, &mut events);
+            let keys = self.remove_some_keys(id, &mut slot, index, &mut cursor);
+            // Keys that have moved still exist. So they cause invalidations, but no keyspace events.
+            let class = if foreign == ForeignSlots::Lost { notify::GENERIC } else { 0 };
+            keys.iter().for_each(|key| events.key_changed(class, "del", index, key));
+            count += keys.len();
         }
     }
 
-    /// Removes a small database of a slot, or some keys of a large one, which are at `cursor`. Returns their number.
-    fn remove_some_keys(
-        &self,
-        id: SlotId,
-        slot: &mut SlotGuard<'_>,
-        index: DbIndex,
-        cursor: &mut u64,
-        events: &mut BackgroundEvents<'_>,
-    ) -> usize {
+    /// Removes a small database of a slot, or some keys of a large one, which are at `cursor`. Returns these keys.
+    fn remove_some_keys(&self, id: SlotId, slot: &mut SlotGuard<'_>, index: DbIndex, cursor: &mut u64) -> Vec<Vec<u8>> {
         let (sink, now_ms) = (self.effect_sink(), clock::unix_ms());
         let propagator = Propagator::for_engine(self, sink.as_deref(), self.background_lane(), true);
         let db = slot.db(index).expect("the database has keys");
@@ -96,7 +93,7 @@ impl Engine {
             let bytes = keys.iter().map(|key| del_effect_bytes(key)).sum();
             if propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
                 // The log has stopped. The next step removes the whole database with one record.
-                return 0;
+                return Vec::new();
             }
             for key in &keys {
                 expiry::delete_key(self, propagator, slot, id, index, key, now_ms);
@@ -112,7 +109,6 @@ impl Engine {
             }
             LAZYFREE_QUEUE.push(Box::new(db));
         }
-        keys.iter().for_each(|key| events.key_changed(notify::GENERIC, "del", index, key));
-        keys.len()
+        keys
     }
 }

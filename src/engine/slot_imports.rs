@@ -69,18 +69,23 @@ impl SlotImport {
 
     /// Closes the connection if memory or disk space is short.
     pub fn check_space(&self, engine: &Engine) {
+        if let Some(reason) = self.find_shortage(engine) {
+            self.close(Some(reason));
+        }
+    }
+
+    fn find_shortage(&self, engine: &Engine) -> Option<String> {
         let (limit_bytes, now_ms) = (engine.config.load().maxmemory, clock::steady_ms());
         if limit_bytes > 0 && eviction::counted_bytes(engine) > limit_bytes {
-            return self.close(Some(OUT_OF_MEMORY.into()));
+            return Some(OUT_OF_MEMORY.into());
         }
         if now_ms < self.disk_checked_ms.load(Ordering::Relaxed) + DISK_CHECK_MS || engine.effect_sink().is_none() {
-            return;
+            return None;
         }
         self.disk_checked_ms.store(now_ms, Ordering::Relaxed);
-        let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes());
-        if free_bytes.is_ok_and(|bytes| bytes < FREE_DISK_BYTES_MIN) {
-            self.close(Some(format!("The target has less than {} MB of free disk space", FREE_DISK_BYTES_MIN >> 20)));
-        }
+        let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes()).ok()?;
+        (free_bytes < FREE_DISK_BYTES_MIN)
+            .then(|| format!("The target has less than {} MB of free disk space", FREE_DISK_BYTES_MIN >> 20))
     }
 }
 
@@ -126,6 +131,9 @@ impl Engine {
             failure: Mutex::default(),
             disk_checked_ms: AtomicU64::new(0),
         });
+        if let Some(reason) = import.find_shortage(self) {
+            return Err(reason);
+        }
         // Register the import first. The tasks of the move need it, and can run before the next call returns.
         self.cluster.imports.all.lock().push(import.clone());
         let begun = self.administer_cluster(|state| state.begin_import(establish)).expect("cluster mode is on");

@@ -18,7 +18,7 @@ pub(super) fn check_command(cx: &Cx<'_>, import: &SlotImport) -> Result<(), Repl
     let is_limited = is_write && !locked.has_all_locked() && !locked.has_serial_lock();
     let slots = if is_limited { locked.touched_slots() } else { Default::default() };
     match !slots.is_empty() && slots.iter().all(|slot| import.slots.contains(*slot)) {
-        true if import.is_open() => Ok(()),
+        true if import.is_open() && !cx.engine().is_replica() => Ok(()),
         true => Err(ReplyError::new("ERR The slot migration is not running")),
         false => Err(ReplyError::new("ERR The command does not change a slot of this migration")),
     }

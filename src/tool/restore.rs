@@ -27,6 +27,9 @@ use crate::persistence::restore;
 /// command fails and prints the earliest possible time. To use the restored data, start a server with --dir DIR2
 /// --appendonly yes. Keys whose expiry time has passed since TIME expire as soon as the server loads them.
 #[derive(clap::Args)]
+#[command(
+    override_usage = "cairn restore DIR --server HOST:PORT [OPTIONS]\n       cairn restore DIR --to TIME --into DIR2"
+)]
 pub struct RestoreArguments {
     /// The backup, the data directory, or the directory cairn-log in it
     #[arg(value_name = "DIR")]

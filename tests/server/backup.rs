@@ -120,6 +120,8 @@ fn the_data_of_a_full_server_can_be_replaced() {
     let limit = client.info("memory", "used_memory").parse::<u64>().unwrap() + 20_000_000;
     check(&mut client, &format!("SETRANGE large 40000000 x => :40000001\nCONFIG SET maxmemory {limit}"));
     assert!(client.run("SET more 1").is_error());
+    check(&mut client, "ACL SETUSER weak on >secret ~a* +@all");
+    restore(&path, &server, &["--replace", "--user", "weak", "--password", "secret"]).expect(2, "Nothing was written.");
     restore(&path, &server, &["--replace"]).expect(0, "Restored 600 keys and 1 function");
 }
 
@@ -161,6 +163,11 @@ fn a_truncated_or_changed_backup_is_refused_before_anything_is_written() {
 fn backups_of_redis_cli_and_single_files_are_restored() {
     let (nodes, target, directory) = (start_cluster("cccc", 3), Server::start(), Directory::new());
     fill(primaries(&nodes), "a");
+    // redis-cli has a short form for a range of one slot.
+    cairn(&["cluster", "reshard", &nodes[0].address(), "--slots", "77", "--to", &nodes[1].id()]).expect(0, "moved");
+    wait_until("all nodes know the move", || {
+        nodes.iter().all(|node| node.run("CLUSTER NODES").text().contains(" 77 "))
+    });
     fs::create_dir(directory.path("cli")).unwrap();
     let make_backup = || {
         Command::new("redis-cli").args(["--cluster", "backup", &nodes[0].address(), &directory.text("cli")]).output()

@@ -43,12 +43,48 @@ fn a_cluster_grows_and_shrinks_under_load() {
         assert!(output.contains("4096 slots have moved."), "{output}");
         assert_eq!([&nodes[0].server, &new].map(slot_count), [4096; 2]);
         counters.wait_for_writes(&ports, 10);
-        assert!(tool(&format!("rebalance {first}")).contains("No slot was moved."));
+        assert!(tool(&format!("add 127.0.0.1:{} {first} --rebalance", new.port())).contains("No slot was moved."));
         tool(&format!("remove {id} {first} --drain"));
         counters.wait_for_cluster(&nodes);
     });
     assert!(nodes.iter().all(|node| slot_count(&node.server).abs_diff(5461) <= 1));
     assert_eq!(new.client().run("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn a_drained_primary_reports_no_discarded_writes() {
+    let nodes = start_cluster("cccc", 2);
+    check(&mut nodes[0].server.client(), "SET hello 1\nWAIT 1 0 => :1");
+    tool(&format!("remove {} {} --drain", nodes[0].id(), nodes[0].address()));
+    assert_eq!(nodes[1].run("GET hello"), Reply::bulk("1"));
+    let names = std::fs::read_dir(nodes[0].server.path("")).unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| name.to_string_lossy().starts_with("discarded")).count(), 0);
+}
+
+#[test]
+fn no_slot_moves_to_a_primary_with_a_failed_replica() {
+    let mut nodes = start_cluster("cccc", 2);
+    let (first, replica) = (nodes[0].address(), nodes[3].id());
+    wait_until("the replica is known", || {
+        nodes[1].run(&format!("CLUSTER REPLICAS {}", nodes[1].id())).items().len() == 1
+    });
+    drop(nodes.pop());
+    wait_until("the replica has failed", || {
+        nodes.iter().all(|node| node.run("CLUSTER NODES").text().contains("slave,fail"))
+    });
+    let line = format!("reshard {first} --slots 5 --to {}", nodes[1].id());
+    let output = text(&run(&line.split(' ').collect::<Vec<_>>()));
+    assert!(output.contains(&format!("cairn cluster remove {replica}")), "{output}");
+    tool(&format!("remove {replica} {first}"));
+    tool(&line);
+}
+
+#[test]
+fn a_full_target_is_named_as_the_reason() {
+    let nodes = start_cluster("cc", 2);
+    check(&mut nodes[1].server.client(), "CONFIG SET maxmemory 1");
+    let output = text(&run(&["reshard", &nodes[0].address(), "--slots", "5", "--to", &nodes[1].id()]));
+    assert!(output.contains("Ran out of memory"), "{output}");
 }
 
 #[test]

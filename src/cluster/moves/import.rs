@@ -23,6 +23,9 @@ impl ClusterState {
         if owner == self.myself {
             return Err("This node is already the owner of the slots".into());
         }
+        if slots.iter().any(|slot| self.owner(slot).is_some_and(|other| other != owner)) {
+            return Err("The slots belong to different source nodes".into());
+        }
         self.check_import(owner, &slots)?;
         self.free_slots_for_move(&slots).map_err(|slot| format!("Slot {} is already moving", slot.number()))?;
         let (id, slots, node) = (MoveName::random(&mut self.rng), Arc::new(slots), self.node(owner));

@@ -363,6 +363,7 @@ impl ClusterState {
 
     fn enter(&mut self, at: usize, phase: Phase) {
         let (now_ms, one) = (self.environment.now_ms, &mut self.moves.running[at]);
+        debug_assert!(!one.has_link || !matches!(phase, Phase::Inherited(_) | Phase::Ended), "the connection is open");
         let before = (one.record_kind(), one.phase.is_handover(), one.phase.holds_slots());
         (one.phase, one.since_ms, one.offset, one.is_synced) = (phase, now_ms, self.environment.offset, false);
         if phase.is_handover() {

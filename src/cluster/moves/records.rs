@@ -236,12 +236,18 @@ impl ClusterState {
         self.enter(at, phase);
     }
 
-    /// Forgets all records, because this node gives up the data of its shard.
-    pub(in crate::cluster) fn abandon_moves(&mut self) {
+    fn hand_moves_to_primary(&mut self) {
         for at in 0..self.moves.running.len() {
-            if !matches!(self.moves.running[at].phase, Phase::Inherited(_)) {
+            if !matches!(self.moves.running[at].phase, Phase::Inherited(_) | Phase::Ended) {
                 self.hand_move_to_primary(at);
             }
+        }
+    }
+
+    /// Forgets all records, because this node gives up the data of its shard.
+    pub(in crate::cluster) fn abandon_moves(&mut self) {
+        self.hand_moves_to_primary();
+        for at in 0..self.moves.running.len() {
             self.enter(at, Phase::Ended);
         }
         self.archive_ended_moves();
@@ -252,6 +258,8 @@ impl ClusterState {
         if self.moves.running.is_empty() && listed.is_empty() || !header.has(cairn_flag::MOVE_RECORDS) {
             return;
         }
+        // The same heartbeat may have made this node a replica.
+        self.hand_moves_to_primary();
         let before: Vec<MoveRecord> = self.move_records().collect();
         let had = |name, kind| before.iter().any(|old| (old.name, old.kind) == (name, kind));
         // The primary may have learned of the new owner before this node. Until then, a promotion must not take the slots.

@@ -251,14 +251,51 @@ fn the_source_takes_the_other_slots_back_if_a_third_shard_claims_one() {
 fn a_target_that_is_replaced_while_it_claims_the_slots_becomes_a_replica() {
     let mut world = cluster(1, 1, 0, &settings_of(1));
     begin(&mut world, 0, 1, slots(100)).unwrap();
-    run_until_granted(&mut world);
+    run_until_claimed(&mut world);
+    cause_fault(&mut world, 1, 4);
+    assert_settled(&mut world);
+}
+
+fn run_until_claimed(world: &mut World) {
+    run_until_granted(world);
     for _ in 0..1000 {
-        if outcome(&world, 1).is_none() {
+        if outcome(world, 1).is_none() {
             world.run(1);
         }
     }
-    assert_eq!(outcome(&world, 1), Some(Outcome::Success));
-    cause_fault(&mut world, 1, 4);
+    assert_eq!(outcome(world, 1), Some(Outcome::Success));
+}
+
+#[test]
+fn a_restarted_target_does_not_replace_its_successor() {
+    let mut world = cluster(1, 1, 0, &settings_of(0));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_until_claimed(&mut world);
+    world.kill(1);
+    world.run_until(HEALING_MS, |world| world.accepts_writes(4));
+    world.run(1000);
+    // The UPDATE of the successor arrives first, then the answers of the others, and then the pong of the successor.
+    world.network.stalls_heartbeats.insert((4, 1));
+    world.network.latencies_ms.extend([0, 2, 3, 5].map(|id| ((id, 1), 50)));
+    world.start(1);
+    world.run(1000);
+    world.repair_network();
+    assert_settled(&mut world);
+    assert!(world.accepts_writes(4));
+}
+
+#[test]
+fn a_target_that_is_replaced_while_it_receives_keys_closes_the_connection() {
+    let mut world = cluster(1, 1, 0, &settings_of(1));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_steps(&mut world, 4);
+    world.network.cut.extend((0..6).flat_map(|other| [(1, other), (other, 1)]));
+    world.run_until(HEALING_MS, |world| world.accepts_writes(4));
+    world.run(2 * TIMEOUT_MS);
+    // One heartbeat of the successor shows both the failover and the end of the move.
+    world.network.cut.retain(|ends| ![(1, 4), (4, 1)].contains(ends));
+    world.run_until(HEALING_MS, |world| outcome(world, 1).is_some());
+    world.repair_network();
     assert_settled(&mut world);
 }
 

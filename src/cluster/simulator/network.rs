@@ -29,6 +29,8 @@ pub struct Network {
     next_inbound: u64,
     /// Directions in which nothing arrives.
     pub cut: BTreeSet<(MachineId, MachineId)>,
+    /// Directions in which a connection stalls at its first heartbeat. The messages before it arrive.
+    pub stalls_heartbeats: BTreeSet<(MachineId, MachineId)>,
     /// Latency from one machine to another, if it is not [`LATENCY_MS`].
     pub latencies_ms: BTreeMap<(MachineId, MachineId), u64>,
     /// Messages that wait until the network works again. The key is the sending end of the connection.
@@ -155,12 +157,14 @@ impl World {
         if !message.header.is_cairn {
             message.header.cairn_flags = 0;
         }
-        let is_repeated = self.network.duplicates && !matches!(message.body, Body::Heartbeat { .. });
+        let is_heartbeat = matches!(message.body, Body::Heartbeat { .. });
+        let is_repeated = self.network.duplicates && !is_heartbeat;
         for link in links.iter().chain(if is_repeated { links } else { &[] }) {
             let end = (from, *link);
             let Some(to) = self.network.peers.get(&end).copied() else { continue };
             let message = self.network.transfer(end, to, &message);
-            if self.network.cut.contains(&(from, to.0)) || self.network.stalled.contains_key(&end) {
+            let stalls = is_heartbeat && self.network.stalls_heartbeats.contains(&(from, to.0));
+            if stalls || self.network.cut.contains(&(from, to.0)) || self.network.stalled.contains_key(&end) {
                 self.network.stalled.entry(end).or_default().push(message);
             } else {
                 self.deliver(end, to, message);
@@ -183,6 +187,7 @@ impl World {
     /// Ends all interruptions. The messages that were stalled arrive now.
     pub fn repair_network(&mut self) {
         self.network.cut.clear();
+        self.network.stalls_heartbeats.clear();
         for machine in &mut self.machines {
             (machine.lag_ms, machine.drops_replication, machine.has_full_socket) = (0, false, false);
         }

@@ -316,7 +316,7 @@ impl World {
                     self.check_vote(id, &message);
                     self.send(id, &links, &message);
                 }
-                Action::Follow { address, is_same_shard } => {
+                Action::Follow { address, is_same_shard, .. } => {
                     let primary = self.machine_at(&address.ip);
                     self.follow(id, primary, is_same_shard);
                 }

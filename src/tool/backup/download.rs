@@ -65,7 +65,10 @@ impl Downloader<'_> {
         let mut client = Client::connect_within(address, self.credentials, self.timeout.max(REPLY_TIMEOUT))?;
         client.run(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
         if let Some(moment_ms) = moment_ms {
-            client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()])?;
+            client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()]).map_err(|error| {
+                let is_unknown = error.contains("Unrecognized REPLCONF option");
+                if is_unknown { format!("{error}\n--at works only with current Cairn servers.") } else { error }
+            })?;
         } else if is_valkey(&client.text(&["INFO", "server"])?) {
             // Without the version, Valkey cannot send hash fields that expire.
             client.run(&["REPLCONF", "version", VALKEY_VERSION])?;
@@ -105,7 +108,10 @@ impl Download<'_> {
         };
         let copied = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
             CopyError::Write(error) => failed(error),
-            CopyError::Read(error) if matches!(error.fault, RdbFault::Io(_) | RdbFault::Truncated) => {
+            // A file that ends within its header counts as no RDB file.
+            CopyError::Read(error)
+                if matches!(error.fault, RdbFault::Io(_) | RdbFault::Truncated | RdbFault::NotRdb) =>
+            {
                 Failure::Temporary(format!(
                     "{address} has sent only a part of its data. Its server log may tell why. {error}"
                 ))

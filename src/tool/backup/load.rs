@@ -110,6 +110,13 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
     client
         .run(&["SELECT", &db.to_string()])
         .map_err(|error| format!("{error}\nThe backup has keys in the database {db}."))?;
+    // This writes nothing, because the key does not exist. Only a missing permission counts: the memory may be full now.
+    let probe = format!("cairn restore {}", clock::unix_ms());
+    if let Err(error) = client.run(&["SET", &probe, "", "XX"])
+        && error.contains(": NOPERM ")
+    {
+        return Err(format!("{error}\nThe user must be allowed to write all keys."));
+    }
     if old_data == OldData::Refuse {
         let key_count = view::key_count(&info);
         if key_count > 0 {

@@ -49,12 +49,12 @@ pub(super) fn create_file(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Reads ranges of the form `[[first, last], ...]`.
+/// Reads ranges of the form `[[first, last], ...]`. redis-cli writes a single slot as `[slot]`.
 pub(super) fn parse_slots(ranges: &Value) -> Option<SlotSet> {
     let slot = |value: &Value| SlotId::new(value.as_u64()?.try_into().ok()?);
     let mut slots = SlotSet::default();
     for range in ranges.as_array()? {
-        let [first, last] = range.as_array()?.as_slice() else { return None };
+        let ([first, last] | [first @ last]) = range.as_array()?.as_slice() else { return None };
         let (first, last) = slot(first).zip(slot(last)).filter(|(first, last)| first <= last)?;
         for slot in SlotId::range(first, last) {
             if !slots.insert(slot) {

@@ -27,6 +27,11 @@ pub fn split_address(address: &str) -> (&str, &str) {
     address.rsplit_once(':').unwrap_or((address, ""))
 }
 
+/// Returns true for the error of a server that is loading its data.
+pub fn is_loading(error: &str) -> bool {
+    error.contains(": LOADING ")
+}
+
 /// Connects to the first IP address of the host that answers.
 fn open_stream(address: &str) -> io::Result<TcpStream> {
     let (host, port) = split_address(address);

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::client::Client;
+use super::client::{Client, is_loading};
 use super::view::{self, NodeReport, NodeView};
-use super::{NodeArguments, rebalance};
+use super::{Credentials, NodeArguments, rebalance};
 use crate::base::clock;
 use crate::tool::ToolStatus;
 
 const JOIN_TIMEOUT_MS: u64 = 30_000;
+/// Time for a new node to open its port.
+const START_TIMEOUT_MS: u64 = 5000;
 const POLL: Duration = Duration::from_millis(100);
 
 /// Waits until `is_done` returns true.
@@ -25,6 +27,32 @@ pub(super) fn wait(what: &str, mut is_done: impl FnMut() -> Result<bool, String>
     Ok(())
 }
 
+/// Repeats a request while the server is loading its data.
+fn when_loaded<T>(mut request: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let mut result = request();
+    wait("loading the data of the node", || {
+        let is_repeated = result.as_ref().is_err_and(|error| is_loading(error));
+        if is_repeated {
+            result = request();
+        }
+        Ok(!is_repeated)
+    })?;
+    result
+}
+
+/// A script may have started the node a moment ago.
+fn connect_to_new_node(address: &str, credentials: &Credentials) -> Result<Client, String> {
+    let deadline_ms = clock::steady_ms() + START_TIMEOUT_MS;
+    loop {
+        match Client::connect(address, credentials) {
+            Err(error) if error.contains("Connection refused") && clock::steady_ms() < deadline_ms => {
+                std::thread::sleep(POLL);
+            }
+            result => return result,
+        }
+    }
+}
+
 pub fn add(
     node: &NodeArguments,
     new_node: &str,
@@ -32,9 +60,14 @@ pub fn add(
     must_rebalance: bool,
 ) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
-    let mut new = Client::connect(new_node, &node.credentials)?;
-    let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
+    let mut new = connect_to_new_node(new_node, &node.credentials)?;
     let mut members = view::read(&mut client)?;
+    let new_id = when_loaded(|| new.text(&["CLUSTER", "MYID"]))?;
+    if must_rebalance && members.len() > 1 && members.iter().any(|member| member.id == new_id && member.has("master")) {
+        // The command runs again after an interrupt.
+        return rebalance::rebalance(node, &Default::default());
+    }
+    let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
     members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
     if let Some(primary) = replica_of
         && !members.iter().any(|member| member.id == primary && member.has("master"))
@@ -71,9 +104,7 @@ pub fn add(
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
     println!("{new_node} is part of the cluster, with the id {id}.");
     if must_rebalance {
-        wait("waiting until the new node serves clients", || {
-            Ok(Client::field(&new.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
-        })?;
+        wait("waiting until the new node serves clients", || view::is_cluster_up(&mut new))?;
         return rebalance::rebalance(node, &Default::default());
     }
     if replica_of.is_none() {
@@ -126,7 +157,7 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, St
     // Unless `cluster-allow-replica-migration` is off, the node and its replicas now follow another primary.
     let mut own = Client::connect(&drained.address, &node.credentials)?;
     let is_settled = || {
-        let (report, known) = (NodeReport::read(&mut own).ok(), view::read(&mut client)?);
+        let (report, known) = (NodeReport::read(&mut own).ok(), when_loaded(|| view::read(&mut client))?);
         let is_ready = report.is_some_and(|report| !report.is_link_down());
         let is_free =
             |known: &NodeView| known.primary.as_deref() != Some(id) && (known.id != id || known.slot_count() == 0);
@@ -138,7 +169,8 @@ pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, St
 }
 
 pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
-    let nodes = view::read(&mut Client::to_node(node)?)?;
+    let mut client = Client::to_node(node)?;
+    let nodes = when_loaded(|| view::read(&mut client))?;
     let removed = nodes.iter().find(|known| known.id == id).ok_or(format!("there is no node {id}"))?;
     let is_lost = |node: &NodeView| node.slot_count() > 0 && node.has("fail");
     let primary = nodes.iter().find(|known| removed.primary.as_ref() == Some(&known.id));
@@ -161,14 +193,16 @@ pub fn remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     let others: Vec<Client> = others.map(connect).collect::<Result<_, _>>()?;
     // Reset the removed node if it answers. Check its id first, because another node may now use the address. The hard
     // reset gives the node a new id, so it can join again at once.
-    if let Ok(mut client) = connect(removed)
-        && client.text(&["CLUSTER", "MYID"]).is_ok_and(|found| found == id)
-    {
-        client.run(&["CLUSTER", "RESET", "HARD"])?;
+    if let Ok(mut client) = connect(removed) {
+        when_loaded(|| match client.text(&["CLUSTER", "MYID"]) {
+            Ok(found) if found == id => client.run(&["CLUSTER", "RESET", "HARD"]).map(drop),
+            Err(error) if is_loading(&error) => Err(error),
+            _ => Ok(()),
+        })?;
     }
     for mut client in others {
         // "Unknown node" counts as success: the node may have learned of the removal from another node.
-        let forgotten = client.run(&["CLUSTER", "FORGET", id]);
+        let forgotten = when_loaded(|| client.run(&["CLUSTER", "FORGET", id]));
         forgotten.map(drop).or_else(|error| if error.contains("Unknown node") { Ok(()) } else { Err(error) })?;
     }
     println!("{} is no longer part of the cluster.", removed.address);

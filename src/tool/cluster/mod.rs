@@ -104,7 +104,7 @@ enum ClusterCommand {
         #[arg(long, conflicts_with = "replica_of")]
         rebalance: bool,
     },
-    /// Remove a node that has no slots
+    /// Remove a node. It must have no slots, unless --drain is given
     Remove {
         /// Id of the node
         id: String,

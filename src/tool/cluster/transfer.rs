@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::client::Client;
+use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
-use super::view::{NodeView, is_valkey};
+use super::view::{self, NodeView, is_valkey};
 use super::{Credentials, moves};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -74,11 +74,13 @@ impl Run<'_> {
         let [from, to] = [source, target].map(|node| Client::connect(&node.address, self.credentials));
         let (mut from, mut to, slots) = (from?, to?, slots.iter().collect::<Vec<SlotId>>());
         if !can_move_atomically(&mut from, &mut to)? {
+            require_working_replicas(&mut to, target)?;
             let mut mover = moves::KeyMover::connect(source, target, self.credentials)?;
             return slots.iter().try_for_each(|slot| self.run_batch(1, |_| mover.move_slot(slot.number())));
         }
         let batch_slots = self.pace.max_rate.map_or(BATCH_SLOTS_MAX, |rate| BATCH_SLOTS_MAX.min(usize::from(rate)));
         for batch in slots.chunks(batch_slots) {
+            require_working_replicas(&mut to, target)?;
             let slots = batch.iter().copied().collect();
             self.run_batch(batch.len(), |interrupt| move_atomically(&mut from, &target.id, &slots, interrupt))?;
         }
@@ -98,6 +100,17 @@ impl Run<'_> {
         self.progress.set(self.moved as u64);
         Ok(())
     }
+}
+
+/// A replica that misses a move lacks its keys. They would be lost if it took over before it has caught up.
+fn require_working_replicas(client: &mut Client, target: &NodeView) -> Result<(), String> {
+    let is_missing = |node: &NodeView| node.primary.as_ref() == Some(&target.id) && node.is_silent();
+    view::read(client)?.into_iter().find(is_missing).map_or(Ok(()), |NodeView { id, address, .. }| {
+        Err(format!(
+            "the replica {address} of the target does not answer. Start it, or run: cairn cluster remove {id} {}",
+            target.address
+        ))
+    })
 }
 
 fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool, String> {
@@ -121,7 +134,15 @@ fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interr
     source.run(&migrate_words(slots, target_id))?;
     let (ranges, mut is_cancelled) = (slots.range_text(), false);
     loop {
-        let moves = source.run(&["CLUSTER", "GETSLOTMIGRATIONS"])?;
+        let moves = match source.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
+            // A source that has lost its last slot becomes a replica.
+            Err(error) if is_loading(&error) => {
+                interrupt.check()?;
+                std::thread::sleep(POLL);
+                continue;
+            }
+            moves => moves?,
+        };
         let text =
             |one: &OwnedFrame, name| Client::entry(one, name).and_then(Resp2Frame::to_string).unwrap_or_default();
         // The newest move is first.

@@ -76,7 +76,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
-        role::follow(engine, address, false);
+        role::follow(engine, address, false, false);
     }
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
     Ok(PreparedBus { tasks: received, mover })

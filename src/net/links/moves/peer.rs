@@ -49,6 +49,7 @@ fn call(socket: &mut BufReader<TcpStream>, command: &[u8]) -> io::Result<()> {
     match line.trim_ascii_end() {
         b"+OK" => Ok(()),
         b"" => Err(io::Error::other("The other node has closed the connection")),
+        [b'*', ..] => Err(io::Error::other("The other node has ended the move. Its log has the reason")),
         reply => Err(io::Error::other(format!("The other node has replied: {}", String::from_utf8_lossy(reply)))),
     }
 }
