@@ -121,10 +121,24 @@ EXPECTATIONS = (
     ),
     Expectation(
         "tests/unit/introspection.tcl",
-        "Redis 7 does not have cluster-databases, which cannot be changed at run time, so the test must skip it",
+        "Redis 7 lacks some directives that cannot be changed at run time, so the test must skip them",
         "unit/introspection",
         ("CONFIG sanity",),
-        (("        set skip_configs {\n", "        set skip_configs {\n            cluster-databases\n"),),
+        (
+            (
+                "        set skip_configs {\n",
+                "        set skip_configs {\n"
+                "            cluster-databases unixsocketgroup mptcp repl-mptcp rdma-rx-size rdma-completion-vector\n"
+                "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n",
+            ),
+        ),
+    ),
+    Expectation(
+        "tests/unit/bitops.tcl",
+        "BITCOUNT accepts a start without an end, as in Valkey, so the test has another syntax error",
+        "unit/bitops",
+        ("BITCOUNT syntax error #1",),
+        (("catch {r bitcount s 0} e", "r set s text\n        catch {r bitcount s 0 1 bit more} e"),),
     ),
     Expectation(
         "tests/unit/aofrw.tcl",

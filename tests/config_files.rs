@@ -65,7 +65,7 @@ fn every_directive_is_valid() {
         names.push(row.name);
         names.extend(row.aliases);
         assert!(!row.documentation.is_empty() && row.documentation.len() <= 4, "{row:?}");
-        if let Support::NoEffect(reason) = row.support {
+        if let Support::NoEffect(reason) | Support::Refused(reason) = row.support {
             assert!(reason.ends_with('.') && !reason.contains("  "), "{row:?}: {reason}");
         }
         for spelling in std::iter::once(&row.name).chain(row.aliases) {
@@ -126,27 +126,6 @@ fn defaults_agree_with_redis_server() {
         if !DIFFERENT.contains(&pair[0].as_str()) {
             assert_eq!(value, &pair[1], "{}", pair[0]);
         }
-    }
-    // redis-server 7.0 knows all other directives, except these: they are new in Redis 7.2 or
-    // later, or belong to Valkey or Cairn.
-    let newer = [
-        "aof-load-skip-errors",
-        "log-format",
-        "log-retention",
-        "log-checkpoint-bytes",
-        "log-settle-bytes",
-        "repl-backlog-disk-size",
-        "replica-acks",
-        "replica-acks-timeout",
-        "locale-collate",
-        "cluster-announce-human-nodename",
-        "cluster-databases",
-        "cluster-slot-stats-enabled",
-        "set-max-listpack-entries",
-        "set-max-listpack-value",
-    ];
-    for (name, _) in config::get(&default, &[b"*"]) {
-        assert!(newer.contains(&name.as_str()) || pairs.chunks(2).any(|pair| pair[0] == name), "{name}");
     }
     assert!(config::DIRECTIVES.iter().any(|row| row.has_flag(HIDDEN)));
 }

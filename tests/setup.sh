@@ -2,10 +2,9 @@
 # Checks that the machine has all tools to build (`build`), test (`test`), replicate with other servers (`peers`) or
 # measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
 # the packages, and the script fails.
-# For tests and benchmarks, installs Valkey in a directory that git ignores: few distributions have version 9.
-# Without micromamba, mamba or conda, tests go on without Valkey, unless CI is true.
-# `bench` and `peers` also install Redis 8.8 there. `peers` builds the server of an old release from the git history, unless
-# CAIRN_OLD_SERVER names one.
+# For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
+# Without micromamba, mamba or conda, tests go on without them, unless CI is true.
+# `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
 set -euo pipefail
 purpose=${1:?usage: setup.sh build|test|peers|bench}
 cd "$(dirname "$0")/.."
@@ -108,8 +107,6 @@ install_server() {
 
 if [[ $purpose != build ]]; then
     install_server Valkey valkey valkey-server 9.1
-fi
-if [[ $purpose == bench || $purpose == peers ]]; then
     install_server Redis redis8 redis-server 8.8
 fi
 

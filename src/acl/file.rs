@@ -1,10 +1,10 @@
-//! The ACL file (`aclfile`): lines of `user name rule ...`. Comments are not possible, because ACL SAVE rewrites the
-//! file.
+//! The ACL file (`aclfile`): lines of `user name rule ...`, and comments. ACL SAVE does not keep the comments.
 
 use std::fmt::Write;
 
 use super::rule::{RuleContext, RuleError, has_spaces, join_selectors};
 use super::user::User;
+use crate::base::quoting::{ONLY_CR_LINE_ENDS, has_only_cr_line_ends};
 
 /// Parses the text of an ACL file. `file` is the name of the file for error messages. If any line is invalid, returns
 /// the errors of all lines, joined in one line of text.
@@ -14,11 +14,14 @@ pub fn parse(
     context: RuleContext<'_>,
     mut next_id: impl FnMut() -> u64,
 ) -> Result<Vec<User>, String> {
+    if has_only_cr_line_ends(text) {
+        return Err(format!("{file}: {ONLY_CR_LINE_ENDS}"));
+    }
     let mut users: Vec<User> = Vec::new();
     let mut errors = String::new();
     for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
         let (line, number) = (line.trim_ascii(), index + 1);
-        if line.is_empty() {
+        if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
         let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
@@ -102,7 +105,7 @@ mod tests {
         let end = "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";
         for (text, expected) in [
             ("user a on\nuser a off", "WARNING: Duplicate user 'a' found on line 2. "),
-            ("# no", "u.acl:1 should start with user keyword followed by the username. "),
+            ("# a comment\nno", "u.acl:2 should start with user keyword followed by the username. "),
             ("user", "u.acl:1 should start with user keyword followed by the username. "),
             (
                 "user a +nosuch",

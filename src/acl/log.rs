@@ -18,6 +18,7 @@ pub enum DenialReason {
     Command,
     Key,
     Channel,
+    Database,
     Auth,
 }
 
@@ -27,6 +28,7 @@ impl DenialReason {
             DenialReason::Command => "command",
             DenialReason::Key => "key",
             DenialReason::Channel => "channel",
+            DenialReason::Database => "database",
             DenialReason::Auth => "auth",
         }
     }

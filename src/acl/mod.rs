@@ -4,6 +4,7 @@
 //! [`CommandCatalogue`].
 
 pub mod catalogue;
+pub mod databases;
 pub mod file;
 pub mod log;
 pub mod password;

@@ -20,6 +20,7 @@ pub enum RuleError {
     NoSuchPassword,
     BadPasswordHash,
     FirstArgumentOfSubcommand,
+    DatabaseOutOfRange,
 }
 
 impl RuleError {
@@ -41,6 +42,7 @@ impl RuleError {
                 "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
             }
             RuleError::FirstArgumentOfSubcommand => "Allowing first-arg of a subcommand is not supported",
+            RuleError::DatabaseOutOfRange => "The provided database ID is out of range",
         }
     }
 }

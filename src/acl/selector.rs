@@ -1,4 +1,4 @@
-//! A selector: permissions for commands, keys and channels. A user has one root selector and may have extra selectors.
+//! A selector: permissions for commands, keys, channels and databases. A user has a root selector and may have more.
 //! A command may run if any selector allows it with all its keys and channels.
 //!
 //! Command permissions are stored in two forms, which always agree:
@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 
+use super::databases::Databases;
 use super::rule::{RuleContext, RuleError, has_spaces};
 use crate::base::glob;
 use crate::base::quoting::{quote, split_arguments};
@@ -39,6 +40,7 @@ pub struct Selector {
     command_rules: Vec<Vec<u8>>,
     key_patterns: Vec<KeyPattern>,
     channel_patterns: Vec<Vec<u8>>,
+    databases: Databases,
 }
 
 impl Selector {
@@ -59,6 +61,7 @@ impl Selector {
             command_rules: Vec::new(),
             key_patterns: Vec::new(),
             channel_patterns: Vec::new(),
+            databases: Databases::All,
         }
     }
 
@@ -72,7 +75,11 @@ impl Selector {
     // ---- checks -------------------------------------------------------------------------------------------------
 
     pub fn is_unrestricted(&self) -> bool {
-        self.all_commands && self.all_keys && self.all_channels
+        self.all_commands && self.all_keys && self.all_channels && self.databases == Databases::All
+    }
+
+    pub fn databases(&self) -> &Databases {
+        &self.databases
     }
 
     /// Returns true if the command is allowed. `first_argument` is the argument after the command name.
@@ -151,6 +158,9 @@ impl Selector {
                 self.all_channels = false;
                 self.channel_patterns.clear();
             }
+            b"alldbs" => self.databases = Databases::All,
+            b"resetdbs" => self.databases = Databases::Only(Default::default()),
+            [b'd', b'b', b'=', list @ ..] => self.databases = Databases::parse(list)?,
             b"allcommands" | b"+@all" => self.set_all_commands(true),
             b"nocommands" | b"-@all" => self.set_all_commands(false),
             _ => match rule {
@@ -314,6 +324,7 @@ impl Selector {
         }
         words.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));
         words.extend(self.channel_words());
+        words.extend(self.databases.rule().map(String::into_bytes));
         words.extend(self.command_words());
         assert!(!words.iter().any(|word| has_spaces(word)), "`apply` refuses rules with white space");
         words

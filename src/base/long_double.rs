@@ -33,6 +33,9 @@ pub struct LongDouble {
 
 impl LongDouble {
     pub const ZERO: LongDouble = LongDouble { negative: false, magnitude: ZERO };
+    /// The largest finite number.
+    pub const MAX: LongDouble =
+        LongDouble { negative: false, magnitude: Magnitude::Finite { mantissa: u64::MAX, exponent: EXPONENT_MAX } };
 
     /// Parses the whole text as a number, like C's `strtold` with the restrictions of Redis. Accepts decimal,
     /// hexadecimal and `inf`. Rejects white space, NaN, overflow, and underflow to zero.
@@ -55,6 +58,14 @@ impl LongDouble {
 
     pub fn is_finite(self) -> bool {
         self.magnitude != Magnitude::Infinite
+    }
+
+    pub const fn negated(self) -> LongDouble {
+        LongDouble { negative: !self.negative, ..self }
+    }
+
+    pub fn is_less_than(self, other: LongDouble) -> bool {
+        self.checked_add(other.negated()).is_some_and(|difference| difference.negative && difference.magnitude != ZERO)
     }
 
     /// Returns the rounded sum, or `None` for the sum of infinities with opposite signs.

@@ -30,4 +30,5 @@ pub mod supervisor;
 pub mod tcp;
 pub mod time_slice;
 pub mod timestamp;
+pub mod user_data;
 pub mod version;

@@ -127,7 +127,7 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Ok(());
     };
     let reply = &mut cx.reply;
-    reply.map(6);
+    reply.map(3 + selector_fields(user.root_selector()).len());
     reply.bulk_text("flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -139,18 +139,24 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply.bulk_text("selectors");
     reply.array(user.extra_selectors().len());
     for selector in user.extra_selectors() {
-        reply.map(3);
+        reply.map(selector_fields(selector).len());
         write_selector(reply, selector);
     }
     Ok(())
 }
 
-fn write_selector(reply: &mut ReplyWriter<'_>, selector: &Selector) {
-    for (name, value) in [
+fn selector_fields(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
+    let mut fields = vec![
         ("commands", selector.describe_commands()),
         ("keys", selector.describe_keys()),
         ("channels", selector.describe_channels()),
-    ] {
+    ];
+    fields.extend(selector.databases().rule().map(|rule| ("databases", rule.into_bytes())));
+    fields
+}
+
+fn write_selector(reply: &mut ReplyWriter<'_>, selector: &Selector) {
+    for (name, value) in selector_fields(selector) {
         reply.bulk_text(name);
         reply.bulk(&value);
     }
@@ -287,7 +293,7 @@ pub fn dryrun(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !command.spec.accepts(call.len()) {
         return Err(ReplyError::wrong_arity(&command.full_name));
     }
-    let Err(denial) = acl_check::check(&user, command, call) else {
+    let Err(denial) = acl_check::check(&user, command, call, cx.keyspace.db) else {
         cx.reply.ok();
         return Ok(());
     };

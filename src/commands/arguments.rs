@@ -46,6 +46,10 @@ impl<'a> ArgumentReader<'a> {
         self.remaining.is_empty()
     }
 
+    pub fn remaining(&self) -> &'a [&'a [u8]] {
+        self.remaining
+    }
+
     /// Returns true if an error occurred.
     pub fn has_failed(&self) -> bool {
         self.error.is_some()

@@ -81,6 +81,10 @@ pub fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     let count = match args[2..] {
         [] => bits::count(value),
+        [start] => {
+            let range = bit_range(parse_integer(start)?, -1, value.len(), false);
+            range.map_or(0, |(first, last)| bits::count_range(value, first, last))
+        }
         [start, end] | [start, end, _] => {
             let (start, end) = (parse_integer(start)?, parse_integer(end)?);
             if start < 0 && end < 0 && start > end {
@@ -126,30 +130,87 @@ pub fn bitpos(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-pub fn bitop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (target, sources) = (args[2], &args[3..]);
-    let is = |name: &str| args[1].eq_ignore_ascii_case(name.as_bytes());
-    let operation = match () {
-        () if is("AND") => Some(BitOperation::And),
-        () if is("OR") => Some(BitOperation::Or),
-        () if is("XOR") => Some(BitOperation::Xor),
-        () if is("NOT") => None,
-        () => return Err(ReplyError::Syntax),
-    };
-    if operation.is_none() && sources.len() != 1 {
-        return Err(ReplyError::new("ERR BITOP NOT must be called with a single source key."));
+/// The operations of BITOP.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bitop {
+    /// AND, OR and XOR.
+    All(BitOperation),
+    Not,
+    /// The bits of the first string that no other has.
+    Diff,
+    /// The bits of the other strings that the first one lacks.
+    Diff1,
+    /// The bits of the first string that another one has, too.
+    AndOr,
+    /// The bits that exactly one string has.
+    One,
+}
+
+const BITOP_NAMES: [(&str, Bitop); 8] = [
+    ("AND", Bitop::All(BitOperation::And)),
+    ("OR", Bitop::All(BitOperation::Or)),
+    ("XOR", Bitop::All(BitOperation::Xor)),
+    ("NOT", Bitop::Not),
+    ("DIFF", Bitop::Diff),
+    ("DIFF1", Bitop::Diff1),
+    ("ANDOR", Bitop::AndOr),
+    ("ONE", Bitop::One),
+];
+
+/// Combines `result` with the strings of `sources`, one after the other.
+fn fold(cx: &mut Cx<'_>, operation: BitOperation, result: &mut Vec<u8>, sources: &[&[u8]]) -> CommandResult {
+    for source in sources {
+        bits::combine(operation, result, cx.keyspace.read_string(source)?.unwrap_or_default());
     }
-    let mut result = cx.keyspace.read_string(sources[0])?.unwrap_or_default().to_vec();
+    Ok(())
+}
+
+fn compute(cx: &mut Cx<'_>, operation: Bitop, sources: &[&[u8]]) -> Result<Vec<u8>, ReplyError> {
+    let (mut result, others) = (cx.keyspace.read_string(sources[0])?.unwrap_or_default().to_vec(), &sources[1..]);
     match operation {
-        None => bits::invert(&mut result),
-        Some(operation) => {
-            for source in &sources[1..] {
-                bits::combine(operation, &mut result, cx.keyspace.read_string(source)?.unwrap_or_default());
+        Bitop::All(operation) => fold(cx, operation, &mut result, others)?,
+        Bitop::Not => bits::invert(&mut result),
+        Bitop::Diff => fold(cx, BitOperation::AndNot, &mut result, others)?,
+        Bitop::Diff1 | Bitop::AndOr => {
+            let first = std::mem::take(&mut result);
+            fold(cx, BitOperation::Or, &mut result, others)?;
+            let last_step = if operation == Bitop::Diff1 { BitOperation::AndNot } else { BitOperation::And };
+            bits::combine(last_step, &mut result, &first);
+        }
+        Bitop::One => {
+            let (mut repeated, mut shared) = (Vec::new(), Vec::new());
+            for source in others {
+                let other = cx.keyspace.read_string(source)?.unwrap_or_default();
+                other.clone_into(&mut shared);
+                bits::combine(BitOperation::And, &mut shared, &result);
+                bits::combine(BitOperation::Or, &mut repeated, &shared);
+                bits::combine(BitOperation::Or, &mut result, other);
             }
+            bits::combine(BitOperation::AndNot, &mut result, &repeated);
         }
     }
+    Ok(result)
+}
+
+pub fn bitop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (target, sources) = (args[2], &args[3..]);
+    let found = BITOP_NAMES.into_iter().find(|(name, _)| args[1].eq_ignore_ascii_case(name.as_bytes()));
+    let (name, operation) = found.ok_or(ReplyError::Syntax)?;
+    match operation {
+        Bitop::Not if sources.len() != 1 => {
+            return Err(ReplyError::new("ERR BITOP NOT must be called with a single source key."));
+        }
+        Bitop::Diff | Bitop::Diff1 | Bitop::AndOr if sources.len() < 2 => {
+            let text = format!("ERR BITOP {name} must be called with at least two source keys.");
+            return Err(ReplyError::Text(text.into()));
+        }
+        _ => {}
+    }
+    let result = compute(cx, operation, sources)?;
     let crosses_slots = sources.iter().any(|source| SlotId::of_key(source) != SlotId::of_key(target));
-    if crosses_slots {
+    // Replicas with Redis 7 know only four operations.
+    let needs_set_effect = crosses_slots || !matches!(operation, Bitop::All(_) | Bitop::Not);
+    if needs_set_effect {
         reserve_log_space(cx, args, result.len())?;
     }
     if result.is_empty() {
@@ -160,7 +221,7 @@ pub fn bitop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else {
         cx.keyspace.set_string(target, &result, Expiry::Clear, StringEncoding::Raw);
         cx.keyspace.notify(STRING, "set", target);
-        if crosses_slots {
+        if needs_set_effect {
             cx.keyspace.effect.set(cx.keyspace.db, &[b"SET", target, &result]);
         }
     }

@@ -1,16 +1,14 @@
 //! Handlers of CLIENT: lists, closes, pauses and configures connections.
 
-use std::sync::Arc;
-
+use super::client_filter::{ClientFilter, Purpose};
 use super::command::write_help;
-use crate::acl::Users;
 use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::engine::blocking::UnblockReason;
-use crate::engine::clients::{ClientHandle, flag};
+use crate::engine::clients::flag;
 use crate::engine::pause::PauseKind;
 use crate::engine::session::{CloseMode, ReplyMode};
-use crate::execution::client_info::{field_value, write_client_info};
+use crate::execution::client_info::write_client_info;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -72,36 +70,6 @@ pub fn id(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 // ---- INFO and LIST ------------------------------------------------------------------------------------------------
 
-/// Client types, as in CLIENT LIST TYPE.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClientType {
-    Normal,
-    Replica,
-    PubSub,
-    Primary,
-}
-
-impl ClientType {
-    fn parse(name: &[u8]) -> Result<ClientType, ReplyError> {
-        match name.to_ascii_lowercase().as_slice() {
-            b"normal" => Ok(ClientType::Normal),
-            b"slave" | b"replica" => Ok(ClientType::Replica),
-            b"pubsub" => Ok(ClientType::PubSub),
-            b"master" => Ok(ClientType::Primary),
-            _ => Err(ReplyError::with_quoted_bytes("ERR Unknown client type '", name, "'")),
-        }
-    }
-
-    fn of(client: &ClientHandle) -> ClientType {
-        match () {
-            () if client.has_flag(flag::REPLICA) => ClientType::Replica,
-            () if client.has_flag(flag::PRIMARY) => ClientType::Primary,
-            () if client.has_flag(flag::PUBSUB) => ClientType::PubSub,
-            () => ClientType::Normal,
-        }
-    }
-}
-
 /// CLIENT INFO
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut text = String::new();
@@ -111,96 +79,25 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLIENT LIST [TYPE type] [ID id ...]
+/// CLIENT LIST [filter value ...]
 pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let clients = &cx.engine().clients;
-    let listed: Vec<Arc<ClientHandle>> = match &args[2..] {
-        [] => clients.all(),
-        [option, name] if option.eq_ignore_ascii_case(b"type") => {
-            let client_type = ClientType::parse(name)?;
-            clients.all().into_iter().filter(|client| ClientType::of(client) == client_type).collect()
-        }
-        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-            let invalid = ReplyError::new("ERR Invalid client ID");
-            let ids: Option<Vec<i64>> = ids.iter().map(|id| parse_i64(id)).collect();
-            let ids = ids.ok_or(invalid)?;
-            ids.into_iter().filter_map(|id| clients.get(u64::try_from(id).ok()?)).collect()
-        }
-        _ => return Err(ReplyError::Syntax),
-    };
+    let listed = ClientFilter::parse(cx, &args[2..], Purpose::List)?.find(cx);
     let mut text = String::with_capacity(listed.len() * 320);
-    // Skips connections that were killed but are not closed yet.
-    let listed = listed.iter().filter(|client| !client.has_flag(flag::CLOSE_ASAP));
     let caller = &cx.session.handle;
-    listed.for_each(|client| write_client_info(caller, args, client, &mut text));
+    listed.iter().for_each(|client| write_client_info(caller, args, client, &mut text));
     cx.reply.verbatim("txt", &text);
     Ok(())
 }
 
 // ---- KILL, PAUSE and UNBLOCK --------------------------------------------------------------------------------------
 
-/// Conditions of CLIENT KILL. The command closes the clients that meet all conditions.
-struct KillFilter<'a> {
-    address: Option<&'a [u8]>,
-    local_address: Option<&'a [u8]>,
-    client_type: Option<ClientType>,
-    id: Option<u64>,
-    user: Option<&'a [u8]>,
-    skip_self: bool,
-}
-
-impl<'a> KillFilter<'a> {
-    fn parse(args: &'a [&'a [u8]], users: &Users) -> Result<KillFilter<'a>, ReplyError> {
-        let mut filter =
-            KillFilter { user: None, address: None, local_address: None, client_type: None, id: None, skip_self: true };
-        if let [address] = args {
-            return Ok(KillFilter { address: Some(address), skip_self: false, ..filter });
-        }
-        for pair in args.chunks(2) {
-            let [option, value] = pair else { return Err(ReplyError::Syntax) };
-            match option.to_ascii_lowercase().as_slice() {
-                b"id" => {
-                    let id = parse_i64(value).filter(|id| *id > 0);
-                    let id = id.ok_or(ReplyError::new("ERR client-id should be greater than 0"))?;
-                    filter.id = Some(id as u64);
-                }
-                b"type" => filter.client_type = Some(ClientType::parse(value)?),
-                b"addr" => filter.address = Some(value),
-                b"laddr" => filter.local_address = Some(value),
-                b"user" if users.get(value).is_none() => {
-                    return Err(ReplyError::with_quoted_bytes("ERR No such user '", value, "'"));
-                }
-                b"user" => filter.user = Some(value),
-                b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.skip_self = true,
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skip_self = false,
-                _ => return Err(ReplyError::Syntax),
-            }
-        }
-        Ok(filter)
-    }
-
-    fn matches(&self, client: &ClientHandle, own_id: u64) -> bool {
-        // CLIENT LIST escapes the path of a Unix socket. Accept both the original and the escaped path.
-        let is_same = |own: String, given| own.as_bytes() == given || field_value(own.as_bytes()).as_bytes() == given;
-        self.address.is_none_or(|address| is_same(client.peer.address(), address))
-            && self.local_address.is_none_or(|address| is_same(client.peer.local_address(), address))
-            && self.client_type.is_none_or(|class| ClientType::of(client) == class)
-            && self.id.is_none_or(|id| client.id == id)
-            && self.user.is_none_or(|user| client.names.lock().user == user)
-            && !(self.skip_self && client.id == own_id)
-    }
-}
-
-/// CLIENT KILL ip:port | [ID id] [TYPE type] [USER user] [ADDR ip:port] [LADDR ip:port] [SKIPME yes|no] ...
+/// CLIENT KILL ip:port | filter value [filter value ...]
 pub fn kill(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let filter = KillFilter::parse(&args[2..], &cx.engine().users)?;
-    let own_id = cx.session.handle.id;
-    let mut killed = 0;
-    for client in cx.engine().clients.all() {
-        if client.has_flag(flag::CLOSE_ASAP) || !filter.matches(&client, own_id) {
-            continue;
-        }
-        killed += 1;
+    let mut clients = ClientFilter::parse(cx, &args[2..], Purpose::Kill)?.find(cx);
+    clients.sort_by_key(|client| client.id);
+    clients.dedup_by_key(|client| client.id);
+    let (own_id, killed) = (cx.session.handle.id, clients.len() as i64);
+    for client in clients {
         if client.id == own_id {
             // The client closes its own connection. It must receive the reply first.
             cx.session.close_mode = CloseMode::CloseAfterReply;
@@ -305,6 +202,15 @@ pub(super) fn parse_on_off(word: &[u8]) -> Result<bool, ReplyError> {
     }
 }
 
+/// CLIENT CAPA capability [capability ...]. Ignores unknown capabilities.
+pub fn capa(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if args[2..].iter().any(|name| name.eq_ignore_ascii_case(b"redirect")) {
+        cx.session.handle.set_flag(flag::FOLLOWS_REDIRECTS, true);
+    }
+    cx.reply.ok();
+    Ok(())
+}
+
 /// CLIENT NO-EVICT ON | OFF
 pub fn no_evict(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let on = parse_on_off(args[2])?;
@@ -331,6 +237,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         &[
             "CACHING (YES|NO)",
             "    Track the keys of the next command or not, in the modes OPTIN and OPTOUT.",
+            "CAPA REDIRECT",
+            "    On a replica outside a cluster, get a redirection to the primary instead of using the keys here.",
             "GETNAME",
             "    Return the name of this connection.",
             "GETREDIR",
@@ -344,13 +252,16 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "KILL <option> <value> [<option> <value> [...]]",
             "    Close the connections that meet all conditions:",
             "     * ADDR <ip:port>|<unixsocket>:0: connected from this address",
-            "     * ID <client-id>: has this ID",
+            "     * ID <client-id> [...]: has one of these IDs",
+            "     * DB, NAME, LIB-NAME, LIB-VER, IP, FLAGS, CAPA <value>: has this value",
+            "     * MAXAGE, IDLE <seconds>: is connected, or idle, for at least this time",
+            "     * NOT-<option> <value>: does not meet this condition",
             "     * LADDR <ip:port>|<unixsocket>:0: connected to this local address",
             "     * SKIPME (YES|NO): skip this connection (default: YES)",
             "     * TYPE (NORMAL|MASTER|REPLICA|PUBSUB): has this type",
             "    * USER <username>: logged in as this user",
-            "LIST [TYPE (NORMAL|MASTER|REPLICA|PUBSUB)] [ID <client-id> [...]]",
-            "    List the open connections: all, those of a type, or those with these IDs.",
+            "LIST [<option> <value> [...]]",
+            "    List the open connections that meet all conditions. The options are those of KILL.",
             "NO-EVICT (ON|OFF)",
             "    Protect this connection from client eviction, or stop this.",
             "NO-TOUCH (ON|OFF)",

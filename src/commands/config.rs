@@ -7,6 +7,7 @@ use crate::engine::eviction;
 use crate::execution::acl_check::describe_user_line;
 use crate::execution::context::{CommandResult, Cx};
 use crate::metrics::WorkerStats;
+use crate::metrics::slow_log::LogKind;
 use crate::resp::ReplyError;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
@@ -50,7 +51,9 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         ReplyError::Text(format!("{code} {error}").into())
     })?;
     engine.clients.evict_over_limit(&engine.config.load(), &engine.statistics.totals);
-    engine.statistics.slow_log.truncate(engine.config.load().slowlog_max_len as usize);
+    for kind in LogKind::ALL {
+        engine.statistics.command_log(kind).truncate(kind.limits(&engine.config.load()).entries);
+    }
     cx.reply.ok();
     Ok(())
 }

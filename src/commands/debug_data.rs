@@ -4,6 +4,7 @@ use super::arguments::{parse_count, parse_integer};
 use super::object::is_shared_integer;
 use crate::base::digest::Digest;
 use crate::base::key_slot::SlotId;
+use crate::base::user_data;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::copy_check;
@@ -66,7 +67,7 @@ pub fn log_size(cx: &mut Cx<'_>, key: &[u8], encoding: &str, name: &str) -> Comm
     let found = with_entry(cx, key, |entry| (entry.encoding_name() == encoding).then(|| entry.memory_bytes()));
     let bytes = found.ok_or(ReplyError::NoSuchKey)?;
     let bytes = bytes.ok_or_else(|| ReplyError::Text(format!("ERR Not a {encoding} encoded object.").into()))?;
-    tracing::info!("{name} of key {}: {bytes} bytes", String::from_utf8_lossy(key));
+    tracing::info!("{name} of key {}: {bytes} bytes", user_data::shown(key));
     cx.reply.simple(&format!("{name} structure printed on stdout"));
     Ok(())
 }

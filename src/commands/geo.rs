@@ -8,7 +8,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::keys::{self, KeyRef, KeyRefs};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;
-use crate::store::geo::{AreaShape, Coordinates, SearchArea};
+use crate::store::geo::{AreaShape, Coordinates, GeohashCell, Polygon, SearchArea};
 use crate::store::zset::{ScoreRange, ZsetBuilder, ZsetRef};
 
 fn parse_number(text: &[u8], error: &'static str) -> Result<f64, ReplyError> {
@@ -51,6 +51,15 @@ fn parse_rectangle(args: &[&[u8]]) -> Result<(AreaShape, f64), ReplyError> {
     }
     let unit_m = parse_unit(args[2])?;
     Ok((AreaShape::Rectangle { width_m: width * unit_m, height_m: height * unit_m }, unit_m))
+}
+
+/// Parses the number of corners, and their coordinates.
+fn parse_polygon(args: &[&[u8]]) -> Result<Polygon, ReplyError> {
+    let count = parse_integer(args[0]).map_err(|_| ReplyError::new("ERR invalid number of vertices"))?;
+    let (pairs, _) = args[1..].as_chunks::<2>();
+    let pairs = usize::try_from(count).ok().filter(|count| *count >= 3).and_then(|count| pairs.get(..count));
+    let pairs = pairs.ok_or(ReplyError::new("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+    pairs.iter().map(|pair| parse_coordinates(pair)).collect::<Result<_, _>>().map(Polygon)
 }
 
 /// Writes a distance with four decimal places. Rounds ties to even.
@@ -213,6 +222,8 @@ struct GeoQuery<'a> {
     center: Option<Coordinates>,
     has_center: bool,
     shape: Option<(AreaShape, f64)>,
+    /// A polygon replaces the center and the shape.
+    polygon: Option<Polygon>,
     with_distance: bool,
     with_score: bool,
     with_coordinates: bool,
@@ -270,7 +281,8 @@ impl<'a> GeoQuery<'a> {
         let (mut from_member, mut from_place, mut by_radius, mut by_box) = (false, false, false, false);
         while let [option, rest @ ..] = options {
             let is = |word: &str| option.eq_ignore_ascii_case(word.as_bytes());
-            let searches = |word: &str, values: usize| variant.is_search() && is(word) && rest.len() >= values;
+            let may_search = variant.is_search() && self.polygon.is_none();
+            let searches = |word: &str, values: usize| may_search && is(word) && rest.len() >= values;
             let mut value_count = 0;
             if is("WITHDIST") {
                 self.with_distance = true;
@@ -305,6 +317,8 @@ impl<'a> GeoQuery<'a> {
             } else if searches("BYBOX", 3) && !by_radius {
                 self.shape = Some(parse_rectangle(rest)?);
                 (by_box, value_count) = (true, 3);
+            } else if searches("BYPOLYGON", 2) && !self.has_center && self.shape.is_none() {
+                value_count = 1 + 2 * self.polygon.insert(parse_polygon(rest)?).0.len();
             } else {
                 return Err(ReplyError::Syntax);
             }
@@ -321,11 +335,12 @@ impl<'a> GeoQuery<'a> {
             let text = format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
             return Err(ReplyError::Text(text.into()));
         }
-        if variant.is_search() && !self.has_center {
+        let needs_shape = variant.is_search() && self.polygon.is_none();
+        if needs_shape && !self.has_center {
             let before = "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for ";
             return Err(ReplyError::with_quoted_bytes(before, name, ""));
         }
-        if variant.is_search() && self.shape.is_none() {
+        if needs_shape && self.shape.is_none() {
             return Err(ReplyError::with_quoted_bytes(
                 "ERR exactly one of BYRADIUS and BYBOX can be specified for ",
                 name,
@@ -338,15 +353,21 @@ impl<'a> GeoQuery<'a> {
         Ok(())
     }
 
-    /// Returns the members in the area, sorted and limited as the options require.
-    fn search(&self, set: ZsetRef<'_>, area: SearchArea) -> Vec<GeoResult> {
+    /// Returns the members in an area, sorted and limited as the options require. `cells` cover the area. `distance_m`
+    /// returns `None` for a point outside it.
+    fn search(
+        &self,
+        set: ZsetRef<'_>,
+        cells: Vec<GeohashCell>,
+        distance_m: impl Fn(Coordinates) -> Option<f64>,
+    ) -> Vec<GeoResult> {
         let enough = self.count.filter(|_| self.any).unwrap_or(usize::MAX);
         let mut found = Vec::new();
-        for cell in area.covering_cells() {
+        for cell in cells {
             let (from, to) = cell.score_range();
             for (member, score) in set.range(set.ranks_by_score(&ScoreRange::half_open(from, to)), false) {
                 let coordinates = Coordinates::from_score(score);
-                if let Some(distance_m) = area.distance_m(coordinates) {
+                if let Some(distance_m) = distance_m(coordinates) {
                     found.push(GeoResult { member: member.to_vec(), score, coordinates, distance_m });
                     if found.len() >= enough {
                         break;
@@ -403,8 +424,13 @@ fn search(cx: &mut Cx<'_>, args: &[&[u8]], variant: GeoSearchCommand) -> Command
     let query = GeoQuery::parse(args, variant, set)?;
     let (mut found, mut unit_m) = (Vec::new(), 1.0);
     if let (Some(set), Some(center), Some((shape, unit))) = (set, query.center, query.shape) {
-        found = query.search(set, SearchArea { center, shape });
+        let area = SearchArea { center, shape };
+        found = query.search(set, area.covering_cells(), |point| area.distance_m(point));
         unit_m = unit;
+    } else if let (Some(set), Some(polygon)) = (set, &query.polygon) {
+        let center = polygon.center();
+        let distance_m = |point| polygon.contains(point).then(|| center.distance_m(point));
+        found = query.search(set, polygon.covering_cells(), distance_m);
     }
     let Some(destination) = query.destination else {
         query.reply(&mut cx.reply, &found, unit_m);

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::arguments::{ArgumentReader, parse_integer};
 use super::hash::{limits, remove_expired_named, reply_fields};
+use super::hash_options::FieldList;
 use crate::base::number::DecimalText;
 use crate::engine::notify::HASH;
 use crate::execution::context::{CommandResult, Cx};
@@ -20,6 +21,7 @@ const UNCHANGED: i64 = 0;
 const CHANGED: i64 = 1;
 const DELETED: i64 = 2;
 
+const INVALID_FIELD_COUNT: &str = "ERR invalid number of fields";
 const FIELD_COUNT_NOT_POSITIVE: ReplyError = ReplyError::new("ERR Number of fields must be a positive integer");
 const FIELDS_MISSING: ReplyError =
     ReplyError::new("ERR Mandatory argument FIELDS is missing or not at the right position");
@@ -67,18 +69,42 @@ impl FieldExpiryUnit {
     }
 }
 
-/// Parses `FIELDS count field ...` at index `at`. Returns the fields.
-fn parse_field_names<'a, 'b>(
-    args: &'b [&'a [u8]],
-    at: usize,
-    not_positive: ReplyError,
-) -> Result<&'b [&'a [u8]], ReplyError> {
-    let [word, count, names @ ..] = args.get(at..).unwrap_or_default() else { return Err(FIELDS_MISSING) };
+/// Parses `FIELDS count field ...` after the key. Returns the fields.
+fn parse_field_names<'a, 'b>(args: &'b [&'a [u8]]) -> Result<&'b [&'a [u8]], ReplyError> {
+    let [word, count, names @ ..] = &args[2..] else { return Err(FIELDS_MISSING) };
     if !word.eq_ignore_ascii_case(b"FIELDS") {
         return Err(FIELDS_MISSING);
     }
-    let count = parse_integer(count).ok().filter(|count| *count > 0).ok_or(not_positive)?;
+    let count = parse_integer(count).ok().filter(|count| *count > 0).ok_or(FIELD_COUNT_NOT_POSITIVE)?;
     if count as u64 == names.len() as u64 { Ok(names) } else { Err(FIELDS_MISMATCH) }
+}
+
+fn require_field_count(cx: &Cx<'_>, argument_count: usize) -> Result<(), ReplyError> {
+    if argument_count == 0 { Err(ReplyError::wrong_arity(&cx.command.full_name)) } else { Ok(()) }
+}
+
+/// Parses a time, or the word `other`, which means `other_expiry`. Returns false for any other option.
+fn parse_expiry_option(
+    cx: &Cx<'_>,
+    word: &[u8],
+    reader: &mut ArgumentReader<'_>,
+    (other, other_expiry): (&str, FieldExpiry),
+    expiry: &mut Option<FieldExpiry>,
+) -> Result<bool, ReplyError> {
+    let unit = FieldExpiryUnit::of_option(word);
+    if unit.is_none() && !word.eq_ignore_ascii_case(other.as_bytes()) {
+        return Ok(false);
+    }
+    if expiry.is_some() {
+        let text = format!("ERR Only one of EX, PX, EXAT, PXAT or {other} arguments can be specified");
+        return Err(ReplyError::Text(text.into()));
+    }
+    *expiry = Some(match unit {
+        None => other_expiry,
+        Some(_) if reader.is_done() => return Err(ReplyError::new("ERR missing expire time")),
+        Some(unit) => FieldExpiry::At(unit.parse(cx, reader.next_bytes())?),
+    });
+    Ok(true)
 }
 
 fn hash_exists(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
@@ -139,9 +165,21 @@ fn hexpire_generic(cx: &mut Cx<'_>, args: &[&[u8]], unit: FieldExpiryUnit) -> Co
     let key = args[1];
     hash_exists(cx, key)?;
     let expiry_ms = unit.parse(cx, args[2])?;
-    let condition = FieldExpireCondition::of_option(args[3]);
-    let not_positive = ReplyError::new("ERR Parameter `numFields` should be greater than 0");
-    let names = parse_field_names(args, if condition.is_some() { 4 } else { 3 }, not_positive)?;
+    let list =
+        FieldList { arguments_per_field: 1, invalid_count: "ERR Parameter `numFields` should be greater than 0" };
+    let check_rest = |count| match count {
+        0 | 1 => Err(ReplyError::new("ERR FIELDS requires at least numfields and one field argument")),
+        _ => Ok(()),
+    };
+    let (mut condition, mut has_conflict) = (None, false);
+    let names = list.parse(&args[3..], check_rest, |word, _| {
+        let Some(given) = FieldExpireCondition::of_option(word) else { return Ok(false) };
+        has_conflict |= *condition.get_or_insert(given) != given;
+        Ok(true)
+    })?;
+    if has_conflict {
+        return Err(ReplyError::new("ERR Multiple condition flags specified"));
+    }
     let codes = set_field_expiry(cx, key, names, expiry_ms, condition.unwrap_or(FieldExpireCondition::Always))?;
     reply_codes(cx, &codes);
     Ok(())
@@ -222,7 +260,7 @@ pub fn hpexpireat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// HPERSIST key FIELDS count field [field ...]
 pub fn hpersist(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     hash_exists(cx, args[1])?;
-    let names = parse_field_names(args, 2, FIELD_COUNT_NOT_POSITIVE)?;
+    let names = parse_field_names(args)?;
     let codes = persist_fields(cx, args[1], names)?;
     reply_codes(cx, &codes);
     Ok(())
@@ -262,7 +300,7 @@ fn persist_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<Vec<i6
 fn reply_field_expiry(cx: &mut Cx<'_>, args: &[&[u8]], unit: FieldExpiryUnit) -> CommandResult {
     let now_ms = cx.keyspace.now_ms;
     let hash = cx.keyspace.read_collection(args[1], ValueType::Hash)?.map(HashRef::new);
-    let names = parse_field_names(args, 2, FIELD_COUNT_NOT_POSITIVE)?;
+    let names = parse_field_names(args)?;
     cx.reply.array(names.len());
     for name in names {
         let field = hash.and_then(|hash| hash.get(name)).filter(|field| !field.is_expired(now_ms));
@@ -300,7 +338,7 @@ pub fn hpexpiretime(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn hgetdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     hash_exists(cx, key)?;
-    let names = parse_field_names(args, 2, FIELD_COUNT_NOT_POSITIVE)?;
+    let names = parse_field_names(args)?;
     reply_fields(cx, key, names)?;
     let mut removed: SmallVec<[&[u8]; 8]> = SmallVec::new();
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
@@ -318,79 +356,58 @@ pub fn hgetdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn hgetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     hash_exists(cx, key)?;
-    let (unit, persists) = (FieldExpiryUnit::of_option(args[2]), args[2].eq_ignore_ascii_case(b"PERSIST"));
-    let expiry_ms = unit.map(|unit| unit.parse(cx, args[3])).transpose()?;
-    let names =
-        parse_field_names(args, 2 + usize::from(persists) + 2 * usize::from(unit.is_some()), FIELD_COUNT_NOT_POSITIVE)?;
+    let (list, mut expiry) = (FieldList { arguments_per_field: 1, invalid_count: INVALID_FIELD_COUNT }, None);
+    let names = list.parse(
+        &args[2..],
+        |count| require_field_count(cx, count),
+        |word, reader| parse_expiry_option(cx, word, reader, ("PERSIST", FieldExpiry::Clear), &mut expiry),
+    )?;
     reply_fields(cx, key, names)?;
-    if let Some(expiry_ms) = expiry_ms {
-        set_field_expiry(cx, key, names, expiry_ms, FieldExpireCondition::Always)?;
-    } else if persists {
-        persist_fields(cx, key, names)?;
+    match expiry {
+        Some(FieldExpiry::At(expiry_ms)) => {
+            set_field_expiry(cx, key, names, expiry_ms, FieldExpireCondition::Always).map(drop)
+        }
+        Some(FieldExpiry::Clear) => persist_fields(cx, key, names).map(drop),
+        Some(FieldExpiry::Keep) | None => Ok(()),
     }
-    Ok(())
 }
 
 /// Parsed arguments of HSETEX.
-struct HsetexRequest<'a, 'b> {
+struct HsetexRequest<'a> {
+    /// `Some(true)` for XX, `Some(false)` for NX.
+    key_must_exist: Option<bool>,
     /// `Some(true)` for FXX: all fields must exist. `Some(false)` for FNX: no field may exist.
     must_exist: Option<bool>,
     expiry: FieldExpiry,
-    pairs: &'b [&'a [u8]],
+    pairs: &'a [&'a [u8]],
 }
 
-impl<'a, 'b> HsetexRequest<'a, 'b> {
-    fn parse(cx: &Cx<'_>, args: &'b [&'a [u8]]) -> Result<HsetexRequest<'a, 'b>, ReplyError> {
-        let (mut present, mut expiry) = (None, FieldExpiry::Clear);
-        let mut at = 2;
-        while let Some(option) = args.get(at) {
-            at += 1;
-            if option.eq_ignore_ascii_case(b"FIELDS") {
-                let wrong_arity = || ReplyError::wrong_arity(&cx.command.full_name);
-                let mut reader = ArgumentReader::from(&args[..args.len().min(at + 1)], at);
-                let count = reader.next_i32_or(ReplyError::new("ERR invalid number of fields"));
-                reader.finish().map_err(|error| if at < args.len() { error } else { wrong_arity() })?;
-                if count < 1 {
-                    return Err(ReplyError::new("ERR invalid number of fields"));
+impl<'a> HsetexRequest<'a> {
+    fn parse(cx: &Cx<'_>, args: &'a [&'a [u8]]) -> Result<HsetexRequest<'a>, ReplyError> {
+        let (mut key_must_exist, mut must_exist, mut expiry) = (None, None, None);
+        let parse_option = |word: &[u8], reader: &mut ArgumentReader<'a>| {
+            let is = |name: &[u8]| word.eq_ignore_ascii_case(name);
+            if is(b"NX") || is(b"XX") {
+                if *key_must_exist.get_or_insert(is(b"XX")) != is(b"XX") {
+                    return Err(ReplyError::Syntax);
                 }
-                let pairs = &args[at + 1..];
-                let matches = pairs.len() as u64 == 2 * count as u64;
-                return if matches {
-                    Ok(HsetexRequest { must_exist: present, expiry, pairs })
-                } else {
-                    Err(wrong_arity())
-                };
-            }
-            let is = |word: &[u8]| option.eq_ignore_ascii_case(word);
-            if is(b"FNX") || is(b"FXX") {
-                if present.replace(is(b"FXX")).is_some() {
+            } else if is(b"FNX") || is(b"FXX") {
+                if must_exist.replace(is(b"FXX")).is_some() {
                     return Err(ReplyError::new("ERR Only one of FXX or FNX arguments can be specified"));
                 }
-                continue;
+            } else {
+                return parse_expiry_option(cx, word, reader, ("KEEPTTL", FieldExpiry::Keep), &mut expiry);
             }
-            let unit = FieldExpiryUnit::of_option(option);
-            if unit.is_none() && !is(b"KEEPTTL") {
-                return Err(ReplyError::with_quoted_bytes("ERR unknown argument: ", option, ""));
-            }
-            if expiry != FieldExpiry::Clear {
-                let several = "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified";
-                return Err(ReplyError::new(several));
-            }
-            expiry = match unit {
-                None => FieldExpiry::Keep,
-                Some(unit) => {
-                    let time = args.get(at).ok_or(ReplyError::new("ERR missing expire time"))?;
-                    at += 1;
-                    FieldExpiry::At(unit.parse(cx, time)?)
-                }
-            };
-        }
-        Err(FIELDS_MISSING)
+            Ok(true)
+        };
+        let list = FieldList { arguments_per_field: 2, invalid_count: INVALID_FIELD_COUNT };
+        let pairs = list.parse(&args[2..], |count| require_field_count(cx, count), parse_option)?;
+        Ok(HsetexRequest { key_must_exist, must_exist, expiry: expiry.unwrap_or(FieldExpiry::Clear), pairs })
     }
 }
 
-/// HSETEX key [FNX | FXX] [EX seconds | PX milliseconds | EXAT time | PXAT time | KEEPTTL] FIELDS count field value
-/// [field value ...]
+/// HSETEX key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT time | PXAT time | KEEPTTL]
+/// FIELDS count field value [field value ...]
 pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     let request = HsetexRequest::parse(cx, args)?;
@@ -398,7 +415,8 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     remove_expired_named(cx, key, &names)?;
     let hash = cx.keyspace.collection_for_change(key, ValueType::Hash)?.map(HashRef::new);
     let is_present = |name: &&[u8]| hash.is_some_and(|hash| hash.get(name).is_some());
-    let allowed = request.must_exist.is_none_or(|present| names.iter().all(|name| is_present(name) == present));
+    let allowed = request.key_must_exist.is_none_or(|must_exist| hash.is_some() == must_exist)
+        && request.must_exist.is_none_or(|present| names.iter().all(|name| is_present(name) == present));
     if allowed {
         match request.expiry {
             FieldExpiry::At(expiry_ms) if expiry_ms <= cx.keyspace.now_ms => remove_instead_of_set(cx, key, &names)?,

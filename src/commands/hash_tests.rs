@@ -49,7 +49,7 @@ fn field_expiry_is_set_returned_and_removed() {
         ("HGETDEL h FIELDS 2 a none", "*2\r\n$1\r\n5\r\n$-1\r\n"),
         ("HLEN h", ":1\r\n"),
         ("HEXPIRE h -1 FIELDS 1 b", "-ERR invalid expire time, must be >= 0\r\n"),
-        ("HSETEX h FIELDS 2 a 1", "-ERR wrong number of arguments for 'hsetex' command\r\n"),
+        ("HSETEX h FIELDS 2 a 1", "-ERR wrong number of arguments\r\n"),
     ]);
     assert_eq!(
         server.effects(),

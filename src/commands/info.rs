@@ -484,6 +484,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("acl_access_denied_cmd", shared.acl_denied_commands.get());
     text.field("acl_access_denied_key", shared.acl_denied_keys.get());
     text.field("acl_access_denied_channel", shared.acl_denied_channels.get());
+    text.field("acl_access_denied_db", shared.acl_denied_databases.get());
 }
 
 fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {

@@ -31,6 +31,8 @@ pub enum ExtraOption {
     Type,
     /// NOVALUES
     NoValues,
+    /// NOSCORES
+    NoScores,
 }
 
 /// Parsed options of SCAN, HSCAN, SSCAN or ZSCAN.
@@ -59,7 +61,9 @@ impl<'a> ScanOptions<'a> {
                 read.pattern = parse_pattern(reader.next_bytes());
             } else if extra == ExtraOption::Type && reader.accept_option("TYPE") {
                 read.type_name = Some(reader.next_bytes());
-            } else if extra == ExtraOption::NoValues && reader.accept_word("NOVALUES") {
+            } else if extra == ExtraOption::NoValues && reader.accept_word("NOVALUES")
+                || extra == ExtraOption::NoScores && reader.accept_word("NOSCORES")
+            {
                 read.names_only = true;
             } else {
                 reader.fail(ReplyError::Syntax);

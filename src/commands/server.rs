@@ -1,8 +1,9 @@
 //! Handlers of TIME, SHUTDOWN and MONITOR.
 
 use crate::base::clock;
+use crate::config::special_values::ShutdownFlags;
 use crate::engine::session::BlockedOn;
-use crate::engine::shutdown::ShutdownKind;
+use crate::engine::shutdown::ShutdownRequest;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -19,21 +20,21 @@ pub fn time(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [ABORT]. Replies only if the shutdown fails or is aborted.
+/// SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]. Replies only if the shutdown fails or is aborted.
 pub fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (mut save, mut no_save, mut now, mut force, mut abort) = (false, false, false, false, false);
+    let (mut flags, mut abort) = (ShutdownFlags::default(), false);
     for option in &args[1..] {
-        match option.to_ascii_lowercase().as_slice() {
-            b"save" => save = true,
-            b"nosave" => no_save = true,
-            b"now" => now = true,
-            b"force" => force = true,
-            b"abort" => abort = true,
-            _ => return Err(ReplyError::Syntax),
+        if option.eq_ignore_ascii_case(b"abort") {
+            abort = true;
+        } else if !flags.set(option) {
+            return Err(ReplyError::Syntax);
         }
     }
-    if save && no_save || abort && (save || no_save || now || force) {
+    if flags.save && flags.nosave || abort && flags != ShutdownFlags::default() {
         return Err(ReplyError::Syntax);
+    }
+    if flags.failover && !cx.config().cluster_enabled {
+        return Err(ReplyError::new("ERR SHUTDOWN FAILOVER is only supported in cluster mode."));
     }
     if abort {
         if !cx.engine().shutdown.abort() {
@@ -43,8 +44,7 @@ pub fn shutdown(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.reply.ok();
         return Ok(());
     }
-    let kind = ShutdownKind::from_options(save, no_save, cx.config());
-    let failure = cx.engine().shutdown.request(kind, now, &cx.session.handle);
+    let failure = cx.engine().shutdown.request(ShutdownRequest::new(flags, cx.config()), &cx.session.handle);
     cx.session.blocked_on = Some(BlockedOn::Shutdown(failure));
     Ok(())
 }

@@ -1,31 +1,44 @@
-//! Handlers of SLOWLOG.
+//! Handlers of SLOWLOG and COMMANDLOG.
 
 use super::command::write_help;
 use crate::base::number::parse_i64;
 use crate::execution::context::{CommandResult, Cx};
+use crate::metrics::slow_log::LogKind;
 use crate::resp::ReplyError;
 
 /// Default number of entries that SLOWLOG GET returns.
-const COUNT_DEFAULT: i64 = 10;
+const COUNT_DEFAULT: usize = 10;
+
+/// -1 means all entries.
+fn parse_count(text: &[u8]) -> Result<usize, ReplyError> {
+    let count = parse_i64(text).filter(|count| *count >= -1);
+    let count = count.ok_or(ReplyError::new("ERR count should be greater than or equal to -1"))?;
+    Ok(usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+/// Parses the type of COMMANDLOG. SLOWLOG has no such argument.
+fn parse_kind(name: Option<&&[u8]>) -> Result<LogKind, ReplyError> {
+    let Some(name) = name else { return Ok(LogKind::Slow) };
+    let found = LogKind::ALL.into_iter().find(|kind| name.eq_ignore_ascii_case(kind.name().as_bytes()));
+    found.ok_or(ReplyError::new("ERR type should be one of the following: slow, large-request, large-reply"))
+}
 
 /// SLOWLOG GET [count]
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let count = match &args[2..] {
-        [] => COUNT_DEFAULT,
-        [count] => parse_i64(count)
-            .filter(|count| *count >= -1)
-            .ok_or(ReplyError::new("ERR count should be greater than or equal to -1"))?,
-        _ => return Err(cx.unknown_subcommand(args)),
-    };
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    let entries = cx.engine().statistics.slow_log.newest(count);
+    if args.len() > 3 { Err(cx.unknown_subcommand(args)) } else { get_of_kind(cx, args) }
+}
+
+/// COMMANDLOG GET count type
+pub fn get_of_kind(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let count = args.get(2).map_or(Ok(COUNT_DEFAULT), |text| parse_count(text))?;
+    let entries = cx.engine().statistics.command_log(parse_kind(args.get(3))?).newest(count);
     let reply = &mut cx.reply;
     reply.array(entries.len());
     for entry in &entries {
         reply.array(6);
         reply.integer(entry.id as i64);
         reply.integer(entry.unix_seconds as i64);
-        reply.integer(entry.duration_us as i64);
+        reply.integer(entry.amount as i64);
         reply.array(entry.arguments.len());
         entry.arguments.iter().for_each(|argument| reply.bulk(argument));
         reply.bulk_text(&entry.peer);
@@ -34,15 +47,15 @@ pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// SLOWLOG LEN
-pub fn len(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    cx.reply.integer(cx.engine().statistics.slow_log.len() as i64);
+/// SLOWLOG LEN, COMMANDLOG LEN type
+pub fn len(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    cx.reply.integer(cx.engine().statistics.command_log(parse_kind(args.get(2))?).len() as i64);
     Ok(())
 }
 
-/// SLOWLOG RESET
-pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    cx.engine().statistics.slow_log.clear();
+/// SLOWLOG RESET, COMMANDLOG RESET type
+pub fn reset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    cx.engine().statistics.command_log(parse_kind(args.get(2))?).clear();
     cx.reply.ok();
     Ok(())
 }
@@ -59,6 +72,24 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "LEN",
             "    Return the number of entries.",
             "RESET",
+            "    Delete all entries.",
+        ],
+    );
+    Ok(())
+}
+
+/// COMMANDLOG HELP
+pub fn command_log_help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
+    write_help(
+        &mut cx.reply,
+        "COMMANDLOG",
+        &[
+            "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+            "    List the newest entries of a log (all: -1). An entry has an ID, a Unix time, a duration in us or a size",
+            "    in bytes, the arguments, and the address and the name of the client.",
+            "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY)",
+            "    Return the number of entries.",
+            "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY)",
             "    Delete all entries.",
         ],
     );

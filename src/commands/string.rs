@@ -111,7 +111,7 @@ fn set_with_options(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Adds a SET without conditions as the effect. Replicas with Redis 6.2 or later understand this form of SET.
-fn add_set_effect(cx: &mut Cx<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
+pub(super) fn add_set_effect(cx: &mut Cx<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
     let (db, effect) = (cx.keyspace.db, &mut cx.keyspace.effect);
     match expiry {
         Expiry::Clear => effect.add(db, &[b"SET", key, value]),
@@ -242,6 +242,13 @@ pub fn delex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(ReplyError::wrong_arity(&cx.command.full_name)),
     };
     let is_deleted = condition.is_met(&mut cx.keyspace, key)? && delete_key(cx, key);
+    cx.reply.integer(i64::from(is_deleted));
+    Ok(())
+}
+
+/// DELIFEQ key value
+pub fn delifeq(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let is_deleted = KeyCondition::IfEqual(args[2]).is_met(&mut cx.keyspace, args[1])? && delete_key(cx, args[1]);
     cx.reply.integer(i64::from(is_deleted));
     Ok(())
 }

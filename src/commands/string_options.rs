@@ -22,7 +22,7 @@ pub enum ExpiryUnit {
 }
 
 impl ExpiryUnit {
-    fn of(option: &[u8]) -> Option<ExpiryUnit> {
+    pub fn of(option: &[u8]) -> Option<ExpiryUnit> {
         let units = [
             ("EX", ExpiryUnit::Seconds),
             ("PX", ExpiryUnit::Milliseconds),

@@ -278,7 +278,7 @@ fn bits() {
             ("BITCOUNT f 5 30 bit", ":17\r\n"),
             ("BITCOUNT f -1 -2 nosuch", ":0\r\n"),
             ("BITCOUNT f 0 1 nosuch", SYNTAX),
-            ("BITCOUNT f 0", SYNTAX),
+            ("BITCOUNT f 0 1 BIT 2", SYNTAX),
             ("BITCOUNT nosuch 0", ":0\r\n"),
             ("BITPOS f 2", "-ERR The bit argument must be 1 or 0.\r\n"),
             ("BITPOS nosuch 0 x", ":0\r\n"),

@@ -39,7 +39,9 @@ choices! {
         Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning", Nothing = "nothing",
     }
     /// The format of log messages.
-    LogFormat { Redis = "redis", Json = "json" }
+    LogFormat { Redis = "redis" | "legacy", Json = "json", Logfmt = "logfmt" }
+    /// The format of the time in log messages.
+    LogTimeFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
     /// The process supervisor to which the server reports that it is ready.
     Supervised { Upstart = "upstart", Systemd = "systemd", Auto = "auto", No = "no" }
     /// The facility of messages to the system logger.
@@ -56,7 +58,17 @@ choices! {
     /// When the log is synced to disk.
     AppendFsync { Everysec = "everysec", Always = "always", No = "no" }
     /// How a replica loads the snapshot of a full sync.
-    ReplDisklessLoad { Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb" }
+    ReplDisklessLoad {
+        Disabled = "disabled", OnEmptyDb = "on-empty-db", Swapdb = "swapdb", Flushdb = "flushdb" | "flush-before-load",
+    }
+    /// The server that must be able to load snapshots.
+    SnapshotDialect { Auto = "auto", Redis = "redis", Valkey = "valkey" }
+    /// Whether snapshots with an unknown version are refused.
+    VersionCheck { Strict = "strict", Relaxed = "relaxed" }
+    /// Whether a node ends if it cannot write nodes.conf.
+    SaveBehavior { Sync = "sync", BestEffort = "best-effort" }
+    /// The field of a client certificate that names its user.
+    CertificateUser { CommonName = "CN", Uri = "URI", Off = "off" }
     /// Whether TLS clients need a certificate.
     TlsAuthClients { No = "no", Yes = "yes", Optional = "optional" }
     /// Whether and how the server sets its out-of-memory score.

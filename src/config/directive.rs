@@ -16,7 +16,7 @@ pub struct Directive {
     pub support: Support,
     /// Lines of documentation for operators.
     pub documentation: &'static [&'static str],
-    pub(super) assign: AssignFn,
+    pub(super) assign_field: AssignFn,
     pub(super) value_text: fn(&Config, &Directive) -> String,
     pub(super) rewrite_action: fn(&Config, &Config, &Directive) -> RewriteAction,
 }
@@ -68,6 +68,8 @@ pub enum Support {
     Supported,
     /// Cairn accepts, stores and shows the value, but does not use it. The field explains why.
     NoEffect(&'static str),
+    /// Cairn accepts only the default, because it would be unsafe to ignore another value. The field explains why.
+    Refused(&'static str),
 }
 
 /// CONFIG SET can change the directive.
@@ -100,6 +102,22 @@ impl Directive {
 
     pub fn is_sensitive(&self) -> bool {
         self.has_flag(SENSITIVE)
+    }
+
+    /// Parses `arguments`, and sets the value in `config`. After an error, the caller must discard `config`.
+    pub(super) fn assign(
+        &self,
+        config: &mut Config,
+        arguments: &[&[u8]],
+        state: &mut ParseState,
+    ) -> Result<(), String> {
+        (self.assign_field)(config, self, arguments, state)?;
+        match self.support {
+            Support::Refused(reason) if self.differs(config, &Config::default()) => {
+                Err(format!("Cairn does not support {}. {reason}", self.name))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the value as CONFIG GET shows it.
@@ -184,7 +202,7 @@ macro_rules! directives {
                     flags: 0 $(| $flag)*,
                     support: $support,
                     documentation: &[$($doc),+],
-                    assign: |config, directive, arguments, state| {
+                    assign_field: |config, directive, arguments, state| {
                         config.$field.assign_bytes(directive, arguments, state)
                     },
                     value_text: |config, directive| config.$field.to_text(directive),

@@ -238,7 +238,7 @@ fn assign_value(
         b"" => Vec::new(),
         value => value.split(|byte| *byte == b' ').collect(),
     };
-    (directive.assign)(config, directive, &arguments, state)
+    directive.assign(config, &arguments, state)
 }
 
 #[cfg(test)]

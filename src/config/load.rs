@@ -15,7 +15,7 @@ use super::line::split_line;
 use super::table::{Config, DIRECTIVES, IGNORED_DIRECTIVES, find_directive};
 use super::value::{as_text, check_usable};
 use super::{include, text};
-use crate::base::quoting::{one_line, split_arguments};
+use crate::base::quoting::{ONLY_CR_LINE_ENDS, has_only_cr_line_ends, one_line, split_arguments};
 
 /// Maximum nesting of included files. The limit also stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
@@ -178,6 +178,10 @@ impl ConfigLoader {
     }
 
     fn read_text(&mut self, source: &ConfigSource, content: &[u8], depth: usize) -> Result<(), LoadError> {
+        if has_only_cr_line_ends(content) {
+            let location = Some((source.clone(), 1, String::new()));
+            return Err(LoadError { location, reason: ONLY_CR_LINE_ENDS.to_owned() });
+        }
         for (index, line) in content.split(|byte| *byte == b'\n').enumerate() {
             let line = line.trim_ascii();
             if line.is_empty() || line.starts_with(b"#") {
@@ -251,7 +255,7 @@ impl ConfigLoader {
             inner = split_arguments(only).ok_or(UNBALANCED_QUOTES)?;
             arguments = inner.iter().map(Vec::as_slice).collect();
         }
-        (directive.assign)(&mut self.config, directive, &arguments, &mut self.parse_state)
+        directive.assign(&mut self.config, &arguments, &mut self.parse_state)
     }
 
     /// Checks rules that concern several lines, and returns the configuration with warnings.

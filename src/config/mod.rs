@@ -29,6 +29,7 @@ mod load;
 mod render;
 mod rewrite;
 mod rewrite_check;
+mod slot_metrics;
 pub mod special_values;
 mod table;
 #[cfg(test)]

@@ -30,8 +30,10 @@ pub fn render_default_conf() -> String {
             push_comment(&mut out, line.trim());
         }
         push_comment(&mut out, &format!("({})", value_summary(directive)));
-        if let Support::NoEffect(reason) = directive.support {
-            push_comment(&mut out, &format!("No effect: {reason}"));
+        match directive.support {
+            Support::Supported => {}
+            Support::NoEffect(reason) => push_comment(&mut out, &format!("No effect: {reason}")),
+            Support::Refused(reason) => push_comment(&mut out, &format!("Only the default is accepted: {reason}")),
         }
         for (line, is_set) in default_lines(directive, &default) {
             let active = is_set && directive.support == Support::Supported;
@@ -138,13 +140,13 @@ pub fn render_directives_page() -> String {
         .iter()
         .filter_map(|directive| match directive.support {
             Support::NoEffect(reason) => Some((directive, reason)),
-            Support::Supported => None,
+            Support::Supported | Support::Refused(_) => None,
         })
         .collect();
     let mut out = format!(
         "# Directives\n\n\
-         This page is generated from `src/config/table.rs`. Cairn reads all directives of Redis 7.2. A redis.conf \
-         starts Cairn without changes.\n\n\
+         This page is generated from `src/config/table.rs`. Cairn knows all directives of Redis 8.8 and Valkey 9.1. \
+         Their stock files start Cairn without changes.\n\n\
          `config/cairn.conf` describes the directives. {supported} of them work. The following {} have no effect: \
          Cairn accepts them, and CONFIG GET shows them. At the start, the server logs a warning for each of them that \
          differs from its default.\n\n\
@@ -154,6 +156,14 @@ pub fn render_directives_page() -> String {
     for (directive, reason) in without_effect {
         out.push_str(&format!("| `{}` | {reason} |\n", directive.name));
     }
+    out.push_str(
+        "\nFor these directives, any value but the default is an error:\n\n| directive | reason |\n|---|---|\n",
+    );
+    for directive in DIRECTIVES {
+        if let Support::Refused(reason) = directive.support {
+            out.push_str(&format!("| `{}` | {reason} |\n", directive.name));
+        }
+    }
     out.push_str("\nCairn ignores these old directives, as Redis does: ");
     out.push_str(&IGNORED_DIRECTIVES.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", "));
     out.push_str(
@@ -161,7 +171,7 @@ pub fn render_directives_page() -> String {
          | directive | difference |\n|---|---|\n\
          | `io-threads` | The number of workers, which run commands. 0, the default, means one per CPU core. |\n\
          | `server_cpulist` | Each worker is pinned to one CPU of the list. An invalid list is an error. |\n\
-         | `log-format`, `log-checkpoint-bytes` (alias `log-settle-bytes`), `log-retention`, `repl-backlog-disk-size` | \
+         | `rdb-dialect`, `log-checkpoint-bytes` (alias `log-settle-bytes`), `log-retention`, `repl-backlog-disk-size` | \
          Only Cairn has them. |\n\
          | `replica-acks`, `replica-acks-timeout` | Only Cairn has them: see [replication.md](replication.md). |\n\
          | `cluster-databases`, `cluster-slot-stats-enabled` | As in Valkey. Redis 7.2 does not have them. |\n\

@@ -279,23 +279,34 @@ pub struct ShutdownFlags {
     pub nosave: bool,
     pub now: bool,
     pub force: bool,
+    pub safe: bool,
+    pub failover: bool,
 }
 
 impl ShutdownFlags {
+    /// The words of Redis. `safe` and `failover` are from Valkey.
     pub const NAMES: &'static [&'static str] = &["default", "save", "nosave", "now", "force"];
+
+    /// Sets the flag with this name. Returns false if there is none.
+    pub fn set(&mut self, name: &[u8]) -> bool {
+        let found = self.named().into_iter().find(|(_, known)| name.eq_ignore_ascii_case(known.as_bytes()));
+        let Some((flag, _)) = found else { return false };
+        *flag = true;
+        true
+    }
+
+    fn named(&mut self) -> [(&mut bool, &'static str); 6] {
+        let ShutdownFlags { save, nosave, now, force, safe, failover } = self;
+        [(save, "save"), (nosave, "nosave"), (now, "now"), (force, "force"), (safe, "safe"), (failover, "failover")]
+    }
 }
 
 impl DirectiveValue for ShutdownFlags {
     fn assign(&mut self, _directive: &Directive, arguments: &[&str], _state: &mut ParseState) -> Result<(), String> {
         let mut flags = ShutdownFlags::default();
         for argument in arguments {
-            match argument.to_ascii_lowercase().as_str() {
-                "default" => {}
-                "save" => flags.save = true,
-                "nosave" => flags.nosave = true,
-                "now" => flags.now = true,
-                "force" => flags.force = true,
-                _ => return Err(invalid_word_error(Self::NAMES)),
+            if !argument.eq_ignore_ascii_case("default") && !flags.set(argument.as_bytes()) {
+                return Err(invalid_word_error(Self::NAMES));
             }
         }
         if arguments.is_empty() {
@@ -309,8 +320,8 @@ impl DirectiveValue for ShutdownFlags {
     }
 
     fn to_text(&self, _directive: &Directive) -> String {
-        let named = [(self.save, "save"), (self.nosave, "nosave"), (self.now, "now"), (self.force, "force")];
-        let set: Vec<&str> = named.iter().filter(|(set, _)| *set).map(|(_, name)| *name).collect();
+        let mut flags = *self;
+        let set: Vec<&str> = flags.named().into_iter().filter(|(set, _)| **set).map(|(_, name)| name).collect();
         if set.is_empty() { "default".to_string() } else { set.join(" ") }
     }
 }

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 
 use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
-use super::directive::Support::{NoEffect, Supported};
+use super::directive::Support::{NoEffect, Refused, Supported};
 use super::directive::*;
+use super::slot_metrics::SlotMetrics;
 use super::special_values::*;
 use super::value::DirectiveValue;
 
@@ -29,6 +30,17 @@ const NO_FORK: Support = NoEffect("Cairn does not fork, so there is no child pro
 const NO_DEFRAG: Support = NoEffect("Cairn does not defragment memory.");
 const ALWAYS_LAZYFREE: Support = NoEffect("Values of 64 KiB or more are always freed in the background.");
 const TEST_ONLY: Support = NoEffect("Only tests of Redis use it.");
+const NO_RDMA: Support = NoEffect("Cairn does not support RDMA.");
+const NO_MPTCP: Support = NoEffect("Cairn uses TCP with one path.");
+const NO_ARRAYS: Support = NoEffect("Cairn has no arrays yet.");
+const NO_PRODUCERS: Support = NoEffect("Cairn has no idempotent producers yet.");
+const NO_CLIENT_ADDRESS: Support = NoEffect("Clients get the same address and port as other nodes.");
+const OWN_THREADS: Support =
+    NoEffect("Each worker reads, prefetches, runs and answers the requests of its connections.");
+const ONE_SYNC_CONNECTION: Support =
+    NoEffect("A full sync uses one connection, and the primary keeps the changes meanwhile.");
+const OWN_HANDOVER: Support = NoEffect("A handover begins when the target has caught up, and fails after 5 seconds.");
+const FIXED_MOVE_LOG: Support = NoEffect("A node remembers its last 1,000 moves.");
 
 fn string(value: &str) -> String {
     value.to_string()
@@ -67,6 +79,22 @@ section "Network" {
     /// Mark of the listening sockets for packet filters and routing rules. 0 means none.
     socket_mark_id: u32 = 0, "socket-mark-id", Integer(0, UINT_MAX), [],
         NoEffect("Cairn does not mark sockets yet.");
+    /// Group of the Unix socket. Empty means the group of the process.
+    unixsocketgroup: String = unset(), "unixsocketgroup", Text(TextFormat::Any), [EMPTY_IS_UNSET],
+        Refused("The socket gets the group of the process. Start the server with the wanted group.");
+    /// Maximum number of new connections that are accepted at a time.
+    max_new_connections_per_cycle: u32 = 10, "max-new-connections-per-cycle", Integer(1, 1000), [MUTABLE],
+        NoEffect("Connections are accepted by a thread that runs no commands.");
+    /// Accept connections with Multipath TCP.
+    mptcp: bool = false, "mptcp", Bool, [], NO_MPTCP;
+    /// Port for clients that use RDMA. 0 means none.
+    rdma_port: u16 = 0, "rdma-port", Integer(0, 65535), [MUTABLE], NO_RDMA;
+    /// Addresses for clients that use RDMA.
+    rdma_bind: Vec<String> = vec![], "rdma-bind", Special("addresses"), [MUTABLE MULTI_ARG], NO_RDMA;
+    /// Size of the receive buffer of an RDMA connection.
+    rdma_rx_size: u32 = 1 << 20, "rdma-rx-size", Integer(64 << 10, 16 << 20), [], NO_RDMA;
+    /// Completion vector of RDMA connections. -1 means a random one.
+    rdma_completion_vector: i32 = -1, "rdma-completion-vector", Integer(-1, 1024), [], NO_RDMA;
 }
 
 section "TLS" {
@@ -117,6 +145,14 @@ section "TLS" {
     tls_session_cache_size: u32 = 20480, "tls-session-cache-size", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
     /// Seconds during which a TLS session can be resumed.
     tls_session_cache_timeout: u32 = 300, "tls-session-cache-timeout", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
+    /// The field of a client certificate that names its ACL user.
+    tls_auth_clients_user: CertificateUser = CertificateUser::Off, "tls-auth-clients-user",
+        Enum(CertificateUser::NAMES), [MUTABLE], NO_TLS;
+    /// Seconds between checks for changed certificates. 0 means never.
+    tls_auto_reload_interval: u32 = 0, "tls-auto-reload-interval", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
+    /// Maximum number of new TLS connections that are accepted at a time.
+    max_new_tls_connections_per_cycle: u32 = 1, "max-new-tls-connections-per-cycle", Integer(1, 1000), [MUTABLE],
+        NO_TLS;
 }
 
 section "General" {
@@ -134,9 +170,14 @@ section "General" {
     loglevel: LogLevel = LogLevel::Notice, "loglevel", Enum(LogLevel::NAMES), [MUTABLE], Supported;
     /// File for log messages. Empty means standard output. If daemonize is yes, empty means no log.
     logfile: String = unset(), "logfile", Text(TextFormat::Any), [], Supported;
-    /// Only in Cairn: format of log messages. `redis` is the format of Redis's log, `json` writes one JSON object per
-    /// line.
+    /// Format of log messages. `redis` (or `legacy`) is the format of Redis's log. `json` writes one JSON object per
+    /// line, and `logfmt` writes pairs of names and values.
     log_format: LogFormat = LogFormat::Redis, "log-format", Enum(LogFormat::NAMES), [MUTABLE], Supported;
+    /// Format of the time in log messages, except in JSON. `legacy` is the format of Redis's log.
+    log_timestamp_format: LogTimeFormat = LogTimeFormat::Legacy, "log-timestamp-format", Enum(LogTimeFormat::NAMES),
+        [MUTABLE], Supported;
+    /// Leave the names of keys out of log messages.
+    hide_user_data_from_log: bool = false, "hide-user-data-from-log", Bool, [MUTABLE], Supported;
     /// Also send log messages to the system logger.
     syslog_enabled: bool = false, "syslog-enabled", Bool, [], Supported;
     /// Name of the server in the system logger.
@@ -185,6 +226,24 @@ section "General" {
     /// A module to load, with its arguments.
     loadmodule: Vec<Vec<String>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
         NoEffect("Cairn does not support modules. It ignores the module and the directives of the module.");
+    /// Use the name Redis in replies and log messages.
+    extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
+        NoEffect("Cairn always gives the replies of Redis.");
+    /// The zone of this server. Clients can prefer replicas in their own zone.
+    availability_zone: String = unset(), "availability-zone", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET],
+        NoEffect("Cairn does not announce its zone yet.");
+    /// Seed of the hash function for keys. Servers with the same seed have the same SCAN cursors.
+    hash_seed: String = unset(), "hash-seed", Text(TextFormat::Any), [EMPTY_IS_UNSET],
+        NoEffect("Each process has a random seed. Begin a scan again after a failover.");
+    /// Neither expire nor evict keys, while a tool copies data from another server.
+    import_mode: bool = false, "import-mode", Bool, [MUTABLE],
+        Refused("Keys would expire during the import. Use REPLICAOF or cairn restore.");
+    /// Text for crash reports.
+    debug_context: String = unset(), "debug-context",
+        Text(TextFormat::Any), [MUTABLE HIDDEN], TEST_ONLY;
+    /// Run further checks.
+    enable_debug_assert: bool = false, "enable-debug-assert",
+        Bool, [HIDDEN], TEST_ONLY;
 }
 
 section "Workers" {
@@ -196,16 +255,35 @@ section "Workers" {
         NoEffect("Each worker always reads, runs and answers the requests of its connections.");
     /// CPUs for the workers, such as 0-3 or 0,2,4 or 0-10:2. Each worker is pinned to one CPU of the list. Empty means
     /// that workers are not pinned.
-    server_cpulist: String = unset(), "server_cpulist", Text(TextFormat::CpuList), [EMPTY_IS_UNSET], Supported;
+    server_cpulist: String = unset(), "server_cpulist" | "server-cpulist", Text(TextFormat::CpuList),
+        [EMPTY_IS_UNSET], Supported;
     /// CPUs for background threads.
-    bio_cpulist: String = unset(), "bio_cpulist", Text(TextFormat::Any), [EMPTY_IS_UNSET],
+    bio_cpulist: String = unset(), "bio_cpulist" | "bio-cpulist", Text(TextFormat::Any), [EMPTY_IS_UNSET],
         NoEffect("Cairn does not pin background threads yet.");
     /// CPUs for the process that rewrites the append-only file.
-    aof_rewrite_cpulist: String = unset(), "aof_rewrite_cpulist", Text(TextFormat::Any), [EMPTY_IS_UNSET], NO_FORK;
+    aof_rewrite_cpulist: String = unset(), "aof_rewrite_cpulist" | "aof-rewrite-cpulist", Text(TextFormat::Any),
+        [EMPTY_IS_UNSET], NO_FORK;
     /// CPUs for the process that saves a snapshot.
-    bgsave_cpulist: String = unset(), "bgsave_cpulist", Text(TextFormat::Any), [EMPTY_IS_UNSET], NO_FORK;
+    bgsave_cpulist: String = unset(), "bgsave_cpulist" | "bgsave-cpulist", Text(TextFormat::Any), [EMPTY_IS_UNSET],
+        NO_FORK;
     /// Return unused memory to the system in background threads. Otherwise the threads that use memory do this work.
     jemalloc_bg_thread: bool = true, "jemalloc-bg-thread", Bool, [MUTABLE], Supported;
+    /// Number of requests of a client that are parsed before the first one runs.
+    lookahead: u32 = 16, "lookahead", Integer(1, INT_MAX), [MUTABLE], OWN_THREADS;
+    /// Number of commands whose keys are prefetched together.
+    prefetch_batch_max_size: u32 = 16, "prefetch-batch-max-size", Integer(0, 128), [MUTABLE], OWN_THREADS;
+    /// Keep all I/O threads active.
+    io_threads_always_active: bool = false, "io-threads-always-active",
+        Bool, [MUTABLE HIDDEN], OWN_THREADS;
+    /// Number of I/O threads from which replies are not copied.
+    min_io_threads_avoid_copy_reply: u32 = 7, "min-io-threads-avoid-copy-reply",
+        Integer(0, INT_MAX), [MUTABLE HIDDEN], OWN_THREADS;
+    /// Size from which a string is not copied into its reply.
+    min_string_size_avoid_copy_reply: u32 = 16384, "min-string-size-avoid-copy-reply",
+        Integer(0, INT_MAX), [MUTABLE HIDDEN], OWN_THREADS;
+    /// The same size, with I/O threads.
+    min_string_size_avoid_copy_reply_threaded: u32 = 65536, "min-string-size-avoid-copy-reply-threaded",
+        Integer(0, INT_MAX), [MUTABLE HIDDEN], OWN_THREADS;
 }
 
 section "Security" {
@@ -300,6 +378,9 @@ section "Memory" {
     /// processes.
     oom_score_adj_values: [i32; 3] = [0, 200, 800], "oom-score-adj-values", Special("primary replica child"),
         [MUTABLE MULTI_ARG], Supported;
+    /// Let SCAN and RANDOMKEY remove expired keys in transactions and scripts.
+    lazyexpire_nested_arbitrary_keys: bool = true, "lazyexpire-nested-arbitrary-keys",
+        Bool, [MUTABLE HIDDEN], NoEffect("These commands always remove the expired keys that they find.");
 }
 
 section "Log of changes" {
@@ -333,6 +414,10 @@ section "Log of changes" {
     /// Start if the end of the log, or of an imported append-only file, is incomplete. The incomplete change is dropped
     /// and a warning is logged. If it is no, the server does not start.
     aof_load_truncated: bool = true, "aof-load-truncated", Bool, [MUTABLE], Supported;
+    /// Import append-only files with a damaged end of at most this many bytes. This end is left out, and a warning is
+    /// logged. It needs aof-load-truncated.
+    aof_load_corrupt_tail_max_size: u64 = 0, "aof-load-corrupt-tail-max-size", Integer(0, LONG_MAX), [MUTABLE],
+        Supported;
     /// Only in Cairn: leave out the commands of imported append-only files that fail, and log them. If it is no, the
     /// server does not start.
     aof_load_skip_errors: bool = false, "aof-load-skip-errors", Bool, [MUTABLE], Supported;
@@ -361,6 +446,13 @@ section "Snapshots" {
     rdbchecksum: bool = true, "rdbchecksum", Bool, [], Supported;
     /// File name of snapshots, inside dir.
     dbfilename: String = string("dump.rdb"), "dbfilename", Text(TextFormat::BaseName), [MUTABLE PROTECTED], Supported;
+    /// Only in Cairn: the server that must be able to load snapshots. `redis` also suits Valkey, unless hash fields
+    /// expire. `valkey` needs Valkey 9. `auto` is `valkey` if the snapshot replaces one of Valkey 9, otherwise `redis`.
+    rdb_dialect: SnapshotDialect = SnapshotDialect::Auto, "rdb-dialect", Enum(SnapshotDialect::NAMES), [MUTABLE],
+        Supported;
+    /// With `relaxed`, try to load snapshots with an unknown version.
+    rdb_version_check: VersionCheck = VersionCheck::Strict, "rdb-version-check", Enum(VersionCheck::NAMES), [MUTABLE],
+        NoEffect("Cairn refuses a snapshot with an unknown version.");
     /// Delete snapshot files that were only written for a full sync.
     rdb_del_sync_files: bool = false, "rdb-del-sync-files", Bool, [MUTABLE],
         NoEffect("The temporary file of a full sync is always deleted.");
@@ -379,11 +471,11 @@ section "Replication" {
     /// Address of the primary. The server is then a replica.
     replicaof: Option<(String, u16)> = None, "replicaof" | "slaveof", Special("host port"), [MULTI_ARG], Supported;
     /// Password for the primary.
-    masterauth: String = unset(), "masterauth", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET],
-        Supported;
+    masterauth: String = unset(), "masterauth" | "primaryauth", Text(TextFormat::Any),
+        [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// User name for the primary.
-    masteruser: String = unset(), "masteruser", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET],
-        Supported;
+    masteruser: String = unset(), "masteruser" | "primaryuser", Text(TextFormat::Any),
+        [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// Answer reads while the replica is not connected to its primary. The data may be out of date.
     replica_serve_stale_data: bool = true, "replica-serve-stale-data" | "slave-serve-stale-data", Bool, [MUTABLE],
         Supported;
@@ -415,8 +507,8 @@ section "Replication" {
     /// repl-diskless-sync-delay.
     repl_diskless_sync_max_replicas: u32 = 0, "repl-diskless-sync-max-replicas", Integer(0, INT_MAX), [MUTABLE],
         Supported;
-    /// When a replica loads a full sync directly from the connection, without a temporary file. With swapdb, the old
-    /// and the new data set are both in memory meanwhile.
+    /// When a replica loads a full sync directly from the connection, without a temporary file. With swapdb and
+    /// flushdb, the old and the new data set are both in memory meanwhile.
     repl_diskless_load: ReplDisklessLoad = ReplDisklessLoad::Disabled, "repl-diskless-load",
         Enum(ReplDisklessLoad::NAMES), [MUTABLE NOT_WHILE_LOADING], Supported;
     /// Send fewer and larger packets to replicas. This saves bandwidth but delays changes.
@@ -450,6 +542,17 @@ section "Replication" {
     /// panic-on-replicas: the process ends, unless the replica is writable, which stops instead.
     propagation_error_behavior: PropagationError = PropagationError::Stop, "propagation-error-behavior",
         Enum(PropagationError::NAMES), [MUTABLE], Supported;
+    /// Use Multipath TCP for the connection to the primary.
+    repl_mptcp: bool = false, "repl-mptcp", Bool, [], NO_MPTCP;
+    /// Send the changes during a full sync on a second connection.
+    dual_channel_replication_enabled: bool = false, "dual-channel-replication-enabled", Bool, [MUTABLE],
+        ONE_SYNC_CONNECTION;
+    /// Maximum memory of a replica for the changes that arrive during a full sync.
+    replica_full_sync_buffer_limit: u64 = 0, "replica-full-sync-buffer-limit", Memory(0, LONG_MAX), [MUTABLE],
+        ONE_SYNC_CONNECTION;
+    /// Send a full sync on a second connection.
+    repl_rdb_channel: bool = true, "repl-rdb-channel",
+        Bool, [MUTABLE HIDDEN], ONE_SYNC_CONNECTION;
 }
 
 section "Shutdown" {
@@ -457,7 +560,8 @@ section "Shutdown" {
     shutdown_timeout: u32 = 10, "shutdown-timeout", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// What happens on SIGINT: `save` saves a snapshot before the server ends, `nosave` does not. `default` saves if
     /// save is not empty. If the snapshot fails, the server does not end, except with `default` if the log has all
-    /// changes. `now` neither waits for replicas nor hands over to one. `force` has no effect.
+    /// changes. `now` neither waits for replicas nor hands over to one. `safe` refuses to end a primary of a cluster
+    /// that still has slots, unless `force` is given. `failover` has no effect: a primary always tries to hand over.
     shutdown_on_sigint: ShutdownFlags = ShutdownFlags::default(), "shutdown-on-sigint", EnumSet(ShutdownFlags::NAMES),
         [MUTABLE MULTI_ARG], Supported;
     /// What happens on SIGTERM. The values are the same as for shutdown-on-sigint.
@@ -470,7 +574,8 @@ section "Scripts" {
     busy_reply_threshold: i64 = 5000, "busy-reply-threshold" | "lua-time-limit", Integer(0, LONG_MAX), [MUTABLE],
         Supported;
     /// Allow scripts to use old, deprecated Lua functions.
-    lua_enable_deprecated_api: bool = false, "lua-enable-deprecated-api", Bool, [HIDDEN], Supported;
+    lua_enable_deprecated_api: bool = false, "lua-enable-deprecated-api" | "lua-enable-insecure-api", Bool, [HIDDEN],
+        Supported;
 }
 
 section "Cluster" {
@@ -505,8 +610,10 @@ section "Cluster" {
         Supported;
     /// Maximum memory for unsent messages of one cluster bus connection. 0 means no limit.
     cluster_link_sendbuf_limit: u64 = 0, "cluster-link-sendbuf-limit", Memory(0, ULONG_MAX), [MUTABLE], Supported;
-    /// Count the run time and the bytes of the requests for each slot. CLUSTER SLOT-STATS shows them.
-    cluster_slot_stats_enabled: bool = false, "cluster-slot-stats-enabled", Bool, [MUTABLE], Supported;
+    /// Count the run time and the bytes of the requests for each slot. CLUSTER SLOT-STATS shows them. `cpu`, `net`
+    /// and `mem` select single metrics.
+    cluster_slot_stats_enabled: SlotMetrics = SlotMetrics::default(), "cluster-slot-stats-enabled",
+        EnumSet(SlotMetrics::NAMES), [MUTABLE MULTI_ARG], Supported;
     /// Address that the node announces, at most 45 characters. Empty means the address that the other nodes see.
     cluster_announce_ip: String = unset(), "cluster-announce-ip", Text(TextFormat::NodeAddress),
         [MUTABLE EMPTY_IS_UNSET], Supported;
@@ -527,13 +634,77 @@ section "Cluster" {
         Enum(EndpointType::NAMES), [MUTABLE], Supported;
     /// Milliseconds between pings on the cluster bus. 0 means the default interval.
     cluster_ping_interval: i64 = 0, "cluster-ping-interval", Integer(0, LONG_MAX), [MUTABLE HIDDEN], TEST_ONLY;
+    /// IPv4 address that the node announces to clients.
+    cluster_announce_client_ipv4: String = unset(), "cluster-announce-client-ipv4", Text(TextFormat::Any),
+        [MUTABLE EMPTY_IS_UNSET], NO_CLIENT_ADDRESS;
+    /// IPv6 address that the node announces to clients.
+    cluster_announce_client_ipv6: String = unset(), "cluster-announce-client-ipv6", Text(TextFormat::Any),
+        [MUTABLE EMPTY_IS_UNSET], NO_CLIENT_ADDRESS;
+    /// Port that the node announces to clients.
+    cluster_announce_client_port: u16 = 0, "cluster-announce-client-port", Integer(0, 65535), [MUTABLE],
+        NO_CLIENT_ADDRESS;
+    /// TLS port that the node announces to clients.
+    cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE], NO_TLS;
+    /// Seconds for which a node cannot return after CLUSTER FORGET.
+    cluster_blacklist_ttl: u64 = 60, "cluster-blacklist-ttl", Integer(0, LONG_MAX), [MUTABLE],
+        NoEffect("The time is always 60 seconds.");
+    /// Milliseconds after which CLUSTER FAILOVER gives up.
+    cluster_manual_failover_timeout: u32 = 5000, "cluster-manual-failover-timeout", Integer(1, INT_MAX), [MUTABLE],
+        NoEffect("The time is always 5 seconds.");
+    /// With `sync`, end the server if cluster-config-file cannot be written.
+    cluster_config_save_behavior: SaveBehavior = SaveBehavior::Sync, "cluster-config-save-behavior",
+        Enum(SaveBehavior::NAMES), [MUTABLE],
+        NoEffect("The server continues, but sends no vote that it cannot store.");
+    /// Percentage of the commands that are checked for keys in several slots, outside a cluster.
+    cluster_compatibility_sample_ratio: u32 = 0, "cluster-compatibility-sample-ratio", Integer(0, 100), [MUTABLE],
+        NoEffect("Cairn does not count such commands.");
+    /// Number of ended moves that a node remembers.
+    cluster_slot_migration_log_max_len: u64 = 1000, "cluster-slot-migration-log-max-len", Integer(0, LONG_MAX),
+        [MUTABLE], FIXED_MOVE_LOG;
+    /// Lag of the target below which the handover of a move begins, in Redis.
+    cluster_slot_migration_handoff_max_lag_bytes: u64 = 1 << 20, "cluster-slot-migration-handoff-max-lag-bytes",
+        Memory(0, LONG_MAX), [MUTABLE], OWN_HANDOVER;
+    /// Lag of the target below which the handover of a move begins, in Valkey.
+    slot_migration_max_failover_repl_bytes: i64 = 0, "slot-migration-max-failover-repl-bytes", Integer(-1, LONG_MAX),
+        [MUTABLE], OWN_HANDOVER;
+    /// Milliseconds after which the handover of a move fails.
+    cluster_slot_migration_write_pause_timeout: u64 = 10_000, "cluster-slot-migration-write-pause-timeout",
+        Integer(0, LONG_MAX), [MUTABLE], OWN_HANDOVER;
+    /// Number of ended moves that Redis remembers.
+    cluster_slot_migration_max_archived_tasks: u32 = 32, "cluster-slot-migration-max-archived-tasks",
+        Integer(1, INT_MAX), [MUTABLE HIDDEN], FIXED_MOVE_LOG;
+    /// Milliseconds in which the target of a move must catch up.
+    cluster_slot_migration_sync_buffer_drain_timeout: u64 = 60_000, "cluster-slot-migration-sync-buffer-drain-timeout",
+        Integer(0, LONG_MAX), [MUTABLE HIDDEN], OWN_HANDOVER;
+    /// Percentage of the nodes that each ping describes.
+    cluster_message_gossip_perc: u32 = 10, "cluster-message-gossip-perc",
+        Integer(1, 100), [MUTABLE HIDDEN], NoEffect("Cairn chooses this number itself.");
 }
 
 section "Monitoring" {
     /// Microseconds from which a command is added to the slow log. 0 adds all commands, -1 adds none.
-    slowlog_log_slower_than: i64 = 10000, "slowlog-log-slower-than", Integer(-1, LONG_MAX), [MUTABLE], Supported;
+    slowlog_log_slower_than: i64 = 10000, "slowlog-log-slower-than" | "commandlog-execution-slower-than",
+        Integer(-1, LONG_MAX), [MUTABLE], Supported;
     /// Maximum number of entries in the slow log.
-    slowlog_max_len: u64 = 128, "slowlog-max-len", Integer(0, LONG_MAX), [MUTABLE], Supported;
+    slowlog_max_len: u64 = 128, "slowlog-max-len" | "commandlog-slow-execution-max-len", Integer(0, LONG_MAX),
+        [MUTABLE], Supported;
+    /// Maximum number of arguments in an entry of the slow log or of COMMANDLOG.
+    slowlog_entry_max_argc: usize = 32, "slowlog-entry-max-argc", Integer(2, INT_MAX), [MUTABLE], Supported;
+    /// Maximum number of bytes of each such argument.
+    slowlog_entry_max_string_len: usize = 128, "slowlog-entry-max-string-len", Integer(1, LONG_MAX), [MUTABLE],
+        Supported;
+    /// Size of a request in bytes from which COMMANDLOG lists it. -1 lists none.
+    commandlog_request_larger_than: i64 = 1 << 20, "commandlog-request-larger-than", Integer(-1, LONG_MAX), [MUTABLE],
+        Supported;
+    /// Maximum number of large requests in COMMANDLOG.
+    commandlog_large_request_max_len: u64 = 128, "commandlog-large-request-max-len", Integer(0, LONG_MAX), [MUTABLE],
+        Supported;
+    /// Size of a reply in bytes from which COMMANDLOG lists its command. -1 lists none.
+    commandlog_reply_larger_than: i64 = 1 << 20, "commandlog-reply-larger-than", Integer(-1, LONG_MAX), [MUTABLE],
+        Supported;
+    /// Maximum number of commands with large replies in COMMANDLOG.
+    commandlog_large_reply_max_len: u64 = 128, "commandlog-large-reply-max-len", Integer(0, LONG_MAX), [MUTABLE],
+        Supported;
     /// Milliseconds from which an event is recorded for the LATENCY command. 0 records none.
     latency_monitor_threshold: i64 = 0, "latency-monitor-threshold", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Record the running times of each command in a histogram.
@@ -545,6 +716,9 @@ section "Monitoring" {
     /// `A` stands for all events except `m` and `n`. Empty means no messages.
     notify_keyspace_events: KeyspaceEvents = KeyspaceEvents(0), "notify-keyspace-events",
         Special("letters of Ag$lshzxeKEtmdn"), [MUTABLE], Supported;
+    /// Show histograms of the memory of keys in INFO.
+    key_memory_histograms: bool = false, "key-memory-histograms", Bool, [MUTABLE],
+        NoEffect("INFO has no section Keysizes yet.");
 }
 
 section "Encodings" {
@@ -577,6 +751,19 @@ section "Encodings" {
     stream_node_max_bytes: u64 = 4096, "stream-node-max-bytes", Memory(0, LONG_MAX), [MUTABLE], Supported;
     /// Maximum number of entries in a stream node. 0 means no limit.
     stream_node_max_entries: i64 = 100, "stream-node-max-entries", Integer(0, LONG_MAX), [MUTABLE], Supported;
+    /// Seconds for which a stream remembers the ids of idempotent producers.
+    stream_idmp_duration: u32 = 100, "stream-idmp-duration", Integer(1, 86400), [MUTABLE], NO_PRODUCERS;
+    /// Maximum number of ids that a stream remembers for each idempotent producer.
+    stream_idmp_maxsize: u32 = 100, "stream-idmp-maxsize", Integer(1, 10000), [MUTABLE], NO_PRODUCERS;
+    /// Number of indexes in each slice of an array.
+    array_slice_size: u32 = 4096, "array-slice-size", Integer(256, 65536), [MUTABLE], NO_ARRAYS;
+    /// Number of elements above which a slice of an array becomes dense.
+    array_sparse_kmax: u32 = 10, "array-sparse-kmax", Integer(0, 256), [MUTABLE], NO_ARRAYS;
+    /// Number of elements below which a slice of an array becomes sparse.
+    array_sparse_kmin: u32 = 5, "array-sparse-kmin", Integer(0, 256), [MUTABLE], NO_ARRAYS;
+    /// Search vector sets in the main thread.
+    vset_force_single_threaded_execution: bool = false, "vset-force-single-threaded-execution", Bool, [MUTABLE],
+        NoEffect("Cairn has no vector sets.");
 }
 
 section "Defragmentation" {
@@ -594,6 +781,8 @@ section "Defragmentation" {
     active_defrag_cycle_min: u32 = 1, "active-defrag-cycle-min", Integer(1, 99), [MUTABLE], NO_DEFRAG;
     /// Maximum CPU time for defragmentation, in percent.
     active_defrag_cycle_max: u32 = 25, "active-defrag-cycle-max", Integer(1, 99), [MUTABLE], NO_DEFRAG;
+    /// Microseconds that one step of the defragmentation takes.
+    active_defrag_cycle_us: u32 = 500, "active-defrag-cycle-us", Integer(0, 100_000), [MUTABLE], NO_DEFRAG;
     /// Collections with more elements than this are defragmented in several steps.
     active_defrag_max_scan_fields: u64 = 1000, "active-defrag-max-scan-fields", Integer(1, LONG_MAX), [MUTABLE],
         NO_DEFRAG;
@@ -601,9 +790,9 @@ section "Defragmentation" {
 
 }
 
-/// Old directives of Redis that have no effect. They are ignored. Each has one argument.
+/// Old directives of Redis and Valkey that have no effect. They are ignored. Each has one argument.
 pub const IGNORED_DIRECTIVES: &[&str] =
-    &["list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands"];
+    &["list-max-ziplist-entries", "list-max-ziplist-value", "lua-replicate-commands", "events-per-io-thread"];
 
 /// Returns the directive with this name or alias, and the spelling that matched. Ignores case.
 pub fn find_directive(name: &str) -> Option<(&'static Directive, &'static str)> {

@@ -76,6 +76,8 @@ pub mod flag {
     pub const FORMER_PRIMARY: u32 = 1 << 16;
     /// The client is the primary, and this server could not send it an acknowledgement.
     pub const ACK_FAILED: u32 = 1 << 17;
+    /// The client has sent CLIENT CAPA redirect.
+    pub const FOLLOWS_REDIRECTS: u32 = 1 << 18;
 
     const LETTERS: &[(u32, char)] = &[
         (REPLICA, 'S'),

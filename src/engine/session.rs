@@ -112,6 +112,8 @@ pub struct Transaction {
     pub queue_bytes: usize,
     /// A command was refused and not queued, so EXEC must fail.
     pub has_error: bool,
+    /// The database of the last queued SELECT. Only set for a user with limited permissions.
+    pub queued_db: Option<DbIndex>,
 }
 
 /// Estimated memory of a watched key in the session and in its slot, without the name of the key.

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::clients::ClientHandle;
 use crate::config::Config;
+use crate::config::special_values::ShutdownFlags;
 
 /// Whether the data set is saved before the process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ pub enum ShutdownKind {
 
 impl ShutdownKind {
     /// Returns the kind for the options SAVE and NOSAVE, of which at most one is given.
-    pub fn from_options(save: bool, no_save: bool, config: &Config) -> ShutdownKind {
+    fn from_options(save: bool, no_save: bool, config: &Config) -> ShutdownKind {
         match (save, no_save || config.save.is_empty()) {
             (true, _) => ShutdownKind::RequiredSave,
             (false, true) => ShutdownKind::NoSave,
@@ -48,13 +49,16 @@ pub struct ShutdownRequest {
     pub kind: ShutdownKind,
     /// The process must end at once, without waiting for replicas.
     pub is_urgent: bool,
+    /// A primary of a cluster must not end while it has slots.
+    pub is_safe: bool,
     /// The client that sent SHUTDOWN, or `None` after a signal.
     client: Option<(Arc<ClientHandle>, FailureFlag)>,
 }
 
 impl ShutdownRequest {
-    pub fn from_signal(kind: ShutdownKind, is_urgent: bool) -> ShutdownRequest {
-        ShutdownRequest { kind, is_urgent, client: None }
+    pub fn new(flags: ShutdownFlags, config: &Config) -> ShutdownRequest {
+        let kind = ShutdownKind::from_options(flags.save, flags.nosave, config);
+        ShutdownRequest { kind, is_urgent: flags.now, is_safe: flags.safe && !flags.force, client: None }
     }
 
     /// Reports to the client that sent SHUTDOWN that the process cannot end.
@@ -83,10 +87,10 @@ pub struct Shutdown {
 impl Shutdown {
     /// Requests the end of the process for a client. If the process cannot end, the returned flag is set and the client
     /// is woken.
-    pub fn request(&self, kind: ShutdownKind, is_urgent: bool, client: &Arc<ClientHandle>) -> FailureFlag {
+    pub fn request(&self, request: ShutdownRequest, client: &Arc<ClientHandle>) -> FailureFlag {
         let failure = FailureFlag::default();
         let client = Some((client.clone(), failure.clone()));
-        self.requests.lock().push_back(ShutdownRequest { kind, is_urgent, client });
+        self.requests.lock().push_back(ShutdownRequest { client, ..request });
         self.request_notify.notify_one();
         failure
     }

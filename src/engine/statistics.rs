@@ -9,7 +9,7 @@ use super::Engine;
 use crate::base::{clock, random};
 use crate::metrics::latency::LatencyEvents;
 use crate::metrics::rates::{RateMetric, Rates};
-use crate::metrics::slow_log::SlowLog;
+use crate::metrics::slow_log::{LogKind, SlowLog};
 use crate::metrics::{SharedStats, SlotUsages, WorkerStats};
 
 pub struct Statistics {
@@ -24,7 +24,7 @@ pub struct Statistics {
     pub error_counts: Mutex<BTreeMap<String, u64>>,
     /// Usage of each slot. Only counted if `cluster-slot-stats-enabled` is on.
     pub slots: SlotUsages,
-    pub slow_log: SlowLog,
+    command_logs: [SlowLog; LogKind::ALL.len()],
     pub latency: LatencyEvents,
     pub rates: Rates,
 }
@@ -38,10 +38,14 @@ impl Statistics {
             totals: SharedStats::default(),
             error_counts: Mutex::default(),
             slots: SlotUsages::default(),
-            slow_log: SlowLog::default(),
+            command_logs: Default::default(),
             latency: LatencyEvents::default(),
             rates: Rates::default(),
         }
+    }
+
+    pub fn command_log(&self, kind: LogKind) -> &SlowLog {
+        &self.command_logs[kind as usize]
     }
 
     /// Returns the sum of a counter over all workers.

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use super::client_info::write_client_info;
+use super::database_check;
 use super::keys::{self, ACCESS, DELETE, INSERT, KeyFlags, KeyRefs, UPDATE};
 use super::registry::{self, ChannelArguments, Command};
 use super::spec::{NO_AUTH, category};
@@ -21,6 +22,7 @@ use crate::config::choices::AclPubsubDefault;
 use crate::config::{Config, replace_file};
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
+use crate::store::DbIndex;
 
 static CATALOGUE: LazyLock<CommandCatalogue> = LazyLock::new(|| CommandCatalogue {
     commands: registry::all()
@@ -49,14 +51,14 @@ pub fn rule_context(config: &Config) -> RuleContext<'static> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denial {
     pub reason: DenialReason,
-    /// Index of the argument with the key or channel. 0 if the command itself is denied.
+    /// Index of the argument with the key, channel or database. 0 if no argument is the reason.
     pub argument_index: usize,
 }
 
 impl Denial {
     /// Returns the denied command, key or channel.
     pub fn object<'a>(self, command: &'a Command, args: &[&'a [u8]]) -> &'a [u8] {
-        if self.reason == DenialReason::Command { command.full_name.as_bytes() } else { args[self.argument_index] }
+        if self.argument_index == 0 { command.full_name.as_bytes() } else { args[self.argument_index] }
     }
 
     /// Returns the error text for the client. It does not contain the key or channel.
@@ -64,6 +66,7 @@ impl Denial {
         match self.reason {
             DenialReason::Command => self.full_text(user, command, &[]),
             DenialReason::Channel => b"No permissions to access a channel".to_vec(),
+            DenialReason::Database => b"No permissions to access database".to_vec(),
             DenialReason::Key | DenialReason::Auth => b"No permissions to access a key".to_vec(),
         }
     }
@@ -73,6 +76,7 @@ impl Denial {
         let (verb, kind): (&[u8], &[u8]) = match self.reason {
             DenialReason::Command => (b"run", b"command"),
             DenialReason::Channel => (b"access", b"channel"),
+            DenialReason::Database => (b"access", b"database"),
             DenialReason::Key | DenialReason::Auth => (b"access", b"key"),
         };
         let object = self.object(command, args);
@@ -89,6 +93,7 @@ impl Denial {
         let reason = match self.reason {
             DenialReason::Command => "no permission to execute the command or subcommand",
             DenialReason::Channel => "no permission to access one of the channels used as arguments to the command",
+            DenialReason::Database => "no permission to access the database",
             DenialReason::Key | DenialReason::Auth => "no permission to touch the specified keys",
         };
         let text = "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This \
@@ -108,6 +113,7 @@ fn key_access(flags: KeyFlags) -> KeyAccess {
 struct CheckedCall<'a> {
     command: &'a Command,
     args: &'a [&'a [u8]],
+    db: DbIndex,
     keys: Option<KeyRefs>,
 }
 
@@ -129,6 +135,8 @@ impl CheckedCall<'_> {
         if !command.has(NO_AUTH) && !selector.allows_command(command.id.index(), first) {
             return Err(Denial { reason: DenialReason::Command, argument_index: 0 });
         }
+        database_check::check(selector.databases(), command, args, self.db)
+            .map_err(|argument_index| Denial { reason: DenialReason::Database, argument_index })?;
         if !selector.allows_all_keys() && command.has_keys() {
             let denied = |key: &&keys::KeyRef| !selector.allows_key(args[key.index as usize], key_access(key.flags));
             if let Some(key) = self.keys().iter().find(denied) {
@@ -147,19 +155,20 @@ impl CheckedCall<'_> {
     }
 }
 
-/// Checks if a user may make this call. One selector that allows the call is enough. Each selector checks the command
-/// first, then the keys, then the channels. If all selectors deny the call, returns the denial of the selector that
-/// passed the most checks.
-pub fn check(user: &User, command: &Command, args: &[&[u8]]) -> Result<(), Denial> {
+/// Checks if a user may make this call in the database `db`. One selector that allows the call is enough. Each selector
+/// checks the command, the databases, the keys and the channels, in this order. If all selectors deny the call, returns
+/// the denial of the selector that passed the most checks.
+pub fn check(user: &User, command: &Command, args: &[&[u8]], db: DbIndex) -> Result<(), Denial> {
     let rank = |denial: &Denial| {
         let reason = match denial.reason {
             DenialReason::Command => 0,
-            DenialReason::Key | DenialReason::Auth => 1,
-            DenialReason::Channel => 2,
+            DenialReason::Database => 1,
+            DenialReason::Key | DenialReason::Auth => 2,
+            DenialReason::Channel => 3,
         };
         (reason, denial.argument_index)
     };
-    let mut call = CheckedCall { command, args, keys: None };
+    let mut call = CheckedCall { command, args, db, keys: None };
     let mut reported: Option<Denial> = None;
     for selector in user.selectors() {
         match call.check(selector) {
@@ -175,7 +184,7 @@ pub fn check(user: &User, command: &Command, args: &[&[u8]]) -> Result<(), Denia
 
 /// Returns true if the client may make this call and may read all keys.
 pub fn may_read_all_keys(session: &Session, command: &Command, args: &[&[u8]]) -> bool {
-    let mut call = CheckedCall { command, args, keys: None };
+    let mut call = CheckedCall { command, args, db: session.db, keys: None };
     session.user().is_none_or(|user| {
         user.selectors().any(|selector| selector.allows_all_keys_for(READ) && call.check(selector).is_ok())
     })
@@ -188,6 +197,7 @@ pub fn record_denial(engine: &Engine, session: &Session, denied: DeniedCall<'_>,
         DenialReason::Command => &stats.acl_denied_commands,
         DenialReason::Key => &stats.acl_denied_keys,
         DenialReason::Channel => &stats.acl_denied_channels,
+        DenialReason::Database => &stats.acl_denied_databases,
         DenialReason::Auth => &stats.acl_denied_auth,
     };
     counter.add(1);
@@ -222,7 +232,8 @@ pub fn check_session_call(
     now_ms: u64,
 ) -> Result<(), Denial> {
     let Some(user) = session.user() else { return Ok(()) };
-    let checked = check(user, command, args);
+    let queued_db = session.transaction.as_ref().and_then(|transaction| transaction.queued_db);
+    let checked = check(user, command, args, queued_db.unwrap_or(session.db));
     if let Err(denial) = checked {
         let object = denial.object(command, args);
         record_denial(

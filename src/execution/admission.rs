@@ -13,8 +13,10 @@ use super::spec::{
 };
 use crate::acl::log::DenialContext;
 use crate::base::clock;
+use crate::base::number::parse_i64;
 use crate::config::is_read_only_while_loading;
 use crate::engine::blocking::BlockedCall;
+use crate::engine::clients::flag;
 use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::persistence_state::restriction;
 use crate::engine::session::Transaction;
@@ -98,6 +100,9 @@ impl Admission<'_> {
             let context = if session.transaction.is_some() { DenialContext::Multi } else { DenialContext::TopLevel };
             acl_check::check_session_call(&self.worker.engine, session, command, args, context, self.worker.now_ms)
                 .map_err(|denial| denial.error(user, command))?;
+            if let Some(transaction) = session.transaction.as_mut().filter(|_| command.full_name == "select") {
+                transaction.queued_db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
+            }
         }
         // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
         if self.worker.config().maxmemory > 0 && !session.must_obey() && !self.worker.engine.scripting.busy.is_busy() {
@@ -155,7 +160,7 @@ impl Admission<'_> {
         };
         // If the user was deleted, its clients will be disconnected soon.
         let user = users.get(&user.name).filter(|found| found.id == user.id).ok_or(ReplyError::NotAuthenticated)?;
-        acl_check::check(&user, command, args).map_err(|denial| {
+        acl_check::check(&user, command, args, call.db).map_err(|denial| {
             let object = denial.object(command, args);
             let denied = DeniedCall { reason: denial.reason, object, username: &user.name, args };
             let context = DenialContext::TopLevel;
@@ -286,7 +291,15 @@ impl Admission<'_> {
     /// also checks the queued commands.
     fn check_replica_state(self, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
         let (is_read_only, is_stale) = (self.worker.config().replica_read_only, is_stale_replica(self.worker));
+        let is_redirected = session.handle.has_flag(flag::FOLLOWS_REDIRECTS) && !self.worker.config().cluster_enabled;
         let check = |command: &Command, args: &[&[u8]]| {
+            if is_redirected
+                && (command.has(WRITE) || command.has(READONLY) && !session.reads_replicas)
+                && let Some(status) = self.worker.engine.replication.role.status()
+            {
+                let text = format!("REDIRECT {}:{}", status.primary.host, status.primary.port);
+                return Err(ReplyError::Text(text.into()));
+            }
             let declares_writes = || command.has(RUNS_SCRIPT) && scripts::declares_writes(self.worker, command, args);
             if is_read_only && (command.has(WRITE) || declares_writes()) {
                 return Err(ReplyError::new(READ_ONLY_REPLICA));

@@ -365,7 +365,7 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
         }
         let took_ns = clock::ticks().nanos_since(started);
         statistics::record_if_slow(cx.worker, cx.session, cx.command, &args, took_ns, cx.worker.config());
-        if cx.config().cluster_slot_stats_enabled {
+        if cx.config().cluster_slot_stats_enabled.counts_requests() {
             let usage = cx.engine().statistics.slots.of(call.slots[0]);
             usage.run_time_ns.add(took_ns);
             usage.output_bytes.add(reply.len() as u64);

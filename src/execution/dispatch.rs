@@ -69,6 +69,8 @@ pub struct Executor {
 struct ResolvedRequest {
     command: Result<&'static Command, UnknownCommand>,
     key_location: Option<KeyLocation>,
+    /// Size of the request in the protocol.
+    bytes: usize,
 }
 
 impl ResolvedRequest {
@@ -221,7 +223,7 @@ impl<'e> BatchRunner<'e> {
             match self.run_request(session, resolved, args, out, &mut shared_guard, started) {
                 Ok(ended) => {
                     let took_ns = ended.nanos_since(started);
-                    if self.worker.config().cluster_slot_stats_enabled
+                    if self.worker.config().cluster_slot_stats_enabled.counts_requests()
                         && let Ok(command) = resolved.command
                     {
                         let (input_bytes, output_bytes) = (batch.raw_bytes(index).len(), out.len() - reply_start);
@@ -284,7 +286,7 @@ impl<'e> BatchRunner<'e> {
             let args = batch.args(index);
             let command = if args.is_empty() { Err(UnknownCommand::Command) } else { self.lookup.resolve(args) };
             let key_location = command.ok().and_then(|command| prefetcher.add_call(command, args));
-            resolved.push(ResolvedRequest { command, key_location });
+            resolved.push(ResolvedRequest { command, key_location, bytes: batch.raw_bytes(index).len() });
         }
         if resolved.len() > 1 {
             prefetcher.prefetch_entries();
@@ -313,7 +315,7 @@ impl<'e> BatchRunner<'e> {
                         session.write_messages(out);
                         before = out.len();
                     }
-                    self.execute(session, request, out, shared_guard, started)
+                    self.execute(session, request, resolved.bytes, out, shared_guard, started)
                 }
             },
         };
@@ -443,12 +445,13 @@ impl<'e> BatchRunner<'e> {
         self,
         session: &mut Session,
         request: Request<'_>,
+        request_bytes: usize,
         out: &mut Vec<u8>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         started: RawTicks,
     ) -> Result<RawTicks, NotRun> {
         let Request { command, args, key_location } = request;
-        let (mut exclusive_guard, mut unserved_keys) = (None, Vec::new());
+        let (mut exclusive_guard, mut unserved_keys, reply_start) = (None, Vec::new(), out.len());
         let busy = self.engine.scripting.busy.busy_flag();
         let mut lock_timeout = match &session.slot_reservation {
             None if session.waits_for_locks => LockTimeout::never(busy),
@@ -553,6 +556,7 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }
         let ended = clock::raw_ticks();
+        statistics::record_if_large(self.worker, session, args, request_bytes, out.len().saturating_sub(reply_start));
         statistics::record_call(self.worker, session, command, args, ended.nanos_since(started), failed);
         Ok(ended)
     }

@@ -11,6 +11,7 @@ pub mod call;
 pub mod client_info;
 pub mod context;
 pub mod copy_check;
+mod database_check;
 pub mod delays;
 pub mod dispatch;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::base::quoting::{escape, push_quoted};
 use crate::config::Config;
 use crate::engine::session::BlockedOn;
 use crate::engine::{Engine, Session, Worker};
+use crate::metrics::slow_log::LogKind;
 
 /// Shown instead of a hidden argument.
 const REDACTED: &[u8] = b"(redacted)";
@@ -59,12 +60,26 @@ pub fn record_if_slow(
 ) {
     let slow_us = config.slowlog_log_slower_than;
     if slow_us >= 0 && nanos >= slow_us as u64 * 1000 && !command.has(SKIP_SLOWLOG) {
-        add_to_slow_log(worker, session, args, nanos / 1000, config.slowlog_max_len as usize);
+        add_to_log(worker, session, args, LogKind::Slow, nanos / 1000, config);
     }
     let threshold_ms = config.latency_monitor_threshold as u64;
     if threshold_ms > 0 && nanos >= threshold_ms * 1_000_000 {
         let event = if command.has(FAST) { "fast-command" } else { "command" };
         worker.engine.statistics.latency.record(event, nanos / 1_000_000, worker.now_ms / 1000);
+    }
+}
+
+/// Adds a command to COMMANDLOG if its request or its reply is large. Call this before [`record_call`], which forgets the
+/// hidden arguments.
+#[inline]
+pub fn record_if_large(worker: &Worker, session: &Session, args: &[&[u8]], request_bytes: usize, reply_bytes: usize) {
+    let config = worker.config();
+    // -1 becomes the largest number.
+    if request_bytes as u64 >= config.commandlog_request_larger_than as u64 {
+        add_to_log(worker, session, args, LogKind::LargeRequest, request_bytes as u64, config);
+    }
+    if reply_bytes as u64 >= config.commandlog_reply_larger_than as u64 {
+        add_to_log(worker, session, args, LogKind::LargeReply, reply_bytes as u64, config);
     }
 }
 
@@ -106,19 +121,20 @@ fn redacted_arguments<'a>(session: &Session, args: &[&'a [u8]]) -> SmallVec<[&'a
 }
 
 #[cold]
-fn add_to_slow_log(worker: &Worker, session: &Session, args: &[&[u8]], duration_us: u64, entries_max: usize) {
-    if entries_max == 0 {
+fn add_to_log(worker: &Worker, session: &Session, args: &[&[u8]], kind: LogKind, amount: u64, config: &Config) {
+    let limits = kind.limits(config);
+    if limits.entries == 0 {
         return;
     }
     let name = session.handle.names.lock().name.clone();
     let peer = session.handle.peer.address();
-    worker.engine.statistics.slow_log.record(
+    worker.engine.statistics.command_log(kind).record(
         &redacted_arguments(session, args),
-        duration_us,
+        amount,
         worker.now_ms / 1000,
         peer,
         name,
-        entries_max,
+        limits,
     );
 }
 

@@ -1,22 +1,59 @@
-//! The slow log: the latest commands that were slow, newest first. Only slow commands and SLOWLOG take the lock.
+//! The logs of SLOWLOG and COMMANDLOG: the latest commands that were slow or large, newest first. Other commands take no
+//! lock.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-/// Maximum number of stored arguments of a command. If a command has more arguments, the last stored argument says how
-/// many are missing.
-const ARGUMENTS_MAX: usize = 32;
-/// Maximum number of stored bytes of an argument.
-const ARGUMENT_BYTES_MAX: usize = 128;
+use crate::config::Config;
+
 /// Maximum number of stored bytes of a client's name.
 const NAME_BYTES_MAX: usize = 1024;
+
+/// The reason why a command is listed. Each kind has its own log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogKind {
+    Slow,
+    LargeRequest,
+    LargeReply,
+}
+
+impl LogKind {
+    pub const ALL: [LogKind; 3] = [LogKind::Slow, LogKind::LargeRequest, LogKind::LargeReply];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            LogKind::Slow => "slow",
+            LogKind::LargeRequest => "large-request",
+            LogKind::LargeReply => "large-reply",
+        }
+    }
+
+    pub fn limits(self, config: &Config) -> LogLimits {
+        let entries = match self {
+            LogKind::Slow => config.slowlog_max_len,
+            LogKind::LargeRequest => config.commandlog_large_request_max_len,
+            LogKind::LargeReply => config.commandlog_large_reply_max_len,
+        };
+        let (arguments, argument_bytes) = (config.slowlog_entry_max_argc, config.slowlog_entry_max_string_len);
+        LogLimits { entries: entries as usize, arguments, argument_bytes }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct LogLimits {
+    pub entries: usize,
+    /// If a command has more arguments, the last stored argument says how many are missing.
+    arguments: usize,
+    argument_bytes: usize,
+}
 
 #[derive(Clone, Debug)]
 pub struct SlowLogEntry {
     pub id: u64,
     pub unix_seconds: u64,
-    pub duration_us: u64,
+    /// Microseconds for a slow command, otherwise bytes.
+    pub amount: u64,
     pub arguments: Vec<Vec<u8>>,
     pub peer: String,
     pub client_name: String,
@@ -32,23 +69,23 @@ struct SlowLogEntries {
 }
 
 impl SlowLog {
-    /// Adds a command. Removes the oldest entries if there are more than `entries_max`.
+    /// Adds a command. Removes the oldest entries if there are too many.
     pub fn record(
         &self,
         arguments: &[&[u8]],
-        duration_us: u64,
+        amount: u64,
         unix_seconds: u64,
         peer: String,
         client_name: String,
-        entries_max: usize,
+        limits: LogLimits,
     ) {
         let mut entries = self.0.lock();
         let id = entries.next_id;
         entries.next_id += 1;
-        let arguments = shorten_arguments(arguments);
+        let arguments = shorten_arguments(arguments, limits);
         let client_name = client_name[..client_name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
-        entries.newest_first.push_front(SlowLogEntry { id, unix_seconds, duration_us, arguments, peer, client_name });
-        entries.newest_first.truncate(entries_max);
+        entries.newest_first.push_front(SlowLogEntry { id, unix_seconds, amount, arguments, peer, client_name });
+        entries.newest_first.truncate(limits.entries);
     }
 
     /// Returns the newest `count` entries.
@@ -74,21 +111,22 @@ impl SlowLog {
     }
 }
 
-fn shorten_arguments(arguments: &[&[u8]]) -> Vec<Vec<u8>> {
-    let stored = if arguments.len() > ARGUMENTS_MAX { ARGUMENTS_MAX - 1 } else { arguments.len() };
-    let mut shortened: Vec<Vec<u8>> = arguments[..stored].iter().map(|argument| shorten_argument(argument)).collect();
+fn shorten_arguments(arguments: &[&[u8]], limits: LogLimits) -> Vec<Vec<u8>> {
+    let stored = if arguments.len() > limits.arguments { limits.arguments - 1 } else { arguments.len() };
+    let mut shortened: Vec<Vec<u8>> =
+        arguments[..stored].iter().map(|argument| shorten_argument(argument, limits.argument_bytes)).collect();
     if stored < arguments.len() {
         shortened.push(format!("... ({} more arguments)", arguments.len() - stored).into_bytes());
     }
     shortened
 }
 
-fn shorten_argument(argument: &[u8]) -> Vec<u8> {
-    if argument.len() <= ARGUMENT_BYTES_MAX {
+fn shorten_argument(argument: &[u8], bytes_max: usize) -> Vec<u8> {
+    if argument.len() <= bytes_max {
         return argument.to_vec();
     }
-    let mut stored = argument[..ARGUMENT_BYTES_MAX].to_vec();
-    stored.extend_from_slice(format!("... ({} more bytes)", argument.len() - ARGUMENT_BYTES_MAX).as_bytes());
+    let mut stored = argument[..bytes_max].to_vec();
+    stored.extend_from_slice(format!("... ({} more bytes)", argument.len() - bytes_max).as_bytes());
     stored
 }
 
@@ -99,16 +137,17 @@ mod tests {
     #[test]
     fn old_entries_are_removed_and_long_arguments_shortened() {
         let log = SlowLog::default();
+        let limits = LogLimits { entries: 2, ..LogKind::Slow.limits(&Config::default()) };
         let long = [b'x'; 200];
         let many: Vec<&[u8]> = (0..40).map(|_| b"a".as_slice()).collect();
-        log.record(&[b"SET", b"k", &long], 5, 1, "peer".into(), String::new(), 2);
-        log.record(&many, 6, 2, "peer".into(), String::new(), 2);
+        log.record(&[b"SET", b"k", &long], 5, 1, "peer".into(), String::new(), limits);
+        log.record(&many, 6, 2, "peer".into(), String::new(), limits);
         let newest = log.newest(10);
         assert_eq!((newest[0].id, newest[1].id), (1, 0));
         assert_eq!(newest[0].arguments.len(), 32);
         assert_eq!(newest[0].arguments[31], b"... (9 more arguments)");
         assert!(newest[1].arguments[2].ends_with(b"... (72 more bytes)"));
-        log.record(&[b"PING"], 7, 3, "peer".into(), String::new(), 2);
+        log.record(&[b"PING"], 7, 3, "peer".into(), String::new(), limits);
         assert_eq!(log.len(), 2);
         log.clear();
         assert!(log.is_empty());

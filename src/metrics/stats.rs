@@ -126,6 +126,7 @@ pub struct SharedStats {
     pub acl_denied_commands: SharedCounter,
     pub acl_denied_keys: SharedCounter,
     pub acl_denied_channels: SharedCounter,
+    pub acl_denied_databases: SharedCounter,
 }
 
 impl SharedStats {
@@ -153,6 +154,7 @@ impl SharedStats {
             &self.acl_denied_commands,
             &self.acl_denied_keys,
             &self.acl_denied_channels,
+            &self.acl_denied_databases,
         ] {
             counter.reset();
         }

@@ -18,6 +18,7 @@ use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::snapshot::DATA_IN_LOG;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
+use crate::base::user_data;
 use crate::base::{clock, directory};
 use crate::config::Config;
 use crate::engine::clients::{ClientHandle, Peer};
@@ -481,6 +482,7 @@ impl<'e> Importer<'e> {
     /// expired since the command first ran.
     fn read_commands(&mut self, mut files: AofFiles) -> Result<(), String> {
         self.keep_expired = true;
+        files.damaged_bytes_max = self.config.aof_load_corrupt_tail_max_size;
         let mut done = 0;
         loop {
             let place = files.current_file().map(|path| path.display().to_string()).unwrap_or_default();
@@ -500,8 +502,10 @@ impl<'e> Importer<'e> {
                 AofEvent::Truncated { .. } if !self.config.aof_load_truncated => {
                     return Err(format!("{place} ends within a command, and aof-load-truncated is off"));
                 }
-                AofEvent::Truncated { .. } => {
-                    tracing::warn!("{place} ends within a command or transaction. This part is left out.");
+                AofEvent::Truncated { valid_bytes, .. } => {
+                    tracing::warn!(
+                        "{place} ends within a command or transaction. This part is left out. It begins at offset {valid_bytes}."
+                    );
                     self.stats.is_truncated = true;
                 }
                 AofEvent::End => break,
@@ -526,7 +530,10 @@ impl<'e> Importer<'e> {
             RdbEvent::Key(saved) => self.insert_key(saved),
             RdbEvent::EmptyKey(key) => {
                 if self.stats.empty < LOGGED_EMPTY_KEYS_MAX {
-                    tracing::info!("The key \"{}\" is left out, because its collection is empty.", key.escape_ascii());
+                    tracing::info!(
+                        "The key \"{}\" is left out, because its collection is empty.",
+                        user_data::shown(key)
+                    );
                 }
                 self.stats.empty += 1;
                 Ok(())

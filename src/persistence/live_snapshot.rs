@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::live_reader::{KeyEncoder, LiveReader};
-use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, write_options};
+use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -79,11 +79,12 @@ pub fn write_snapshot(
 ) -> Result<SnapshotStats, String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
-    let reader = new_reader(engine, config, RdbDialect::Redis);
+    let dialect = dialect_for(path, config);
+    let reader = new_reader(engine, config, dialect);
     // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
     let (observer, libraries) =
         engine.change_feeds(|feeds| (feeds.add_observer(reader.clone()), engine.scripting.libraries.current()));
-    let mut file = SnapshotFile::create(path, config, used_memory_bytes, libraries.codes()).map_err(failed)?;
+    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
     let check = || if is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
     let outcome = write_keys(engine, &reader, file.writer(), pacer, &check);
     drop(observer);

@@ -5,7 +5,7 @@
 //! the server uses `live_snapshot.rs` instead. The file gets its name when it is complete and synced.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
 use crate::base::{clock, directory, process};
 use crate::config::Config;
+use crate::config::choices::SnapshotDialect;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::engine::script::library::LibrarySet;
 use crate::execution::replay::ScratchKeyspace;
@@ -21,6 +22,7 @@ use crate::log::record::Record;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::{REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
+use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{DbIndex, EntryRef};
 
 /// Bytes between two syncs, if `rdb-save-incremental-fsync` is on.
@@ -33,11 +35,27 @@ pub fn write_options(config: &Config, dialect: RdbDialect) -> RdbWriteOptions {
     RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect }
 }
 
+/// Returns the dialect for a snapshot that replaces the file `path`.
+pub fn dialect_for(path: &Path, config: &Config) -> RdbDialect {
+    let is_from_valkey = || {
+        let mut magic = *RdbDialect::Redis.magic();
+        File::open(path).and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+            && magic == *RdbDialect::Valkey.magic()
+    };
+    match config.rdb_dialect {
+        SnapshotDialect::Valkey => RdbDialect::Valkey,
+        SnapshotDialect::Auto if is_from_valkey() => RdbDialect::Valkey,
+        SnapshotDialect::Auto | SnapshotDialect::Redis => RdbDialect::Redis,
+    }
+}
+
 /// Writes keys in the RDB format to a file or a connection.
 pub struct SnapshotWriter<W: Write> {
     writer: RdbWriter<W>,
     db: Option<DbIndex>,
     pub key_count: u64,
+    /// If this is set, the hashes with expiring fields are listed here instead of written.
+    pub left_out_hashes: Option<Vec<(DbIndex, Vec<u8>)>>,
     /// Pause after each key, for tests. Set by `rdb-key-save-delay`.
     key_delay: Duration,
 }
@@ -55,7 +73,7 @@ impl<W: Write> SnapshotWriter<W> {
         writer.write_header(clock::unix_ms() / 1000, used_memory_bytes, false)?;
         libraries.into_iter().try_for_each(|code| writer.write_library(code))?;
         let delay = Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0));
-        Ok(SnapshotWriter { writer, db: None, key_count: 0, key_delay: delay })
+        Ok(SnapshotWriter { writer, db: None, key_count: 0, left_out_hashes: None, key_delay: delay })
     }
 
     /// Writes the database that is selected in the replication stream after the snapshot. Replicas need it.
@@ -64,6 +82,10 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
+        if let Some(left_out) = self.left_out_hashes.as_mut().filter(|_| earliest_field_expiry_ms(entry).is_some()) {
+            left_out.push((db, entry.key().to_vec()));
+            return Ok(());
+        }
         self.select(db)?;
         self.count_key();
         self.writer.write_key(&SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
@@ -127,6 +149,7 @@ impl SnapshotFile {
     pub fn create<'l>(
         path: &Path,
         config: &Config,
+        dialect: RdbDialect,
         used_memory_bytes: u64,
         libraries: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotFile> {
@@ -135,7 +158,7 @@ impl SnapshotFile {
         // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
         let _ = file.try_lock();
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
-        let mut keys = SnapshotWriter::begin(file, config, RdbDialect::Redis, used_memory_bytes, libraries)?;
+        let mut keys = SnapshotWriter::begin(file, config, dialect, used_memory_bytes, libraries)?;
         if config.appendonly {
             keys.writer.write_aux(DATA_IN_LOG, b"1")?;
         }
@@ -230,7 +253,8 @@ pub fn write_slot_logs(
     pacer: &mut dyn Pacer,
 ) -> Result<SnapshotStats, String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
-    let mut file = SnapshotFile::create(path, config, used_memory_bytes, libraries.codes()).map_err(failed)?;
+    let dialect = dialect_for(path, config);
+    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
     match add_slot_logs(file.writer(), version, u64::MAX, config, pacer) {
         Ok(()) => {
             let keys = file.key_count();

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 
 use super::format::{REDIS_VERSION_MAX, VALKEY_VERSION};
+use crate::base::user_data;
 
 /// Maximum number of bytes of a key in an error message.
 const SHOWN_KEY_BYTES_MAX: usize = 64;
@@ -58,7 +59,7 @@ impl fmt::Display for ShownKey<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = &self.0[..self.0.len().min(SHOWN_KEY_BYTES_MAX)];
         let more = if shown.len() < self.0.len() { "..." } else { "" };
-        write!(out, "\"{}{more}\"", shown.escape_ascii())
+        write!(out, "\"{}{more}\"", user_data::shown(shown))
     }
 }
 

@@ -76,7 +76,7 @@ impl LoadPlan {
         let needs_file = !replica.is_empty || format == SyncFormat::Rdb;
         match directive {
             ReplDisklessLoad::Swapdb if replica.has_same_id => LoadPlan::Beside(ClientAccess::OldData),
-            ReplDisklessLoad::Swapdb => LoadPlan::Beside(ClientAccess::Refused),
+            ReplDisklessLoad::Swapdb | ReplDisklessLoad::Flushdb => LoadPlan::Beside(ClientAccess::Refused),
             ReplDisklessLoad::OnEmptyDb if replica.is_empty => LoadPlan::Beside(ClientAccess::Refused),
             ReplDisklessLoad::OnEmptyDb | ReplDisklessLoad::Disabled if needs_file && replica.can_write_file => {
                 LoadPlan::FileFirst

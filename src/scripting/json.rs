@@ -23,6 +23,8 @@ enum InvalidNumbers {
 
 /// Maximum nesting depth of tables, even if a script allows more. Each level uses stack space of the thread.
 pub const DEPTH_MAX: usize = 1000;
+/// An empty table is encoded as an array if this field of its metatable is true.
+pub const ARRAY_MARK: &str = "__is_cjson_array";
 
 #[derive(Clone, PartialEq)]
 pub struct JsonOptions {
@@ -31,6 +33,8 @@ pub struct JsonOptions {
     precision: Cell<usize>,
     encode_invalid: Cell<InvalidNumbers>,
     pub decode_invalid: Cell<bool>,
+    /// If true, a decoded array gets a metatable with [`ARRAY_MARK`].
+    pub marks_arrays: Cell<bool>,
     keep_buffer: Cell<bool>,
     /// If true, a sparse array is encoded as an object. If false, encoding fails. An array is sparse if its highest
     /// index exceeds both `sparse_length_min` and `sparse_ratio * element count`.
@@ -47,6 +51,7 @@ impl Default for JsonOptions {
             precision: Cell::new(14),
             encode_invalid: Cell::new(InvalidNumbers::Reject),
             decode_invalid: Cell::new(true),
+            marks_arrays: Cell::new(false),
             keep_buffer: Cell::new(true),
             convert_sparse: Cell::new(false),
             sparse_ratio: Cell::new(2),
@@ -69,6 +74,7 @@ impl JsonOptions {
         apply(all.map(|options| &options.precision));
         apply(all.map(|options| &options.encode_invalid));
         apply(all.map(|options| &options.decode_invalid));
+        apply(all.map(|options| &options.marks_arrays));
         apply(all.map(|options| &options.keep_buffer));
         apply(all.map(|options| &options.convert_sparse));
         apply(all.map(|options| &options.sparse_ratio));
@@ -126,6 +132,12 @@ pub fn create_library(lua: &Lua, settings: &Rc<RunSettings>) -> mlua::Result<Tab
             options.decode_invalid.set(on == 1);
         }
         Ok(Value::Boolean(options.decode_invalid.get()))
+    })?;
+    add("decode_array_with_array_mt", |_, args, options| {
+        if let Some(on) = parse_switch(args, "decode_array_with_array_mt", &["off", "on"])? {
+            options.marks_arrays.set(on == 1);
+        }
+        Ok(Value::Boolean(options.marks_arrays.get()))
     })?;
     table.set("encode_sparse_array", {
         let settings = settings.clone();
@@ -214,7 +226,8 @@ struct ArraySize {
     items: usize,
 }
 
-/// Returns the size of a table that is an array. Returns `None` for other tables and for empty ones.
+/// Returns the size of a table that is an array. Returns `None` for other tables, and for empty ones without
+/// [`ARRAY_MARK`].
 fn array_size(table: &Table, value: &Value, options: &JsonOptions) -> Result<Option<ArraySize>, NativeError> {
     let (mut last_index, mut items) = (0.0_f64, 0);
     for pair in table.pairs::<Value, Value>() {
@@ -230,8 +243,12 @@ fn array_size(table: &Table, value: &Value, options: &JsonOptions) -> Result<Opt
     match sparse {
         true if options.convert_sparse.get() => Ok(None),
         true => Err(encode_error(value, "excessively sparse array")),
-        false => Ok((length > 0).then_some(ArraySize { length, items })),
+        false => Ok((length > 0 || has_array_mark(table)).then_some(ArraySize { length, items })),
     }
+}
+
+fn has_array_mark(table: &Table) -> bool {
+    table.metatable().is_some_and(|metatable| metatable.raw_get(ARRAY_MARK).unwrap_or(false))
 }
 
 fn encode_array(
@@ -245,10 +262,11 @@ fn encode_array(
     // The time to measure a sparse array must not depend on its length.
     let sparse_indexes = if size.items == size.length { Vec::new() } else { sorted_indexes(table)? };
     let mut previous = 0;
+    out.push(b"[");
     for item in 0..size.items {
         let index = sparse_indexes.get(item).copied().unwrap_or(item + 1);
         let gaps = index.saturating_sub(previous).saturating_sub(1);
-        out.push(if item == 0 { b"[" } else { b"," });
+        out.push(if item == 0 { b"" } else { b"," });
         out.add(gaps.saturating_mul(GAP.len()), |bytes| (0..gaps).for_each(|_| bytes.extend_from_slice(GAP)));
         encode(out, &table.raw_get::<Value>(index as f64)?, depth, options)?;
         previous = index;

@@ -251,6 +251,9 @@ impl JsonReader<'_> {
 
     fn read_array(&mut self) -> Result<Value, NativeError> {
         let table = self.lua.create_table()?;
+        if self.options.marks_arrays.get() {
+            table.set_metatable(Some(self.lua.create_table_from([(super::json::ARRAY_MARK, true)])?))?;
+        }
         let mut token = self.next_token();
         if token == Token::ArrayEnd {
             return Ok(Value::Table(table));

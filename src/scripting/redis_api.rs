@@ -10,6 +10,7 @@ use super::output::check_room;
 use super::register_function::CurrentLibraryLoad;
 use crate::base::sha1;
 use crate::base::version::REDIS_VERSION;
+use crate::replication::replica::VALKEY_VERSION;
 use crate::resp::Protocol;
 
 /// Names of the levels for redis.log, starting with level 0.
@@ -34,9 +35,12 @@ pub fn create_constants(lua: &Lua) -> mlua::Result<Table> {
     for (name, flags) in REPLICATION_FLAGS {
         table.set(name, flags as f64)?;
     }
-    table.set("REDIS_VERSION", REDIS_VERSION)?;
-    let number = REDIS_VERSION.split('.').fold(0, |number, part| number << 8 | part.parse::<u32>().unwrap_or(0));
-    table.set("REDIS_VERSION_NUM", f64::from(number))?;
+    table.set("SERVER_NAME", "cairn")?;
+    for (name, version) in [("REDIS_VERSION", REDIS_VERSION), ("VALKEY_VERSION", VALKEY_VERSION)] {
+        let number = version.split('.').fold(0, |number, part| number << 8 | part.parse::<u32>().unwrap_or(0));
+        table.set(name, version)?;
+        table.set(format!("{name}_NUM"), f64::from(number))?;
+    }
     Ok(table)
 }
 

@@ -286,6 +286,7 @@ end
 local function environment(api)
     local globals = copy(base_functions)
     globals.redis = protect(api)
+    globals.server = globals.redis
     local proxy_metatable = { __index = globals, __newindex = reject_write, __metatable = false }
     local proxy = setmetatable({}, proxy_metatable)
     proxied_tables[proxy] = globals
@@ -322,7 +323,7 @@ end
 local eval_proxy, eval_globals = environment(eval_api)
 local function_proxy, function_globals, function_link = environment(api)
 
--- The redis table while a library is loaded. It is the only global then.
+-- The redis table while a library is loaded. It is the only global then. Valkey also calls it `server`.
 local library_api = {
     register_function = raise_failure(natives.register_function),
     log = api.log,
@@ -332,9 +333,13 @@ local library_api = {
     LOG_WARNING = api.LOG_WARNING,
     REDIS_VERSION = api.REDIS_VERSION,
     REDIS_VERSION_NUM = api.REDIS_VERSION_NUM,
+    SERVER_NAME = api.SERVER_NAME,
+    VALKEY_VERSION = api.VALKEY_VERSION,
+    VALKEY_VERSION_NUM = api.VALKEY_VERSION_NUM,
 }
 setmetatable(library_api, { __index = missing_global })
-local library_globals = setmetatable({ redis = protect(library_api) }, { __index = missing_global })
+local library_proxy = protect(library_api)
+local library_globals = setmetatable({ redis = library_proxy, server = library_proxy }, { __index = missing_global })
 
 -- ---- running ------------------------------------------------------------------------------------------------------
 

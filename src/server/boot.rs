@@ -327,9 +327,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         if old.loglevel != new.loglevel {
             logging::set_level(new.loglevel);
         }
-        if old.log_format != new.log_format {
-            logging::set_format(new.log_format);
-        }
+        logging::set_format(new);
         Ok(())
     };
     // This cannot fail, because it is set only once.

@@ -1,4 +1,4 @@
-//! The server log. By default it has the line format of redis-server, because tools read it. JSON is optional.
+//! The server log. By default it has the line format of redis-server, because tools read it. JSON and logfmt are optional.
 //!
 //! `12:M 22 Nov 2026 23:00:00.123 * Ready to accept connections tcp`: process, role, local time, level, message. The
 //! levels are `.` debug, `-` verbose, `*` notice and `#` warning. The log file is opened again for each line, so that
@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::dynamic_filter_fn;
@@ -24,13 +25,12 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
-use crate::base::clock;
-use crate::base::quoting::{OneLineWriter, one_line};
+use crate::base::quoting::{OneLineWriter, one_line, quote};
+use crate::base::{clock, timestamp, user_data};
 use crate::config::Config;
-use crate::config::choices::{Choice, LogFormat, LogLevel};
+use crate::config::choices::{Choice, LogFormat, LogLevel, LogTimeFormat};
 
-/// True if the lines are JSON.
-static IS_JSON: AtomicBool = AtomicBool::new(false);
+static FORMAT: Mutex<(LogFormat, LogTimeFormat)> = Mutex::new((LogFormat::Redis, LogTimeFormat::Legacy));
 /// True if the server is a replica. The lines show its role.
 static IS_REPLICA: AtomicBool = AtomicBool::new(false);
 static LEVEL: OnceLock<reload::Handle<LevelFilter, Registry>> = OnceLock::new();
@@ -49,7 +49,7 @@ fn level_filter(level: LogLevel) -> LevelFilter {
 pub fn start(config: &Config) -> io::Result<()> {
     let target = SharedLogTarget(Arc::new(LogTarget::open(config)?));
     let (level, handle) = reload::Layer::new(level_filter(config.loglevel));
-    set_format(config.log_format);
+    set_format(config);
     let line = tracing_subscriber::fmt::layer().event_format(RedisLogFormat).with_writer(target.clone());
     let json = tracing_subscriber::fmt::layer().json().with_writer(target);
     let registry = Registry::default().with(level);
@@ -64,7 +64,7 @@ pub fn start(config: &Config) -> io::Result<()> {
 /// Returns the filter for the layer that writes JSON, or for the layer that writes normal lines. Only one of these
 /// layers writes at a time.
 fn format_filter<S: Subscriber>(is_json: bool) -> impl Filter<S> {
-    dynamic_filter_fn(move |_, _: &Context<'_, S>| IS_JSON.load(Ordering::Relaxed) == is_json)
+    dynamic_filter_fn(move |_, _: &Context<'_, S>| (FORMAT.lock().0 == LogFormat::Json) == is_json)
 }
 
 /// Changes the minimum level of lines.
@@ -75,8 +75,9 @@ pub fn set_level(level: LogLevel) {
     }
 }
 
-pub fn set_format(format: LogFormat) {
-    IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
+pub fn set_format(config: &Config) {
+    *FORMAT.lock() = (config.log_format, config.log_timestamp_format);
+    user_data::set_hidden(config.hide_user_data_from_log);
 }
 
 /// Sets the role that the lines show.
@@ -92,14 +93,26 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, cx: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let mark = match *event.metadata().level() {
-            Level::TRACE => '.',
-            Level::DEBUG => '-',
-            Level::INFO => '*',
-            Level::WARN | Level::ERROR => '#',
+        let (mark, level) = match *event.metadata().level() {
+            Level::TRACE => ('.', LogLevel::Debug),
+            Level::DEBUG => ('-', LogLevel::Verbose),
+            Level::INFO => ('*', LogLevel::Notice),
+            Level::WARN | Level::ERROR => ('#', LogLevel::Warning),
         };
-        let role = if IS_REPLICA.load(Ordering::Relaxed) { 'S' } else { 'M' };
-        write!(writer, "{}:{role} {} {mark} ", std::process::id(), clock::log_timestamp())?;
+        let (letter, role) = if IS_REPLICA.load(Ordering::Relaxed) { ('S', "replica") } else { ('M', "primary") };
+        let (process, (format, time_format)) = (std::process::id(), *FORMAT.lock());
+        let time = match time_format {
+            LogTimeFormat::Legacy => clock::log_timestamp(),
+            LogTimeFormat::Iso8601 => timestamp::format(clock::unix_ms()),
+            LogTimeFormat::Milliseconds => clock::unix_ms().to_string(),
+        };
+        if format == LogFormat::Logfmt {
+            let mut message = String::new();
+            cx.field_format().format_fields(Writer::new(&mut message), event)?;
+            let (level, message) = (level.name(), quote(message.as_bytes()));
+            return writeln!(writer, "pid={process} role={role} timestamp=\"{time}\" level={level} message={message}");
+        }
+        write!(writer, "{process}:{letter} {time} {mark} ")?;
         cx.field_format().format_fields(writer.by_ref(), event)?;
         writeln!(writer)
     }

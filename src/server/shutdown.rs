@@ -63,6 +63,9 @@ async fn shut_down(
 ) -> Result<bool, JoinError> {
     engine.pause.set_shutdown(true);
     if request.is_urgent {
+        if refuse_if_unsafe(engine, request) {
+            return Ok(false);
+        }
         engine.pause.hold_migration();
         return close_data_set(service, request.kind).await;
     }
@@ -83,7 +86,20 @@ async fn shut_down(
     if has_replicas && !shutdown.has_request(|request| request.is_urgent) && !engine.scripting.busy.is_busy() {
         bus::hand_over(engine).await;
     }
+    if refuse_if_unsafe(engine, request) {
+        return Ok(false);
+    }
     close_data_set(service, request.kind).await
+}
+
+/// Returns true if the option SAFE forbids the shutdown. Writes then continue.
+fn refuse_if_unsafe(engine: &Engine, request: &ShutdownRequest) -> bool {
+    let is_unsafe = request.is_safe && engine.cluster.read(|state| state.myself().is_voter()) == Some(true);
+    if is_unsafe {
+        tracing::warn!("The shutdown is refused, because it must be safe, and this primary still has slots.");
+        engine.pause.set_shutdown(false);
+    }
+    is_unsafe
 }
 
 /// Returns true if a node of the cluster could replace this primary, but has not synced with it yet.
@@ -188,13 +204,12 @@ impl Signals {
         self.is_shutdown_requested = false;
         tokio::select! {
             request = engine.shutdown.wait_for_request() => request,
-            (kind, is_urgent) = self.wait_for_signal(engine) => ShutdownRequest::from_signal(kind, is_urgent),
+            request = self.wait_for_signal(engine) => request,
         }
     }
 
-    /// Waits for SIGTERM or SIGINT, and returns `(kind, is_urgent)`. If SHUTDOWN ABORT cancels the shutdown, waits for
-    /// the next signal.
-    async fn wait_for_signal(&mut self, engine: &Engine) -> (ShutdownKind, bool) {
+    /// Waits for SIGTERM or SIGINT. If SHUTDOWN ABORT cancels the shutdown, waits for the next signal.
+    async fn wait_for_signal(&mut self, engine: &Engine) -> ShutdownRequest {
         loop {
             let flags = tokio::select! {
                 _ = self.terminate.recv() => {
@@ -212,8 +227,7 @@ impl Signals {
                 tokio::time::sleep(POLL).await;
             }
             if engine.shutdown.take_scheduled() {
-                let kind = ShutdownKind::from_options(flags.save, flags.nosave, &engine.config.load());
-                return (kind, flags.now);
+                return ShutdownRequest::new(flags, &engine.config.load());
             }
         }
     }

@@ -58,6 +58,8 @@ pub enum BitOperation {
     And,
     Or,
     Xor,
+    /// The bits of the first string that the second one lacks.
+    AndNot,
 }
 
 /// Combines `result` with `other`. The shorter string is padded with zeros.
@@ -73,6 +75,7 @@ pub fn combine(operation: BitOperation, result: &mut Vec<u8>, other: &[u8]) {
         }
         BitOperation::Or => combine_words(shared, other, |a, b| a | b),
         BitOperation::Xor => combine_words(shared, other, |a, b| a ^ b),
+        BitOperation::AndNot => combine_words(shared, other, |a, b| a & !b),
     }
 }
 

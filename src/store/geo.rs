@@ -279,6 +279,52 @@ impl SearchArea {
     }
 }
 
+/// An area whose edges are straight lines in longitude and latitude. It has at least three corners.
+pub struct Polygon(pub Vec<Coordinates>);
+
+impl Polygon {
+    /// Returns the point from which distances are measured: the mean of the corners on the sphere.
+    pub fn center(&self) -> Coordinates {
+        let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+        for corner in &self.0 {
+            let (longitude, latitude) = (corner.longitude.to_radians(), corner.latitude.to_radians());
+            x += latitude.cos() * longitude.cos();
+            y += latitude.cos() * longitude.sin();
+            z += latitude.sin();
+        }
+        Coordinates { longitude: f64::atan2(y, x).to_degrees(), latitude: f64::atan2(z, f64::hypot(x, y)).to_degrees() }
+    }
+
+    /// A point is inside if a line from it to the east crosses an odd number of edges.
+    pub fn contains(&self, point: Coordinates) -> bool {
+        let is_crossed = |(one, other): &(&Coordinates, &Coordinates)| {
+            let share = (point.latitude - one.latitude) / (other.latitude - one.latitude);
+            (one.latitude > point.latitude) != (other.latitude > point.latitude)
+                && point.longitude < one.longitude + share * (other.longitude - one.longitude)
+        };
+        self.0.iter().zip(self.0.iter().cycle().skip(1)).filter(is_crossed).count() % 2 == 1
+    }
+
+    /// Returns up to four cells that cover the area.
+    pub fn covering_cells(&self) -> Vec<GeohashCell> {
+        /// A point on the eastern or northern edge of the map would be in no cell.
+        const MARGIN: f64 = 1e-9;
+        let range = |degrees: fn(&Coordinates) -> f64, max: f64| {
+            let all = self.0.iter().map(degrees).map(|value| value.min(max - MARGIN));
+            all.fold((max, -max), |(low, high), value| (low.min(value), high.max(value)))
+        };
+        let (west, east) = range(|corner| corner.longitude, LONGITUDE_MAX);
+        let (south, north) = range(|corner| corner.latitude, LATITUDE_MAX);
+        let share = f64::max((east - west) / (2.0 * LONGITUDE_MAX), (north - south) / (2.0 * LATITUDE_MAX));
+        let steps = (1..=STEPS_MAX).rfind(|steps| share * f64::from(1 << steps) < 1.0).unwrap_or(1);
+        let cell = |(longitude, latitude)| GeohashCell::containing(Coordinates { longitude, latitude }, steps, WORLD);
+        let mut cells = Vec::from([(west, south), (west, north), (east, south), (east, north)].map(cell));
+        cells.sort_by_key(|cell| cell.bits);
+        cells.dedup();
+        cells
+    }
+}
+
 /// Returns the geohash precision, in steps, for a search with this radius. A block of 3 x 3 cells of this precision
 /// usually covers the circle.
 fn steps_for_radius(radius_m: f64, latitude: f64) -> u32 {

@@ -1,23 +1,25 @@
-//! `cairn export`: writes an RDB file for Redis.
+//! `cairn export`: writes an RDB file for Redis or Valkey.
 
 use std::path::PathBuf;
 
 use super::ToolStatus;
 use super::progress::ProgressBar;
-use crate::base::quoting::one_line;
+use crate::base::quoting::{one_line, quote};
+use crate::engine::script::flags::parse_library_header;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::NoPacer;
 use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
 use crate::persistence::snapshot::{SnapshotFile, SnapshotSlotError, add_slot};
+use crate::rdb::RdbDialect;
 
-/// Write an RDB file (dump.rdb) that Redis can load
+/// Write an RDB file (dump.rdb) that Redis or Valkey can load
 ///
 /// Does not change the data directory. The file gets its name when it is complete. An existing file is never replaced.
 /// For an RDB file of a running server, use BGSAVE.
 ///
-/// If a slot is damaged, the command fails and writes nothing. With --partial, it leaves out damaged slots, prints
-/// them, and has exit status 1.
+/// If a slot is damaged, or the chosen server cannot hold a key or a function, the command fails and writes nothing.
+/// With --partial, it leaves these out, prints them, and has exit status 1.
 #[derive(clap::Args)]
 pub struct ExportArguments {
     /// The data directory, or the directory cairn-log in it
@@ -26,9 +28,22 @@ pub struct ExportArguments {
     /// The file to write
     #[arg(long, value_name = "FILE")]
     rdb: PathBuf,
-    /// Leave out damaged slots
+    /// The server that must be able to load the file. The default is redis8, but without a check of the functions
+    #[arg(long = "for", value_name = "SERVER")]
+    peer: Option<Peer>,
+    /// Leave out damaged slots, and what the chosen server cannot hold
     #[arg(long)]
     partial: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Peer {
+    /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
+    Redis7,
+    /// Redis 7.4 and later
+    Redis8,
+    /// Valkey 9 and later
+    Valkey,
 }
 
 pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
@@ -49,8 +64,19 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
         }
         missing.push(reason.clone());
     }
-    let libraries = offline_log.functions.iter().flatten().map(Vec::as_slice);
-    let mut file = SnapshotFile::create(rdb, &lenient_config(), 0, libraries).map_err(failed)?;
+    let (mut libraries, mut unfit) = (Vec::new(), Vec::new());
+    for code in offline_log.functions.iter().flatten() {
+        match arguments.peer {
+            Some(Peer::Redis7 | Peer::Redis8) if memchr::memmem::find(code, b"server.register_function").is_some() => {
+                let name = parse_library_header(code)?.name;
+                unfit.push(format!("the library {name} uses the Lua name \"server\", which Redis lacks"));
+            }
+            _ => libraries.push(code.as_slice()),
+        }
+    }
+    let dialect = if arguments.peer == Some(Peer::Valkey) { RdbDialect::Valkey } else { RdbDialect::Redis };
+    let mut file = SnapshotFile::create(rdb, &lenient_config(), dialect, 0, libraries.into_iter()).map_err(failed)?;
+    file.writer().left_out_hashes = (arguments.peer == Some(Peer::Redis7)).then(Vec::new);
     let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
         Ok(missing_slots) => missing_slots,
         Err(error) => {
@@ -63,6 +89,14 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
             });
         }
     };
+    for (db, key) in file.writer().left_out_hashes.iter().flatten() {
+        unfit.push(format!("the hash {} in database {db} has fields that expire", quote(key)));
+    }
+    if !unfit.is_empty() && !arguments.partial {
+        file.discard();
+        return Err(format!("{}\nNothing was written. --partial leaves these out.", unfit.join("\n")));
+    }
+    missing.extend(unfit);
     let keys = file.key_count();
     let bytes = file.finish().map_err(failed)?;
     missing.extend(missing_slots.iter().cloned());

@@ -33,6 +33,7 @@ mod lists;
 mod memory_limit;
 mod migrate;
 mod model;
+mod newer_peers;
 mod open_files;
 mod peers;
 mod progress;

@@ -20,6 +20,7 @@ use super::arguments::parse_integer;
 use super::command::write_help;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::{ClusterState, NodeId};
+use crate::engine::clients::flag;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -60,20 +61,23 @@ pub fn asking(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// READONLY
-pub fn readonly(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_cluster(cx)?;
-    cx.session.reads_replicas = true;
+fn set_reads_replicas(cx: &mut Cx<'_>, is_on: bool) -> CommandResult {
+    if !cx.session.handle.has_flag(flag::FOLLOWS_REDIRECTS) {
+        require_cluster(cx)?;
+    }
+    cx.session.reads_replicas = is_on;
     cx.reply.ok();
     Ok(())
 }
 
+/// READONLY
+pub fn readonly(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
+    set_reads_replicas(cx, true)
+}
+
 /// READWRITE
 pub fn readwrite(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_cluster(cx)?;
-    cx.session.reads_replicas = false;
-    cx.reply.ok();
-    Ok(())
+    set_reads_replicas(cx, false)
 }
 
 /// CLUSTER HELP

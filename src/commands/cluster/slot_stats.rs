@@ -11,6 +11,7 @@ use crate::resp::ReplyError;
 /// The names of [`SlotStats::values`].
 const METRICS: [&str; 5] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out", "memory-bytes"];
 const KEY_COUNT: usize = 0;
+const CPU_TIME: usize = 1;
 /// This metric reads the keys, so it is computed only for the slots that need it.
 const MEMORY_BYTES: usize = 4;
 
@@ -22,9 +23,13 @@ struct SlotStats {
 /// Returns true if the replies have this metric. If `cluster-slot-stats-enabled` is off, they have only the number of
 /// keys, and the memory if they are sorted by it.
 fn is_shown(cx: &Cx<'_>, metric: usize, order: Option<usize>) -> bool {
-    cx.config().cluster_slot_stats_enabled
-        || metric == KEY_COUNT
-        || (metric, order) == (MEMORY_BYTES, Some(MEMORY_BYTES))
+    let enabled = cx.config().cluster_slot_stats_enabled;
+    match metric {
+        KEY_COUNT => true,
+        CPU_TIME => enabled.cpu,
+        MEMORY_BYTES => enabled.mem || order == Some(MEMORY_BYTES),
+        _ => enabled.net,
+    }
 }
 
 fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats]) {
@@ -35,7 +40,7 @@ fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats]) {
 fn stats_of(cx: &mut Cx<'_>, slots: impl Iterator<Item = SlotId>) -> Vec<SlotStats> {
     let Some(topology) = cx.engine().cluster.topology() else { return Vec::new() };
     let owned = slots.filter(|slot| topology.is_in_my_shard(*slot));
-    let is_counted = cx.config().cluster_slot_stats_enabled;
+    let is_counted = cx.config().cluster_slot_stats_enabled.counts_requests();
     let stats = owned.map(|slot| {
         let mut values = [cx.keyspace.slot_len_in_all_databases(slot) as u64, 0, 0, 0, 0];
         if is_counted {

@@ -27,6 +27,13 @@ pub fn exists(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+/// SCRIPT SHOW sha1
+pub fn show(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let script = cx.engine().scripting.cache.get(args[2]).ok_or(ReplyError::new("NOSCRIPT No matching script."))?;
+    cx.reply.bulk(&script.body);
+    Ok(())
+}
+
 /// SCRIPT FLUSH [ASYNC | SYNC]
 pub fn flush(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 3 || args.get(2).is_some_and(|word| !is_flush_mode(word)) {
@@ -68,6 +75,8 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Stop a script that has exceeded its time limit. Fails if the script has written data.",
             "LOAD <script>",
             "    Add a script to the cache without running it. Return its SHA1 digest.",
+            "SHOW <sha1>",
+            "    Return the text of a cached script.",
         ],
     );
     Ok(())

@@ -1,6 +1,7 @@
 //! Handlers of XADD, XTRIM, XDEL and XSETID.
 
 use super::parse;
+use super::remove::{References, Removal, reserve_for_trim};
 use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
 use crate::engine::notify;
@@ -22,6 +23,7 @@ const MAXLEN_AND_MINID: ReplyError =
 /// Parsed options of XADD and XTRIM.
 struct XaddOptions {
     trim: Option<TrimOptions>,
+    references: Option<References>,
     no_mkstream: bool,
     id: NewId,
     /// Index of the ID. The fields follow it.
@@ -30,7 +32,8 @@ struct XaddOptions {
 
 impl XaddOptions {
     fn parse(cx: &Cx<'_>, args: &[&[u8]], is_xadd: bool) -> Result<XaddOptions, ReplyError> {
-        let mut options = XaddOptions { trim: None, no_mkstream: false, id: NewId::Auto, id_index: args.len() };
+        let mut options =
+            XaddOptions { trim: None, references: None, no_mkstream: false, id: NewId::Auto, id_index: args.len() };
         let (mut limit, mut at) = (None, 2);
         while at < args.len() {
             let (word, more) = (args[at], args.len() - 1 - at);
@@ -56,6 +59,8 @@ impl XaddOptions {
                 let given =
                     u64::try_from(given).map_err(|_| ReplyError::new("ERR The LIMIT argument must be >= 0."))?;
                 limit = Some(given);
+            } else if let Some(given) = References::of_option(word).filter(|_| options.references.is_none()) {
+                options.references = Some(given);
             } else if is_xadd && is("NOMKSTREAM") {
                 options.no_mkstream = true;
             } else if is_xadd {
@@ -69,6 +74,25 @@ impl XaddOptions {
         }
         options.set_limit(cx, limit, is_xadd)?;
         Ok(options)
+    }
+
+    /// Takes the trim out of the options if it depends on the consumer groups, and reserves log space for it.
+    fn take_group_trim(
+        &mut self,
+        cx: &mut Cx<'_>,
+        args: &[&[u8]],
+    ) -> Result<Option<(TrimOptions, References)>, ReplyError> {
+        let Some(references) = self.references.filter(|references| *references != References::Keep) else {
+            return Ok(None);
+        };
+        let Some(trim) = self.trim.take() else { return Ok(None) };
+        reserve_for_trim(cx, args, trim, references)?;
+        Ok(Some((trim, references)))
+    }
+
+    /// Returns true if the effect must have other options than the call. Replicas with Redis 7 do not know KEEPREF.
+    fn needs_other_options(&self) -> bool {
+        self.references.is_some() || self.trim.is_some_and(|trim| trim.whole_blocks)
     }
 
     fn set_limit(&mut self, cx: &Cx<'_>, limit: Option<u64>, is_xadd: bool) -> Result<(), ReplyError> {
@@ -136,9 +160,28 @@ fn trim_entries(entries: &mut StreamEntries, trim: TrimOptions) -> (u64, TrimStr
     (removed, kept)
 }
 
-/// XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]
+/// Trims with DELREF or ACKED, and adds the effects. Returns the number of removed entries.
+fn trim_by_groups(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    (trim, references): (TrimOptions, References),
+) -> Result<u64, ReplyError> {
+    let removal = cx.keyspace.edit(key, ValueType::Stream, |entry| {
+        let removal = Removal::trim(entry.downcast_large_mut::<Stream>(), trim, references);
+        (removal.change_count(), removal)
+    })?;
+    let removal = removal.unwrap_or_default();
+    removal.add_effects(cx, key);
+    if removal.entry_count() > 0 {
+        cx.keyspace.notify(notify::STREAM, "xtrim", key);
+    }
+    Ok(removal.entry_count())
+}
+
+/// XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id
+/// field value [field value ...]
 pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let options = XaddOptions::parse(cx, args, true)?;
+    let mut options = XaddOptions::parse(cx, args, true)?;
     let key = args[1];
     let pairs = args.get(options.id_index + 1..).unwrap_or_default();
     if pairs.len() < 2 || pairs.len() % 2 == 1 {
@@ -153,6 +196,7 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     // An entry that is too large must not create a stream, so its size is checked first.
     StreamEntries::check_size(pairs).map_err(append_error)?;
+    let group_trim = options.take_group_trim(cx, args)?;
     let (limits, now_ms) = (parse::block_limits(cx), cx.keyspace.wall_ms);
     let add = |entries: &mut StreamEntries| {
         let id = entries.next_id(options.id, now_ms)?;
@@ -173,7 +217,7 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.keyspace.notify(notify::STREAM, "xtrim", key);
     }
     set_xadd_effect(cx, args, &options, added.trimmed_to, id.as_bytes());
-    Ok(())
+    group_trim.map_or(Ok(()), |trim| trim_by_groups(cx, key, trim).map(drop))
 }
 
 /// Sets the effect of XADD: with the new ID, and with exact instead of approximate trimming.
@@ -184,11 +228,11 @@ fn set_xadd_effect(
     trimmed_to: Option<TrimStrategy>,
     id: &[u8],
 ) {
-    let is_approximate = options.trim.is_some_and(|trim| trim.whole_blocks);
-    if !cx.keyspace.pending_effects.are_needed() || matches!(options.id, NewId::Explicit(_)) && !is_approximate {
+    let needs_other_options = options.needs_other_options();
+    if !cx.keyspace.pending_effects.are_needed() || matches!(options.id, NewId::Explicit(_)) && !needs_other_options {
         return;
     }
-    if !is_approximate {
+    if !needs_other_options {
         cx.keyspace.effect.replace_argument(options.id_index, id);
         return;
     }
@@ -210,9 +254,14 @@ fn trim_arguments(trimmed_to: TrimStrategy) -> (&'static [u8], Vec<u8>) {
     }
 }
 
-/// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]
+/// XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]
 pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let options = XaddOptions::parse(cx, args, false)?;
+    let mut options = XaddOptions::parse(cx, args, false)?;
+    if let Some(trim) = options.take_group_trim(cx, args)? {
+        let removed = trim_by_groups(cx, args[1], trim)?;
+        cx.reply.integer(removed as i64);
+        return Ok(());
+    }
     let Some(trim_options) = options.trim else { return Err(ReplyError::Syntax) };
     let key = args[1];
     let trimmed = cx.keyspace.edit(key, ValueType::Stream, |entry| {
@@ -222,7 +271,7 @@ pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (removed, kept) = trimmed.unwrap_or((0, trim_options.strategy));
     if removed > 0 {
         cx.keyspace.notify(notify::STREAM, "xtrim", key);
-        if trim_options.whole_blocks {
+        if options.needs_other_options() {
             let (strategy, text) = trim_arguments(kept);
             cx.keyspace.effect.set(cx.keyspace.db, &[args[0], key, strategy, b"=", &text]);
         }

@@ -64,6 +64,21 @@ pub fn times_after_replayed_claim(before: Option<ConsumerTimes>, delivery_time_m
     ConsumerTimes { seen_ms, active_ms: Some(seen_ms) }
 }
 
+/// Adds effects that consist of `head` and some of the ids.
+pub fn add_id_effects(cx: &mut Cx<'_>, head: &[&[u8]], ids: &[StreamId]) {
+    for ids in ids.chunks(IDS_PER_EFFECT_MAX) {
+        let ids: Vec<StreamIdText> = ids.iter().map(|id| id.to_text()).collect();
+        let mut effect = head.to_vec();
+        effect.extend(ids.iter().map(StreamIdText::as_bytes));
+        cx.keyspace.effect.add(cx.keyspace.db, &effect);
+    }
+}
+
+/// Returns the maximum log space for [`add_id_effects`]. `name_bytes` is the length of the names in the head.
+pub fn id_effect_bytes(name_bytes: usize, id_count: usize) -> usize {
+    id_count * ID_BYTES_MAX + id_count.div_ceil(IDS_PER_EFFECT_MAX) * (EFFECT_BASE_BYTES + name_bytes)
+}
+
 impl ConsumerRef<'_> {
     /// Returns the maximum log space in bytes for claiming this number of entries. If `one_each` is true, assumes a
     /// separate logged command for each entry.
@@ -90,12 +105,7 @@ impl ConsumerRef<'_> {
 
     /// Adds the effects that remove entries from the pending entries of the group.
     pub fn add_ack_effects(&self, cx: &mut Cx<'_>, ids: &[StreamId]) {
-        for ids in ids.chunks(IDS_PER_EFFECT_MAX) {
-            let ids: Vec<StreamIdText> = ids.iter().map(|id| id.to_text()).collect();
-            let mut effect = vec![&b"XACK"[..], self.key, self.group];
-            effect.extend(ids.iter().map(StreamIdText::as_bytes));
-            cx.keyspace.effect.add(cx.keyspace.db, &effect);
-        }
+        add_id_effects(cx, &[b"XACK", self.key, self.group], ids);
     }
 
     pub fn add_create_effect(&self, cx: &mut Cx<'_>) {

@@ -9,6 +9,7 @@ mod parse;
 mod pending;
 mod range;
 mod read;
+mod remove;
 mod write;
 
 #[cfg(test)]
@@ -21,3 +22,4 @@ pub use info::{consumers, groups, help as xinfo_help, stream};
 pub use pending::{xack, xpending};
 pub use range::{xlen, xrange, xrevrange};
 pub use read::{find_xread_keys, xread, xreadgroup};
+pub use remove::{xackdel, xdelex};

@@ -21,7 +21,7 @@ pub static ROWS: &[CommandSpec] = &[
                 "range",
                 &[
                     integer("start"),
-                    integer("end"),
+                    integer("end").optional(),
                     one_of("unit", &[word("byte", "BYTE"), word("bit", "BIT")]).since("7.0.0").optional(),
                 ],
             )
@@ -73,7 +73,19 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.6.0", "Combines strings bit by bit and stores the result.", "O(N)")
         .keys(&[key_at(2, OW | UPDATE), keys_from(3, 1, RO | ACCESS)])
         .args(&[
-            one_of("operation", &[word("and", "AND"), word("or", "OR"), word("xor", "XOR"), word("not", "NOT")]),
+            one_of(
+                "operation",
+                &[
+                    word("and", "AND"),
+                    word("or", "OR"),
+                    word("xor", "XOR"),
+                    word("not", "NOT"),
+                    word("diff", "DIFF").since("8.2.0"),
+                    word("diff1", "DIFF1").since("8.2.0"),
+                    word("andor", "ANDOR").since("8.2.0"),
+                    word("one", "ONE").since("8.2.0"),
+                ],
+            ),
             key("destkey", 0),
             key("key", 1).multiple(),
         ]),

@@ -13,6 +13,46 @@ const fn container(name: &'static str) -> CommandSpec {
     CommandSpec::container(CommandGroup::Connection, name)
 }
 
+const CLIENT_TYPES: &[ArgSpec] = &[
+    word("normal", "NORMAL"),
+    word("master", "MASTER").since("3.2.0"),
+    word("primary", "PRIMARY").since("8.0.0"),
+    word("slave", "SLAVE"),
+    word("replica", "REPLICA").since("5.0.0"),
+    word("pubsub", "PUBSUB"),
+];
+
+/// The filters of CLIENT KILL and CLIENT LIST.
+const CLIENT_FILTERS: &[ArgSpec] = &[
+    integer("client-id").token("ID").since("2.8.12").optional().multiple(),
+    one_of("client-type", CLIENT_TYPES).token("TYPE").since("2.8.12").optional(),
+    string("username").token("USER").optional(),
+    string("addr").token("ADDR").display("ip:port").optional(),
+    string("laddr").token("LADDR").display("ip:port").since("6.2.0").optional(),
+    one_of("skipme", &[word("yes", "YES"), word("no", "NO")]).token("SKIPME").optional(),
+    integer("maxage").token("MAXAGE").since("7.4.0").optional(),
+    integer("idle").token("IDLE").since("9.0.0").optional(),
+    string("name").token("NAME").since("9.0.0").optional(),
+    string("flags").token("FLAGS").since("9.0.0").optional(),
+    string("lib-name").token("LIB-NAME").since("9.0.0").optional(),
+    string("lib-ver").token("LIB-VER").since("9.0.0").optional(),
+    integer("db").token("DB").since("9.0.0").optional(),
+    string("capa").token("CAPA").since("9.0.0").optional(),
+    string("ip").token("IP").since("9.0.0").optional(),
+    string("not-username").token("NOT-USER").since("9.0.0").optional(),
+    string("not-addr").token("NOT-ADDR").since("9.0.0").optional(),
+    string("not-laddr").token("NOT-LADDR").since("9.0.0").optional(),
+    string("not-name").token("NOT-NAME").since("9.0.0").optional(),
+    string("not-flags").token("NOT-FLAGS").since("9.0.0").optional(),
+    string("not-lib-name").token("NOT-LIB-NAME").since("9.0.0").optional(),
+    string("not-lib-ver").token("NOT-LIB-VER").since("9.0.0").optional(),
+    integer("not-db").token("NOT-DB").since("9.0.0").optional(),
+    string("not-capa").token("NOT-CAPA").since("9.0.0").optional(),
+    string("not-ip").token("NOT-IP").since("9.0.0").optional(),
+    integer("not-client-id").token("NOT-ID").since("9.0.0").optional().multiple(),
+    one_of("not-client-type", CLIENT_TYPES).token("NOT-TYPE").since("9.0.0").optional(),
+];
+
 pub static ROWS: &[CommandSpec] = &[
     row("auth", -2, NOSCRIPT | LOADING | STALE | FAST | NO_AUTH | ALLOW_BUSY, CONNECTION, connection::auth)
         .doc("1.0.0", "Logs the connection in.", "O(N), N: passwords of the user")
@@ -22,6 +62,9 @@ pub static ROWS: &[CommandSpec] = &[
         row("caching", 3, NOSCRIPT | LOADING | STALE, CONNECTION, tracking::caching)
             .doc("6.0.0", "Sets whether the keys of the next command are tracked.", "O(1)")
             .args(&[one_of("mode", &[word("yes", "YES"), word("no", "NO")])]),
+        row("capa", -3, NOSCRIPT | LOADING | STALE | ALLOW_BUSY, CONNECTION, client::capa)
+            .doc("8.0.0", "Tells the server what the client can handle.", "O(1)")
+            .args(&[string("capability").multiple()]),
         row("getname", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::getname).doc(
             "2.6.9",
             "Returns the name of the connection.",
@@ -54,30 +97,7 @@ pub static ROWS: &[CommandSpec] = &[
                 "filter",
                 &[
                     string("old-format").display("ip:port").deprecated("2.8.12"),
-                    one_of(
-                        "new-format",
-                        &[
-                            integer("client-id").token("ID").since("2.8.12").optional(),
-                            one_of(
-                                "client-type",
-                                &[
-                                    word("normal", "NORMAL"),
-                                    word("master", "MASTER").since("3.2.0"),
-                                    word("slave", "SLAVE"),
-                                    word("replica", "REPLICA").since("5.0.0"),
-                                    word("pubsub", "PUBSUB"),
-                                ],
-                            )
-                            .token("TYPE")
-                            .since("2.8.12")
-                            .optional(),
-                            string("username").token("USER").optional(),
-                            string("addr").token("ADDR").display("ip:port").optional(),
-                            string("laddr").token("LADDR").display("ip:port").since("6.2.0").optional(),
-                            one_of("skipme", &[word("yes", "YES"), word("no", "NO")]).token("SKIPME").optional(),
-                        ],
-                    )
-                    .multiple(),
+                    one_of("new-format", CLIENT_FILTERS).multiple(),
                 ],
             )]),
         row("list", -2, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::list)
@@ -91,21 +111,7 @@ pub static ROWS: &[CommandSpec] = &[
                 ("7.0.3", "Field `ssub`."),
             ])
             .tips(&["nondeterministic_output"])
-            .args(&[
-                one_of(
-                    "client-type",
-                    &[
-                        word("normal", "NORMAL"),
-                        word("master", "MASTER"),
-                        word("replica", "REPLICA"),
-                        word("pubsub", "PUBSUB"),
-                    ],
-                )
-                .token("TYPE")
-                .since("5.0.0")
-                .optional(),
-                integer("client-id").token("ID").since("6.2.0").optional().multiple(),
-            ]),
+            .args(CLIENT_FILTERS),
         row("no-evict", 3, ADMIN | NOSCRIPT | LOADING | STALE, CONNECTION, client::no_evict)
             .doc("7.0.0", "Protects the connection from client eviction, or stops this.", "O(1)")
             .args(&[one_of("enabled", &[word("on", "ON"), word("off", "OFF")])]),

@@ -38,12 +38,21 @@ const FROM: ArgSpec = one_of(
         string("member").token("FROMMEMBER"),
         block("fromlonlat", &[double("longitude"), double("latitude")]).token("FROMLONLAT"),
     ],
-);
+)
+.optional();
 const BY: ArgSpec = one_of(
     "by",
     &[
         block("circle", &[double("radius").token("BYRADIUS"), UNIT]),
         block("box", &[double("width").token("BYBOX"), double("height"), UNIT]),
+        block(
+            "polygon",
+            &[
+                integer("num-vertices").token("BYPOLYGON"),
+                block("vertices", &[double("longitude"), double("latitude")]).multiple(),
+            ],
+        )
+        .since("9.0.0"),
     ],
 );
 

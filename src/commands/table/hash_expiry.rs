@@ -93,6 +93,7 @@ pub static ROWS: &[CommandSpec] = &[
         .keys(&[key_at(1, RW | UPDATE)])
         .args(&[
             key("key", 0),
+            one_of("key-condition", &[word("nx", "NX"), word("xx", "XX")]).since("9.0.0").optional(),
             one_of("condition", &[word("fnx", "FNX"), word("fxx", "FXX")]).optional(),
             one_of("expiration", &[SECONDS, MILLISECONDS, UNIX_SECONDS, UNIX_MILLISECONDS, word("keepttl", "KEEPTTL")])
                 .optional(),

@@ -129,5 +129,8 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("2.6.0", "Adds a script to the cache without running it.", "O(N), N: bytes of the script")
                 .tips(ALL_NODES)
                 .args(&[string("script")]),
+            row("show", 3, NOSCRIPT | STALE, script_command::show)
+                .doc("8.0.0", "Returns the text of a cached script.", "O(1)")
+                .args(&[string("sha1")]),
         ]),
 ];

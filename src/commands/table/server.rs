@@ -18,6 +18,9 @@ const fn container(name: &'static str) -> CommandSpec {
     CommandSpec::container(CommandGroup::Server, name)
 }
 
+const LOG_TYPE: ArgSpec =
+    one_of("type", &[word("slow", "SLOW"), word("large-request", "LARGE-REQUEST"), word("large-reply", "LARGE-REPLY")]);
+
 const PRIMARY_ARGS: &[ArgSpec] = &[one_of(
     "args",
     &[block("host-port", &[string("host"), integer("port")]), block("no-one", &[word("no", "NO"), word("one", "ONE")])],
@@ -67,6 +70,27 @@ pub static ROWS: &[CommandSpec] = &[
                 )
                 .token("FILTERBY")
                 .optional()]),
+        ]),
+    container("commandlog")
+        .doc("8.1.0", "Commands about the logs of slow and large commands.", "Depends on the subcommand")
+        .subcommands(&[
+            row("get", 4, ADMIN | LOADING | STALE, 0, slow_log::get_of_kind)
+                .doc("8.1.0", "Lists entries of a log, newest first.", "O(N), N: entries listed")
+                .tips(&["request_policy:all_nodes", "nondeterministic_output"])
+                .args(&[integer("count"), LOG_TYPE]),
+            row("help", 2, LOADING | STALE, 0, slow_log::command_log_help).doc(
+                "8.1.0",
+                "Lists the subcommands.",
+                "O(1)",
+            ),
+            row("len", 3, ADMIN | LOADING | STALE, 0, slow_log::len)
+                .doc("8.1.0", "Counts the entries of a log.", "O(1)")
+                .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
+                .args(&[LOG_TYPE]),
+            row("reset", 3, ADMIN | LOADING | STALE, 0, slow_log::reset)
+                .doc("8.1.0", "Empties a log.", "O(N), N: entries")
+                .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
+                .args(&[LOG_TYPE]),
         ]),
     container("config")
         .doc("2.0.0", "Commands about the server's configuration.", "Depends on the subcommand")
@@ -239,6 +263,8 @@ pub static ROWS: &[CommandSpec] = &[
             one_of("save-selector", &[word("nosave", "NOSAVE"), word("save", "SAVE")]).optional(),
             word("now", "NOW").since("7.0.0").optional(),
             word("force", "FORCE").since("7.0.0").optional(),
+            word("safe", "SAFE").since("9.0.0").optional(),
+            word("failover", "FAILOVER").since("9.0.0").optional(),
             word("abort", "ABORT").since("7.0.0").optional(),
         ]),
     row("slaveof", 3, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | STALE | ALL_SLOTS, 0, replication::replicaof)

@@ -12,8 +12,12 @@ const fn row(name: &'static str, arity: i16, flags: Flags, handler: Handler) -> 
 
 const NUMKEYS: ArgSpec = integer("numkeys");
 const WEIGHTS: ArgSpec = integer("weight").token("WEIGHTS").optional().multiple();
-const AGGREGATE: ArgSpec =
-    one_of("aggregate", &[word("sum", "SUM"), word("min", "MIN"), word("max", "MAX")]).token("AGGREGATE").optional();
+const AGGREGATE: ArgSpec = one_of(
+    "aggregate",
+    &[word("sum", "SUM"), word("min", "MIN"), word("max", "MAX"), word("count", "COUNT").since("8.8.0")],
+)
+.token("AGGREGATE")
+.optional();
 const WITHSCORES: ArgSpec = word("withscores", "WITHSCORES").optional();
 const END: ArgSpec = one_of("where", &[word("min", "MIN"), word("max", "MAX")]);
 const COUNT: ArgSpec = integer("count").token("COUNT").optional();
@@ -317,6 +321,7 @@ pub static ROWS: &[CommandSpec] = &[
             integer("cursor"),
             pattern("pattern").token("MATCH").optional(),
             integer("count").token("COUNT").optional(),
+            word("noscores", "NOSCORES").since("8.0.0").optional(),
         ]),
     row("zscore", 3, READONLY | FAST, zset::zscore)
         .doc("1.2.0", "Reads the score of a member.", "O(1)")

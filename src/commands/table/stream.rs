@@ -35,6 +35,9 @@ const TRIM: ArgSpec = block(
         integer("count").token("LIMIT").since("6.2.0").optional(),
     ],
 );
+const REFERENCES: ArgSpec =
+    one_of("condition", &[word("keepref", "KEEPREF"), word("delref", "DELREF"), word("acked", "ACKED")]).optional();
+const IDS: ArgSpec = block("ids", &[integer("numids"), string("id").multiple()]).token("IDS");
 const GROUP_ID: ArgSpec = one_of("id-selector", &[string("id"), word("new-id", "$")]);
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 
@@ -43,6 +46,10 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("5.0.0", "Acknowledges pending entries of a group.", "O(1) for each id")
         .keys(&[key_at(1, RW | UPDATE)])
         .args(&[key("key", 0), string("group"), string("id").multiple()]),
+    row("xackdel", -6, WRITE | FAST, stream::xackdel)
+        .doc("8.2.0", "Acknowledges pending entries of a group, and deletes them.", "O(G) for each id, G: groups")
+        .keys(&[key_at(1, RW | UPDATE | DELETE)])
+        .args(&[key("key", 0), string("group"), REFERENCES, IDS]),
     row("xadd", -5, WRITE | DENYOOM | FAST, stream::xadd)
         .doc(
             "5.0.0",
@@ -55,6 +62,7 @@ pub static ROWS: &[CommandSpec] = &[
         .args(&[
             key("key", 0),
             word("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
+            REFERENCES.since("8.2.0"),
             TRIM.optional(),
             one_of("id-selector", &[word("auto-id", "*"), string("id")]),
             block("data", &[string("field"), string("value")]).multiple(),
@@ -94,6 +102,14 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("5.0.0", "Deletes entries of a stream.", "O(1) for each id")
         .keys(&[key_at(1, RW | DELETE)])
         .args(&[key("key", 0), string("id").multiple()]),
+    row("xdelex", -5, WRITE | FAST, stream::xdelex)
+        .doc(
+            "8.2.0",
+            "Deletes entries, with a choice of what happens if groups need them.",
+            "O(G) for each id, G: groups",
+        )
+        .keys(&[key_at(1, RW | DELETE)])
+        .args(&[key("key", 0), REFERENCES, IDS]),
     container("xgroup").doc("5.0.0", "Commands on consumer groups.", "Depends on the subcommand").subcommands(&[
         row("create", -5, WRITE | DENYOOM, stream::create)
             .doc("5.0.0", "Creates a consumer group.", "O(1)")
@@ -229,5 +245,5 @@ pub static ROWS: &[CommandSpec] = &[
         .tips(NONDETERMINISTIC)
         .history(&[("6.2.0", "Options `MINID` and `LIMIT`.")])
         .keys(&[key_at(1, RW | DELETE)])
-        .args(&[key("key", 0), TRIM]),
+        .args(&[key("key", 0), TRIM, REFERENCES.since("8.2.0")]),
 ];

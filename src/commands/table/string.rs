@@ -1,6 +1,6 @@
 //! Rows of the string commands.
 
-use crate::commands::string;
+use crate::commands::{increx, string};
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;
@@ -9,6 +9,18 @@ use category::STRING;
 const fn row(name: &'static str, arity: i16, flags: Flags, categories: Categories, handler: Handler) -> CommandSpec {
     CommandSpec::new(CommandGroup::String, name, arity, flags, categories, handler)
 }
+
+const EXPIRY_OR_PERSIST: ArgSpec = one_of(
+    "expiration",
+    &[
+        integer("seconds").token("EX"),
+        integer("milliseconds").token("PX"),
+        unix_time("unix-time-seconds").token("EXAT"),
+        unix_time("unix-time-milliseconds").token("PXAT"),
+        word("persist", "PERSIST"),
+    ],
+)
+.optional();
 
 pub static ROWS: &[CommandSpec] = &[
     row("append", 3, WRITE | DENYOOM | FAST, STRING, string::append)
@@ -47,6 +59,10 @@ pub static ROWS: &[CommandSpec] = &[
             )
             .optional(),
         ]),
+    row("delifeq", 3, WRITE | FAST, STRING, string::delifeq)
+        .doc("9.0.0", "Deletes a key if it has this string.", "O(1)")
+        .keys(&[key_at(1, RM | DELETE)])
+        .args(&[key("key", 0), string("value")]),
     row("digest", 2, READONLY | FAST, STRING, string::digest)
         .doc("8.4.0", "Returns the XXH3 digest of a string.", "O(N), N: length of the string")
         .keys(&[key_at(1, RO | ACCESS)])
@@ -62,20 +78,7 @@ pub static ROWS: &[CommandSpec] = &[
     row("getex", -2, WRITE | FAST, STRING, string::getex)
         .doc("6.2.0", "Reads a string and changes when its key expires.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | UPDATE).notes("A write, since it changes when the key expires")])
-        .args(&[
-            key("key", 0),
-            one_of(
-                "expiration",
-                &[
-                    integer("seconds").token("EX"),
-                    integer("milliseconds").token("PX"),
-                    unix_time("unix-time-seconds").token("EXAT"),
-                    unix_time("unix-time-milliseconds").token("PXAT"),
-                    word("persist", "PERSIST"),
-                ],
-            )
-            .optional(),
-        ]),
+        .args(&[key("key", 0), EXPIRY_OR_PERSIST]),
     row("getrange", 4, READONLY, STRING, string::getrange)
         .doc("2.4.0", "Reads a part of a string.", "O(N), N: bytes returned")
         .keys(&[key_at(1, RO | ACCESS)])
@@ -97,6 +100,18 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("2.6.0", "Adds a number to the floating-point one at a key, which starts from 0.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | UPDATE)])
         .args(&[key("key", 0), double("increment")]),
+    row("increx", -2, WRITE | DENYOOM | FAST, STRING, increx::increx)
+        .doc("8.8.0", "Adds to the number at a key within bounds, and sets when the key expires.", "O(1)")
+        .keys(&[key_at(1, RW | ACCESS | UPDATE)])
+        .args(&[
+            key("key", 0),
+            one_of("increment", &[double("float").token("BYFLOAT"), integer("integer").token("BYINT")]).optional(),
+            word("saturate", "SATURATE").optional(),
+            string("lowerbound").token("LBOUND").optional(),
+            string("upperbound").token("UBOUND").optional(),
+            EXPIRY_OR_PERSIST,
+            word("enx", "ENX").optional(),
+        ]),
     row("lcs", -3, READONLY, STRING, string::lcs)
         .doc("7.0.0", "Finds the longest common subsequence of two strings.", "O(N*M), N and M: their lengths")
         .keys(&[keys_at(1, 2, RO | ACCESS)])

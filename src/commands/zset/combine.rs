@@ -26,13 +26,19 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// Like `Sum`, but each score counts as 1.
+    Count,
 }
 
 impl Aggregate {
+    fn weigh(self, score: f64, weight: f64) -> f64 {
+        if self == Aggregate::Count { weight } else { weight * score }
+    }
+
     fn apply(self, one: f64, other: f64) -> f64 {
         match self {
             // The sum of infinities with different signs is 0.
-            Aggregate::Sum => number_or_zero(one + other),
+            Aggregate::Sum | Aggregate::Count => number_or_zero(one + other),
             // The comparisons keep `one` in two special cases: 0 versus -0, and if `other` is NaN (infinity times
             // weight 0).
             Aggregate::Min if other < one => other,
@@ -118,6 +124,8 @@ impl<'a> CombineRequest<'a> {
                 Aggregate::Min
             } else if reader.accept_word("MAX") {
                 Aggregate::Max
+            } else if reader.accept_word("COUNT") {
+                Aggregate::Count
             } else {
                 return reader.fail(ReplyError::Syntax);
             };
@@ -152,7 +160,7 @@ impl<'a> CombineRequest<'a> {
             ZsetOperation::Union => {
                 for (source, weight) in &sources {
                     source.for_each_member(|member, score| {
-                        let score = number_or_zero(weight * score);
+                        let score = number_or_zero(self.aggregate.weigh(score, *weight));
                         builder.add_or_combine(score, member, |one, other| self.aggregate.apply(one, other));
                         true
                     });
@@ -181,10 +189,10 @@ impl<'a> CombineRequest<'a> {
     fn intersect(&self, sources: &[(InputSet<'_>, f64)], mut visit: impl FnMut(&[u8], f64) -> bool) {
         let Some(((first, weight), others)) = sources.split_first() else { return };
         first.for_each_member(|member, score| {
-            let mut sum = number_or_zero(weight * score);
+            let mut sum = number_or_zero(self.aggregate.weigh(score, *weight));
             for (other, weight) in others {
                 let Some(score) = other.score(member) else { return true };
-                sum = self.aggregate.apply(sum, weight * score);
+                sum = self.aggregate.apply(sum, self.aggregate.weigh(score, *weight));
             }
             visit(member, sum)
         });
@@ -240,7 +248,7 @@ impl<'a> InputSet<'a> {
 
 // ---- replies ------------------------------------------------------------------------------------------------------
 
-/// ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]
+/// ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]
 pub fn zunion(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply_result(cx, args, ZsetOperation::Union)
 }
@@ -279,7 +287,7 @@ pub fn zintercard(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 // ---- stored results -----------------------------------------------------------------------------------------------
 
-/// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]
+/// ZUNIONSTORE destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT]
 pub fn zunionstore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     combine_and_store(cx, args, ZsetOperation::Union, "zunionstore")
 }

@@ -159,16 +159,19 @@ pub fn zscan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let zset = cx.keyspace.read_collection(args[1], ValueType::Zset)?.map(ZsetRef::new);
     let (mut next, mut found, mut items) = (0, 0, Vec::new());
     if let Some(zset) = zset {
-        let options = ScanOptions::parse(&args[3..], ExtraOption::None)?;
+        let options = ScanOptions::parse(&args[3..], ExtraOption::NoScores)?;
         let mut bulks = ReplyWriter::new(&mut items, cx.reply.protocol);
         next = zset.scan(cursor, options.count, |member, score| {
             if options.matches(member) {
                 found += 1;
                 bulks.bulk(member);
-                bulks.bulk_text(&format_double(score));
+                if !options.names_only {
+                    found += 1;
+                    bulks.bulk_text(&format_double(score));
+                }
             }
         });
     }
-    reply_scan(&mut cx.reply, next, 2 * found, &items);
+    reply_scan(&mut cx.reply, next, found, &items);
     Ok(())
 }

@@ -109,7 +109,7 @@ impl PartRunner {
             } else {
                 self.execute(session, request, started)
             };
-            if self.worker.config().cluster_slot_stats_enabled {
+            if self.worker.config().cluster_slot_stats_enabled.counts_requests() {
                 let (Request { command, args, .. }, took_ns) = (request, ended.nanos_since(started));
                 statistics::record_slot_usage(
                     &self.worker.engine,

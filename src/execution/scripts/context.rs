@@ -333,7 +333,9 @@ impl ScriptHost for ScriptContext<'_, '_> {
     fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
         let command = self.cx.lookup.resolve(args).ok()?;
         let allowed =
-            self.cx.session.user().is_none_or(|user| crate::execution::acl_check::check(user, command, args).is_ok());
+            self.cx.session.user().is_none_or(|user| {
+                crate::execution::acl_check::check(user, command, args, self.cx.keyspace.db).is_ok()
+            });
         Some(allowed)
     }
 

@@ -37,6 +37,8 @@ pub struct AofFiles {
     index: usize,
     reader: Option<AofReader<File>>,
     options: RdbReadOptions,
+    /// The last file may have a damaged end of this size.
+    pub damaged_bytes_max: u64,
 }
 
 impl AofFiles {
@@ -94,7 +96,7 @@ impl AofFiles {
 
     /// Returns a data set of these files, in this order.
     pub fn from_files(files: Vec<PathBuf>, options: RdbReadOptions) -> AofFiles {
-        AofFiles { files, index: 0, reader: None, options }
+        AofFiles { files, index: 0, reader: None, options, damaged_bytes_max: 0 }
     }
 
     pub fn files(&self) -> &[PathBuf] {
@@ -120,7 +122,11 @@ impl AofFiles {
             Some(reader) => reader,
             unopened => {
                 let opened = File::open(file).map_err(|error| fail(&error))?;
-                let reader = AofReader::new(opened, self.options).map_err(|error| fail(&error))?;
+                let bytes = opened.metadata().map_err(|error| fail(&error))?.len();
+                let mut reader = AofReader::new(opened, self.options).map_err(|error| fail(&error))?;
+                if self.damaged_bytes_max > 0 {
+                    reader.damage_allowed_from = bytes.saturating_sub(self.damaged_bytes_max);
+                }
                 unopened.insert(reader)
             }
         };

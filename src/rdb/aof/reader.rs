@@ -131,6 +131,8 @@ pub struct AofReader<R> {
     /// Offset after the last complete command or transaction.
     valid_bytes: u64,
     in_transaction: bool,
+    /// If at least this many bytes are valid, the file counts as truncated before a damaged command.
+    pub(super) damage_allowed_from: u64,
 }
 
 /// The type of the item that was read into the buffers.
@@ -151,7 +153,14 @@ impl<R: Read> AofReader<R> {
             }
             false => ReadStage::Commands(source),
         };
-        Ok(AofReader { stage, bytes: Vec::new(), argument_ends: Vec::new(), valid_bytes: 0, in_transaction: false })
+        Ok(AofReader {
+            stage,
+            bytes: Vec::new(),
+            argument_ends: Vec::new(),
+            valid_bytes: 0,
+            in_transaction: false,
+            damage_allowed_from: u64::MAX,
+        })
     }
 
     /// Returns true if the end of the file was reached.
@@ -178,6 +187,11 @@ impl<R: Read> AofReader<R> {
                     fault: AofReadFault::Snapshot(RdbError { fault: RdbFault::Truncated, .. }),
                     ..
                 }) => {
+                    return Ok(self.truncated_event());
+                }
+                Err(AofReadError { fault: AofReadFault::Malformed(_), .. })
+                    if self.valid_bytes >= self.damage_allowed_from =>
+                {
                     return Ok(self.truncated_event());
                 }
                 other => break other?,

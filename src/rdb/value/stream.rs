@@ -74,8 +74,13 @@ pub fn read<'a, R: Read>(
     active_times: ActiveTimes,
 ) -> Result<RdbValue<'a>, RdbError> {
     let mut entries = read_blocks(source)?;
-    if source.read_length()? != entries.len() {
-        return Err(source.error(RdbFault::Damaged("a wrong number of stream entries")));
+    let (stated, found) = (source.read_length()?, entries.len());
+    if stated != found {
+        if matches!(active_times, ActiveTimes::AfterValue) {
+            return Err(source.error(RdbFault::Damaged("a wrong number of stream entries")));
+        }
+        // Redis loads such files.
+        tracing::warn!("A stream has {found} entries, but its file says {stated}. The number is corrected.");
     }
     if !entries.is_empty() && entries.first_id().is_zero() {
         return Err(source.error(RdbFault::Damaged("a stream entry with the id 0-0")));

@@ -380,7 +380,7 @@ impl<'b> Analysis<'_, 'b> {
     fn global(&mut self, name: &[u8]) -> Value<'b> {
         Value::of(match name {
             b"KEYS" => KEYS,
-            b"redis" => REDIS,
+            b"redis" | b"server" => REDIS,
             b"table" | b"cjson" | b"cmsgpack" => LIBRARY,
             b"type" | b"tostring" | b"tonumber" => READER,
             b"pairs" | b"ipairs" => PAIRS,

@@ -13,6 +13,7 @@ mod group_parts;
 mod group_read;
 mod group_reader;
 mod id;
+mod references;
 mod value;
 
 pub use block::{StreamBlock, StreamBlockLimits, StreamEntry};
@@ -23,6 +24,7 @@ pub use group_parts::GroupPart;
 pub(super) use group_parts::{PartFilter, Place};
 pub(super) use group_reader::{GroupChange, GroupReader};
 pub use id::{NewId, StreamId, StreamIdText};
+pub use references::TrimPlan;
 pub use value::Stream;
 
 /// Maximum of all counts of entries and deliveries. Commands cannot read or write larger numbers.

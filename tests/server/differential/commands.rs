@@ -307,7 +307,7 @@ pub fn any_command(random: &mut Random) -> Vec<Vec<u8>> {
     fill_template(templates::pick_for_values(random), random, false)
 }
 
-fn fill_template(template: &'static str, random: &mut Random, sorting: bool) -> Vec<Vec<u8>> {
+pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool) -> Vec<Vec<u8>> {
     let mut template = template;
     // Replaces most commands that remove all keys or change the database. Otherwise there would be few keys to compare.
     if (template.starts_with("FLUSH") || template.starts_with("SWAPDB") || template.starts_with("SELECT"))
@@ -333,6 +333,10 @@ fn fill_template(template: &'static str, random: &mut Random, sorting: bool) -> 
     if command[0].eq_ignore_ascii_case(b"XAUTOCLAIM") {
         let is_number = |word: &[u8]| word.iter().all(u8::is_ascii_digit);
         command.iter_mut().filter(|word| is_number(word)).for_each(|word| word.truncate(CLAIM_COUNT_DIGITS_MAX));
+    }
+    // Adds an end to the range of BITCOUNT. Only Valkey accepts a range without one.
+    if command[0].eq_ignore_ascii_case(b"BITCOUNT") && command.len() == 3 && template != "BITCOUNT <key> <index>" {
+        command.push(b"-1".to_vec());
     }
     // Removes WITHSCORE, which the oracle (7.0) does not have.
     if [&b"ZRANK"[..], b"ZREVRANK"].contains(&command[0].to_ascii_uppercase().as_slice()) {

@@ -12,6 +12,7 @@
 mod commands;
 mod coverage;
 mod equivalence;
+mod newer_peers;
 mod scripts;
 mod server_templates;
 mod subscriber;
@@ -20,11 +21,14 @@ mod templates;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, Protocol, Random, Reply, Server, encode_command, escape, seed_from_environment};
+use crate::support::{
+    Client, DataDirectory, Program, Protocol, Random, Reply, Server, encode_command, escape, seed_from_environment,
+};
 
 pub use commands::any_command;
 use commands::{random_command, subscriber_command};
 use equivalence::{QueuedCommands, are_equivalent, changes_data_differently, created_consumers, without_script};
+pub use newer_peers::newer_command;
 use subscriber::Subscriber;
 
 /// Number of commands before the whole data set is compared.
@@ -89,9 +93,19 @@ struct Pair {
 struct Servers {
     tested: Server,
     oracle: Server,
+    program: Program,
+    /// The directory of the oracle.
+    _directory: DataDirectory,
 }
 
 impl Servers {
+    /// `program` is the oracle.
+    fn start(program: Program) -> Servers {
+        let (directory, options) = (DataDirectory::new(), [SHARED_OPTIONS, &["--appendonly", "no"]].concat());
+        let oracle = Server::start_program_on(program, &directory, &options);
+        Servers { tested: Server::start_with(SHARED_OPTIONS), oracle, program, _directory: directory }
+    }
+
     fn connect(&self, protocol: Protocol) -> Pair {
         let (mut tested, mut oracle) = (self.tested.client(), self.oracle.client());
         if protocol == Protocol::Resp3 {
@@ -124,7 +138,7 @@ impl Servers {
         }
         let in_messages = subscribers.iter_mut().find_map(Subscriber::finish);
         let at_end = |report| Difference { step: None, report };
-        outcome.or(in_messages.map(at_end)).or_else(|| control.compare_data().map(at_end))
+        outcome.or(in_messages.map(at_end)).or_else(|| control.compare_data(self.program).map(at_end))
     }
 
     /// Removes steps as long as there is still a difference.
@@ -243,7 +257,9 @@ impl Pair {
     }
 
     /// Compares all keys of all databases.
-    fn compare_data(&mut self) -> Option<String> {
+    fn compare_data(&mut self, oracle: Program) -> Option<String> {
+        // Newer servers have other limits for their encodings.
+        let encoding = (oracle == Program::Redis).then_some("OBJECT ENCODING *");
         for database in 0..16 {
             self.run(&[b"SELECT".to_vec(), database.to_string().into_bytes()]);
             let all_keys = [b"KEYS".to_vec(), b"*".to_vec()];
@@ -257,7 +273,7 @@ impl Pair {
                     Reply::Status(value_type) => read_command(&value_type),
                     other => panic!("TYPE returns {other:?}"),
                 };
-                for template in [read_value, "TYPE *", "PEXPIRETIME *", "OBJECT ENCODING *"] {
+                for template in [read_value, "TYPE *", "PEXPIRETIME *"].into_iter().chain(encoding) {
                     let word = |word: &str| if word == "*" { name.bytes().to_vec() } else { word.as_bytes().to_vec() };
                     let command: Vec<Vec<u8>> = template.split(' ').map(word).collect();
                     if let Some(report) = self.compare(&command) {
@@ -307,27 +323,32 @@ fn kind_of(steps: &[Step], difference: &Difference) -> String {
 
 #[test]
 fn random_commands_have_the_same_replies() {
+    compare_sequences(Program::Redis, seconds(60) * 9 / 10, |random| {
+        let sorting = random.chance(50);
+        let step = |_| {
+            let count = if templates::is_chosen("server") { CONNECTIONS + SUBSCRIBERS } else { CONNECTIONS };
+            let connection = random.below(count);
+            let command = match connection < CONNECTIONS {
+                true => random_command(random, sorting),
+                false => subscriber_command(random),
+            };
+            Step { connection, command }
+        };
+        ((0..SEQUENCE).map(step).collect(), sorting)
+    });
+}
+
+/// Asserts that the replies are the same. `sequence` returns random steps, and whether they may have SORT.
+fn compare_sequences(oracle: Program, duration: Duration, sequence: impl Fn(&mut Random) -> (Vec<Step>, bool)) {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");
     println!("CAIRN_DIFF_SEED={seed}");
-    let mut servers =
-        Servers { tested: Server::start_with(SHARED_OPTIONS), oracle: Server::start_redis(SHARED_OPTIONS) };
-    let deadline = Instant::now() + seconds(60);
+    let mut servers = Servers::start(oracle);
+    let deadline = Instant::now() + duration;
     let mut random = Random::new(seed);
     let mut found: Vec<(String, String)> = Vec::new();
     let mut compared = 0;
     while Instant::now() < deadline && found.len() < DIFFERENCES_MAX {
-        let sorting = random.chance(50);
-        let steps: Vec<Step> = (0..SEQUENCE)
-            .map(|_| {
-                let count = if templates::is_chosen("server") { CONNECTIONS + SUBSCRIBERS } else { CONNECTIONS };
-                let connection = random.below(count);
-                let command = match connection < CONNECTIONS {
-                    true => random_command(&mut random, sorting),
-                    false => subscriber_command(&mut random),
-                };
-                Step { connection, command }
-            })
-            .collect();
+        let (steps, sorting) = sequence(&mut random);
         let difference = match catch_unwind(AssertUnwindSafe(|| servers.run(&steps, sorting))) {
             Ok(None) => {
                 compared += steps.len();
@@ -337,7 +358,7 @@ fn random_commands_have_the_same_replies() {
             // Some commands crash the oracle. That is not an error of the tested server.
             Err(_) if !servers.oracle.wait_ready_or_exit() => {
                 println!("the oracle has crashed and is started again");
-                servers.oracle = Server::start_redis(SHARED_OPTIONS);
+                servers = Servers::start(oracle);
                 continue;
             }
             Err(failure) => resume_unwind(failure),
@@ -365,7 +386,7 @@ fn damaged_requests_have_the_same_replies() {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");
     println!("CAIRN_DIFF_SEED={seed}");
     let mut random = Random::new(seed);
-    let servers = Servers { tested: Server::start_with(SHARED_OPTIONS), oracle: Server::start_redis(SHARED_OPTIONS) };
+    let servers = Servers::start(Program::Redis);
     // A few changed bytes must not turn these commands into one that only one of the servers has.
     let valid = [
         encode_command(&["SET", "key", "value"]),

@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use crate::differential::any_command;
+use crate::differential::{any_command, newer_command};
 use crate::replication::{Contents, assert_same, contents, wait_for_link, wait_until_in_sync};
 use crate::support::{Client, DataDirectory, Random, Reply, Server, check, seed_from_environment, wait_until};
 
@@ -58,6 +58,7 @@ fn random_command(random: &mut Random) -> Vec<Vec<u8>> {
             let template = random.pick(TEMPLATES);
             template.split(' ').map(|word| random.pick(&word.split('|').collect::<Vec<_>>()).to_owned()).collect()
         }
+        40..60 => return newer_command(random),
         _ => return any_command(random),
     };
     words.into_iter().map(String::into_bytes).collect()

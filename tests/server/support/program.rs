@@ -31,7 +31,7 @@ impl Program {
                 named_by("CAIRN_DIFF_ORACLE").unwrap_or_else(|| "/usr/bin/redis-server".into()),
                 "install redis-server",
             ),
-            Program::Redis8 => (installed("redis8/bin/redis-server"), "`make replication-peers` installs it"),
+            Program::Redis8 => (installed("redis8/bin/redis-server"), "`make rust-tests` installs it with micromamba"),
             Program::Valkey => {
                 let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
                 let has_name = test.is_none_or(|name| name.contains("valkey"));

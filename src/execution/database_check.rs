@@ -1,0 +1,39 @@
+//! Finds the databases that a call uses, for users who may use only some databases.
+
+use super::registry::Command;
+use super::spec::category;
+use crate::acl::databases::Databases;
+use crate::base::number::parse_i64;
+use crate::store::DbIndex;
+
+/// Checks a call in the database `db`. The error is the index of the argument with a forbidden database, or 0 if the call
+/// does not name this database. An invalid number passes, because the handler refuses it.
+pub(super) fn check(allowed: &Databases, command: &Command, args: &[&[u8]], db: DbIndex) -> Result<(), usize> {
+    if *allowed == Databases::All {
+        return Ok(());
+    }
+    let (uses_current, named): (bool, Vec<usize>) = match command.full_name.as_str() {
+        "select" => (false, vec![1]),
+        "swapdb" => (false, vec![1, 2]),
+        "move" => (true, vec![2]),
+        "copy" => (true, (4..args.len()).filter(|at| args[at - 1].eq_ignore_ascii_case(b"DB")).collect()),
+        "cluster|getkeysinslot" | "cluster|countkeysinslot" => (true, Vec::new()),
+        "flushall"
+        | "trimslots"
+        | "cluster|flushslot"
+        | "cluster|migration"
+        | "cluster|migrateslots"
+        | "cluster|cancelslotmigrations"
+        | "cluster|syncslots" => return Err(0),
+        _ => {
+            let uses_data = command.categories & (category::KEYSPACE | category::READ | category::WRITE) != 0;
+            (uses_data || command.has_keys(), Vec::new())
+        }
+    };
+    if uses_current && !allowed.allows(db.into()) {
+        return Err(0);
+    }
+    let is_forbidden =
+        |at: &usize| args.get(*at).and_then(|text| parse_i64(text)).is_some_and(|db| !allowed.allows(db));
+    named.into_iter().find(is_forbidden).map_or(Ok(()), Err)
+}

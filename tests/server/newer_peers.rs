@@ -1,0 +1,205 @@
+//! What users of Redis 8.8 and Valkey 9.1 bring along: directives, ACL rules, functions and commands for operators.
+//! `differential::newer_peers` compares their data commands.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use crate::differential::newer_command;
+use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
+use crate::support::{Client, DataDirectory, Program, Random, Reply, Server, check, run_to_exit};
+use crate::tool::{Directory, cairn};
+
+const EXPIRING_FIELD: &str = "HSETEX hash PXAT 4000000000000 FIELDS 1 field value";
+const HAS_EXPIRING_FIELD: &str = "HPEXPIRETIME hash FIELDS 1 field => [:4000000000000]";
+
+fn start_peer(program: Program, directory: &DataDirectory) -> Server {
+    Server::start_program_on(program, directory, &["--appendonly", "no"])
+}
+
+fn directives(server: &Server) -> BTreeMap<String, String> {
+    let pairs = server.client().run("CONFIG GET *");
+    pairs.items().chunks(2).map(|pair| (pair[0].text().to_owned(), pair[1].text().to_owned())).collect()
+}
+
+#[test]
+fn all_directives_of_redis_8_and_valkey_are_known() {
+    const OWN: &[&str] = &[
+        "aof-load-skip-errors",
+        "log-checkpoint-bytes",
+        "log-retention",
+        "log-settle-bytes",
+        "rdb-dialect",
+        "repl-backlog-disk-size",
+        "replica-acks",
+        "replica-acks-timeout",
+    ];
+    let own = directives(&Server::start());
+    let mut theirs = directives(&start_peer(Program::Valkey, &DataDirectory::new()));
+    theirs.extend(directives(&start_peer(Program::Redis8, &DataDirectory::new())));
+    assert_eq!(theirs.keys().filter(|name| !own.contains_key(*name)).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(own.keys().filter(|name| !theirs.contains_key(*name)).collect::<Vec<_>>(), OWN);
+}
+
+#[test]
+fn the_files_that_redis_8_and_valkey_rewrite_start_cairn() {
+    for program in [Program::Redis8, Program::Valkey] {
+        let directory = DataDirectory::new();
+        let file = directory.path("peer.conf");
+        fs::write(&file, "").unwrap();
+        let peer = Server::start_at(crate::support::free_port(), program, &directory, &file, &[]);
+        check(&mut peer.client(), "ACL SETUSER app on >secret ~app:* +get\nCONFIG SET maxmemory 77mb\nCONFIG REWRITE");
+        drop(peer);
+        let server = Server::start_with_file(&fs::read_to_string(&file).unwrap(), &[]);
+        check(&mut server.client(), "CONFIG GET maxmemory => [_ \"80740352\"]\nAUTH app secret\nGET app:1 => nil");
+    }
+}
+
+#[test]
+fn settings_that_cannot_be_ignored_stop_the_start() {
+    for (text, reason) in [("import-mode yes\n", "import-mode"), ("port 0\rrequirepass secret\r", "CR")] {
+        let exit = run_to_exit(&["-", "--check-config"], text);
+        assert!(exit.output.contains(reason) && exit.code == Some(1), "{}", exit.output);
+    }
+}
+
+#[test]
+fn a_user_is_limited_to_some_databases_as_in_valkey() {
+    for server in [Server::start(), start_peer(Program::Valkey, &DataDirectory::new())] {
+        check(
+            &mut server.client(),
+            r#"
+            ACL SETUSER app on nopass ~* &* +@all db=1,2 (+get ~shared db=3)
+            ACL SETUSER bad db=x        => contains "Syntax error"
+            AUTH app any
+            GET key                     => contains "NOPERM"
+            SELECT 4                    => contains "NOPERM"
+            SELECT 1
+            SET key 1
+            COPY key other DB 2         => :1
+            COPY key other DB 0         => contains "NOPERM"
+            MOVE key 0                  => contains "NOPERM"
+            SWAPDB 1 0                  => contains "NOPERM"
+            FLUSHALL                    => contains "NOPERM"
+            EVAL "redis.call('select',0) return redis.call('get','key')" 0 => contains "permission"
+            MULTI
+            SELECT 2
+            GET other
+            EXEC                        => [+OK "1"]
+            ACL SETUSER app resetdbs
+            GET other                   => contains "NOPERM"
+            ACL SETUSER app alldbs
+            SELECT 0
+            "#,
+        );
+    }
+}
+
+#[test]
+fn clients_are_filtered_as_in_valkey() {
+    for server in [Server::start(), start_peer(Program::Valkey, &DataDirectory::new())] {
+        let (mut client, mut named) = (server.client(), server.client());
+        check(&mut named, "CLIENT SETNAME worker\nCLIENT SETINFO LIB-NAME lib\nCLIENT CAPA redirect\nSELECT 3");
+        for filter in ["NAME worker", "LIB-NAME lib", "DB 3", "CAPA r", "NOT-DB 0 IP 127.0.0.1", "DB 3 FLAGS N"] {
+            let list = client.run(&format!("CLIENT LIST {filter}"));
+            assert!(list.text().lines().count() == 1 && list.text().contains("name=worker"), "{filter}: {list:?}");
+        }
+        check(
+            &mut client,
+            r#"
+            CLIENT KILL NAME worker MAXAGE 1000     => :0
+            CLIENT KILL NAME worker NOT-DB 3        => :0
+            CLIENT KILL DB 99                       => -ERR DB number should be between 0 and 15
+            CLIENT KILL NAME worker NOT-USER nobody => -ERR No such user 'nobody'
+            CLIENT KILL NAME worker NOT-TYPE pubsub => :1
+            "#,
+        );
+        assert!(named.is_closed());
+    }
+}
+
+#[test]
+fn large_requests_and_replies_are_logged_as_in_valkey() {
+    for server in [Server::start(), start_peer(Program::Valkey, &DataDirectory::new())] {
+        let mut client = server.client();
+        check(&mut client, "CONFIG SET commandlog-request-larger-than 500 commandlog-reply-larger-than 500");
+        client.command(&["SET", "key", &"x".repeat(1000)]);
+        check(
+            &mut client,
+            r#"
+            GET key
+            COMMANDLOG GET 5 large-reply    => [[:0 _ :1009 ["GET" "key"] _ ""]]
+            COMMANDLOG GET 5 large-request  => [[:0 _ :1031 ["SET" "key" contains "872 more bytes"] _ ""]]
+            COMMANDLOG RESET large-request
+            COMMANDLOG LEN large-request    => :0
+            COMMANDLOG LEN junk             => contains "ERR"
+            "#,
+        );
+    }
+}
+
+#[test]
+fn the_snapshot_of_valkey_is_loaded_and_stays_readable_for_valkey() {
+    let directory = DataDirectory::new();
+    let valkey = start_peer(Program::Valkey, &directory);
+    let library =
+        "#!lua name=lib\nserver.register_function('get', function(keys) return server.call('get', keys[1]) end)";
+    assert_eq!(valkey.client().command(&["FUNCTION", "LOAD", library]), Reply::bulk("lib"));
+    check(&mut valkey.client(), &format!("{EXPIRING_FIELD}\nSET key 7\nSAVE"));
+    drop(valkey);
+    let server = Server::start_on(&directory, &[]);
+    check(&mut server.client(), "FCALL get 1 key => \"7\"\nINCR key\nSAVE");
+    drop(server);
+    let valkey = start_peer(Program::Valkey, &directory);
+    check(&mut valkey.client(), &format!("{HAS_EXPIRING_FIELD}\nFCALL get 1 key => \"8\""));
+}
+
+#[test]
+fn an_export_loads_in_redis_7_redis_8_and_valkey() {
+    let directory = Directory::new();
+    let mut server = directory.serve("data", &[]);
+    check(&mut server.client(), &format!("{EXPIRING_FIELD}\nSET key 7"));
+    server.terminate();
+    let export = |target: &DataDirectory, options: &[&str]| {
+        let (data, file) = (directory.text("data"), target.path("dump.rdb"));
+        cairn(&[&["export", &data, "--rdb", file.to_str().unwrap(), "--for"], options].concat())
+    };
+    for (program, name) in [(Program::Redis8, "redis8"), (Program::Valkey, "valkey")] {
+        let target = DataDirectory::new();
+        export(&target, &[name]).expect(0, "");
+        check(&mut start_peer(program, &target).client(), HAS_EXPIRING_FIELD);
+    }
+    let target = DataDirectory::new();
+    export(&target, &["redis7"]).expect(2, "the hash \"hash\" in database 0 has fields that expire");
+    export(&target, &["redis7", "--partial"]).expect(1, "the hash \"hash\"");
+    check(&mut start_peer(Program::Redis, &target).client(), "KEYS * => [\"key\"]");
+}
+
+#[test]
+fn a_replica_with_redis_7_understands_the_effects_of_newer_commands() {
+    let server = Server::start_with(&["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"]);
+    let replica = Server::start_redis(&["--replicaof", &format!("127.0.0.1 {}", server.port())]);
+    wait_for_link(&mut replica.client());
+    let (mut client, mut random) = (server.client(), Random::new(1));
+    for _ in 0..3000 {
+        let command = newer_command(&mut random);
+        // Redis 7 has no hash fields that expire.
+        if !command[0].to_ascii_uppercase().starts_with(b"H") {
+            client.command(&command);
+        }
+    }
+    wait_until_in_sync(&mut client, &mut replica.client());
+    assert!(!replica.log().contains("CRITICAL"), "{}", replica.log());
+    let describe = |client: &mut Client, key: &[u8]| {
+        let mut pending = |group: &[u8]| client.command(&[b"XPENDING", key, group]);
+        vec![pending(b"g1"), pending(b"g2"), client.command(&[b"DEBUG", &b"DIGEST-VALUE"[..], key])]
+    };
+    assert_same_as_redis(&mut client, &replica, describe);
+}
+
+#[test]
+fn the_log_can_have_pairs_of_names_and_values() {
+    let server = Server::start_with(&["--log-format", "logfmt", "--log-timestamp-format", "milliseconds"]);
+    let log = server.log();
+    let has_fields = |line: &str| line.starts_with("pid=") && line.contains(" message=\"");
+    assert!(!log.is_empty() && log.lines().all(has_fields), "{log}");
+}
