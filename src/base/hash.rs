@@ -1,13 +1,23 @@
 //! The hash function of the tables that hold keys.
 //!
-//! It has a random seed per process, so that a client cannot choose keys that collide.
+//! It has a random seed per process, so that a client cannot choose keys that collide. `hash-seed` replaces this seed.
 
 use std::hash::{BuildHasher, Hasher};
+use std::sync::OnceLock;
 
 use foldhash::SharedSeed;
 use foldhash::fast::SeedableRandomState;
 
-use super::random;
+use super::{random, sha1};
+
+static CONFIGURED_SEED: OnceLock<(u64, u64)> = OnceLock::new();
+
+/// Derives the seed of [`KeyHasher::for_process`] from a text. Call this before the first table is created.
+pub fn set_seed(text: &str) {
+    let digest = sha1::digest(text.as_bytes());
+    let words = digest.as_chunks().0;
+    CONFIGURED_SEED.set((u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))).expect("the seed is set once");
+}
 
 /// A hash function with its seed. Copies return the same hashes.
 #[derive(Clone)]
@@ -19,7 +29,12 @@ impl KeyHasher {
         Self::from_seed(random::entropy_u64(), random::entropy_u64())
     }
 
-    /// Creates a hasher with a fixed seed, for tests that need the same table layout in each run.
+    /// Creates a hasher for a table that clients can scan. Its seed is random, unless [`set_seed`] was called.
+    pub fn for_process() -> KeyHasher {
+        CONFIGURED_SEED.get().map_or_else(Self::from_entropy, |(shared, own)| Self::from_seed(*shared, *own))
+    }
+
+    /// Creates a hasher with a fixed seed. Tests use it to get the same table layout in each run.
     pub fn from_seed(shared: u64, own: u64) -> KeyHasher {
         let shared = Box::leak(Box::new(SharedSeed::from_u64(shared)));
         KeyHasher(SeedableRandomState::with_seed(own, shared))

@@ -186,6 +186,10 @@ impl ClusterState {
         if let Some(key) = receiver {
             self.add_in_sync_extensions(self.node(key), &mut extensions);
             extensions.move_records = self.move_records_for(key);
+            // Redis 8 would take the address for its secret. Only Valkey has this flag.
+            if is_to_cairn || self.node(key).has(flag::SHORT_HEADER) {
+                extensions.for_clients = myself.for_clients.clone();
+            }
         }
         extensions
     }
@@ -304,10 +308,9 @@ impl ClusterState {
             let [hostname, human_name] = names;
             changed |= node.hostname != hostname || node.human_name != human_name;
             (node.hostname, node.human_name) = (hostname, human_name);
+            changed |= node.for_clients != extensions.for_clients;
+            node.for_clients.clone_from(&extensions.for_clients);
         }
-        let client_ip = extensions.client_ips.iter().find(|ip| ip.is_ipv6() == node.address.ip.contains(':')).copied();
-        changed |= (node.client_ip, node.client_port) != (client_ip, extensions.client_port);
-        (node.client_ip, node.client_port) = (client_ip, extensions.client_port);
         if let Some(shard_id) = extensions.shard_id.filter(|id| *id != node.shard_id) {
             node.shard_id = shard_id;
             // This node may have become a replica before it knew the shard id of its primary.

@@ -1,13 +1,12 @@
 //! The messages of the cluster bus. `wire` converts them to bytes.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::{Confirmation, OpenVote};
 use super::moves::records::MoveRecord;
 use super::moves::{Answer, MoveName};
-use super::node::NodeAddress;
+use super::node::{ClientView, NodeAddress};
 use super::node_id::NodeId;
 use super::position::ReplicationId;
 use crate::base::key_slot::SlotId;
@@ -112,9 +111,8 @@ pub struct Extensions {
     pub move_records: Vec<MoveRecord>,
     /// Only in the pong after a ping with records.
     pub move_answers: Vec<(MoveName, Answer)>,
-    /// The addresses and the port that a Valkey node announces only to clients.
-    pub client_ips: Vec<IpAddr>,
-    pub client_port: Option<u16>,
+    /// Only in heartbeats to Cairn and Valkey.
+    pub for_clients: ClientView,
 }
 
 /// What a node says about its data. See `current_replicas`.

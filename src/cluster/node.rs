@@ -72,14 +72,21 @@ pub struct FailureReport {
     pub time_ms: u64,
 }
 
+/// What a node announces only for clients: `cluster-announce-client-*` and `availability-zone`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClientView {
+    /// At most one address of each family.
+    pub ips: Vec<IpAddr>,
+    pub port: Option<u16>,
+    pub zone: Option<String>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Node {
     pub id: NodeId,
     pub flags: u16,
     pub address: NodeAddress,
-    /// Set if clients must use another address or port than other nodes.
-    pub client_ip: Option<IpAddr>,
-    pub client_port: Option<u16>,
+    pub for_clients: ClientView,
     pub hostname: String,
     pub human_name: String,
     /// A primary and its replicas have the same shard id.
@@ -144,8 +151,7 @@ impl Node {
             id,
             flags,
             address: NodeAddress::default(),
-            client_ip: None,
-            client_port: None,
+            for_clients: ClientView::default(),
             hostname: String::new(),
             human_name: String::new(),
             shard_id: id,
@@ -186,8 +192,9 @@ impl Node {
 
     /// Returns the address that clients get.
     pub fn client_address(&self) -> NodeAddress {
-        let ip = self.client_ip.map_or_else(|| self.address.ip.clone(), |ip| ip.to_string());
-        NodeAddress { ip, port: self.client_port.unwrap_or(self.address.port), ..self.address }
+        let ip = self.for_clients.ips.iter().find(|ip| ip.is_ipv6() == self.address.ip.contains(':'));
+        let ip = ip.map_or_else(|| self.address.ip.clone(), IpAddr::to_string);
+        NodeAddress { ip, port: self.for_clients.port.unwrap_or(self.address.port), ..self.address }
     }
 
     pub fn has(&self, flags: u16) -> bool {

@@ -1,6 +1,6 @@
 //! The part of the configuration that decides how a node behaves in the cluster, and what it tells others about itself.
 
-use super::node::NodeAddress;
+use super::node::{ClientView, NodeAddress};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -29,6 +29,7 @@ pub struct Settings {
     pub hostname: String,
     /// `cluster-announce-human-nodename`
     pub human_name: String,
+    pub for_clients: ClientView,
 }
 
 impl Default for Settings {
@@ -46,6 +47,7 @@ impl Default for Settings {
             announced: NodeAddress::default(),
             hostname: String::new(),
             human_name: String::new(),
+            for_clients: ClientView::default(),
         }
     }
 }

@@ -215,6 +215,7 @@ impl ClusterState {
             node.address.ip = known_ip;
         }
         (node.hostname, node.human_name) = (settings.hostname, settings.human_name);
+        node.for_clients = settings.for_clients;
         node.set(flag::NO_FAILOVER, settings.no_failover);
         self.changes.add(Changes::visible());
     }

@@ -68,11 +68,12 @@ mod extension {
     pub const HUMAN_NAME: u16 = 1;
     pub const FORGOTTEN_NODE: u16 = 2;
     pub const SHARD_ID: u16 = 3;
-    /// Valkey sends the types 4 to 6. Cairn reads them, but does not send them. Redis 8 uses type 4 for a secret, which
-    /// is never a valid address. The types 7 (TLS port) and 8 (availability zone) are ignored.
+    /// The types 4 to 8 are from Valkey. Redis 8 uses type 4 for a secret, which is never a valid address. Type 7 (TLS port)
+    /// is ignored.
     pub const CLIENT_IPV4: u16 = 4;
     pub const CLIENT_IPV6: u16 = 5;
     pub const CLIENT_PORT: u16 = 6;
+    pub const ZONE: u16 = 8;
     /// Only between Cairn nodes: id[40] of the peer, u16 slot, u8 1 for an import or 0 for an export.
     pub const OPEN_SLOT: u16 = 0xCA01;
     /// Only between Cairn nodes. Has no data.
@@ -210,6 +211,19 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
     if let Some(shard_id) = &extensions.shard_id {
         put_extension(out, extension::SHARD_ID, shard_id.as_bytes());
     }
+    for ip in &extensions.for_clients.ips {
+        put_extension(
+            out,
+            if ip.is_ipv4() { extension::CLIENT_IPV4 } else { extension::CLIENT_IPV6 },
+            &text(&ip.to_string()),
+        );
+    }
+    if let Some(port) = extensions.for_clients.port {
+        put_extension(out, extension::CLIENT_PORT, &port.to_be_bytes());
+    }
+    if let Some(zone) = &extensions.for_clients.zone {
+        put_extension(out, extension::ZONE, &text(zone));
+    }
     if extensions.has_no_log {
         put_extension(out, extension::NO_LOG, &[]);
     }
@@ -287,6 +301,8 @@ impl Extensions {
             self.hostname.is_some(),
             self.human_name.is_some(),
             self.shard_id.is_some(),
+            self.for_clients.port.is_some(),
+            self.for_clients.zone.is_some(),
             self.has_no_log,
             self.announcement.replication_id.is_some(),
             self.asks_for_takeover,
@@ -294,6 +310,7 @@ impl Extensions {
         ];
         let listed = [
             self.forgotten.len(),
+            self.for_clients.ips.len(),
             self.open_slots.len(),
             self.announcement.current_replicas.len(),
             self.in_sync_sets.len(),
@@ -474,11 +491,12 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
             }
             extension::SHARD_ID => extensions.shard_id = NodeId::parse(data),
             extension::CLIENT_IPV4 | extension::CLIENT_IPV6 => {
-                extensions.client_ips.extend(text_until_zero(data).and_then(|text| text.parse::<IpAddr>().ok()));
+                extensions.for_clients.ips.extend(text_until_zero(data).and_then(|text| text.parse::<IpAddr>().ok()));
             }
             extension::CLIENT_PORT => {
-                extensions.client_port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
+                extensions.for_clients.port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
             }
+            extension::ZONE => extensions.for_clients.zone = text_until_zero(data).filter(|zone| !zone.is_empty()),
             extension::NO_LOG => extensions.has_no_log = true,
             extension::REPLICATION_ID => extensions.announcement.replication_id = ReplicationId::parse(data),
             extension::CURRENT_REPLICA => extensions.announcement.current_replicas.push(NodeId::parse(data)?),
@@ -676,17 +694,12 @@ mod tests {
 
     #[test]
     fn the_secret_of_redis_and_unknown_extensions_are_skipped() {
-        let extensions = Extensions {
-            hostname: Some("host".into()),
-            client_ips: vec![[10, 0, 0, 1].into()],
-            ..Extensions::default()
-        };
+        let extensions = Extensions { hostname: Some("host".into()), ..Extensions::default() };
         let message =
             message(Body::Heartbeat { kind: HeartbeatKind::Ping, gossip: vec![], extensions: Box::new(extensions) });
         let mut bytes = encode(&message);
-        bytes[2214..2216].copy_from_slice(&4u16.to_be_bytes());
-        // In Redis 8, type 4 is a secret. In Valkey 9, it is an address for clients, and type 8 an availability zone.
-        for (kind, data) in [(4, &[b'a'; 40][..]), (4, b"10.0.0.1\0"), (8, b"zone\0")] {
+        bytes[2214..2216].copy_from_slice(&3u16.to_be_bytes());
+        for (kind, data) in [(4, &[b'a'; 40][..]), (99, b"text\0")] {
             put_extension(&mut bytes, kind, data);
         }
         assert_eq!(decode(&bytes), Ok(message));

@@ -75,6 +75,10 @@ fn bit_range(start: i64, end: i64, len: usize, in_bits: bool) -> Option<(u64, u6
 }
 
 pub fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    // Valkey checks a start without an end before it reads the key.
+    if let [_, _, start] = args {
+        parse_integer(start)?;
+    }
     let Some(value) = cx.keyspace.read_string(args[1])? else {
         cx.reply.integer(0);
         return Ok(());

@@ -43,7 +43,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if old.requirepass != new.requirepass {
             engine.users.set_required_password(new.requirepass.as_bytes());
         }
-        engine.keyspace.set_lfu_config(eviction::lfu_config(new));
+        eviction::set_access_clocks(&engine.keyspace, new);
         Ok(())
     });
     changed.map_err(|error| {

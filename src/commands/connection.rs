@@ -156,8 +156,8 @@ fn reply_hello(cx: &mut Cx<'_>) {
     let id = cx.session.handle.id;
     let proto = cx.session.protocol.number();
     let role = if cx.engine().is_replica() { "replica" } else { "master" };
-    let reply = &mut cx.reply;
-    reply.map(7);
+    let (zone, reply) = (cx.config().availability_zone.clone(), &mut cx.reply);
+    reply.map(7 + usize::from(!zone.is_empty()));
     for (name, text) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk_text(name);
         reply.bulk_text(text);
@@ -172,6 +172,10 @@ fn reply_hello(cx: &mut Cx<'_>) {
     }
     reply.bulk_text("modules");
     reply.array(0);
+    if !zone.is_empty() {
+        reply.bulk_text("availability_zone");
+        reply.bulk_text(&zone);
+    }
 }
 
 /// Logs the session in. If the name or the password is wrong, records this in the ACL log and does not change the

@@ -174,6 +174,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("executable", process::executable_path());
     text.field("config_file", engine.config.file().map_or(String::new(), |path| path.to_string_lossy().into_owned()));
     text.field("io_threads_active", u8::from(engine.statistics.workers.len() > 1));
+    text.field("availability_zone", &config.availability_zone);
     text.field("workers", engine.statistics.workers.len());
     if config.port != 0 && !config.bind.is_empty() {
         let addresses: Vec<Cow<'_, str>> = config.bind.iter().map(|address| item(address)).collect();

@@ -19,10 +19,11 @@ pub fn is_lfu(policy: MaxmemoryPolicy) -> bool {
     matches!(policy, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
 }
 
-/// Returns true if the eviction policy is LRU or LFU. Redis then shares no integers, because each value needs its own
+/// Returns true if the eviction policy is LRU, LRM or LFU. Redis then shares no integers, because each value needs its own
 /// access data.
 fn is_lru_or_lfu(policy: MaxmemoryPolicy) -> bool {
-    is_lfu(policy) || matches!(policy, MaxmemoryPolicy::VolatileLru | MaxmemoryPolicy::AllkeysLru)
+    use MaxmemoryPolicy::*;
+    is_lfu(policy) || matches!(policy, VolatileLru | AllkeysLru | VolatileLrm | AllkeysLrm)
 }
 
 /// Returns true if Redis would share this value.

@@ -60,6 +60,10 @@ pub enum TextFormat {
     NodeName,
     TitleTemplate,
     CpuList,
+    Ipv4,
+    Ipv6,
+    /// At most 256 bytes, and no zero byte.
+    Short,
 }
 
 /// Whether a directive has an effect.

@@ -118,6 +118,9 @@ fn describe_values(directive: &Directive) -> String {
             TextFormat::TitleTemplate => "template",
             TextFormat::NodeAddress => "IP address or host name",
             TextFormat::CpuList => "list of CPUs",
+            TextFormat::Ipv4 => "IPv4 address",
+            TextFormat::Ipv6 => "IPv6 address",
+            TextFormat::Short => "text of up to 256 bytes",
         }
         .to_string(),
     }

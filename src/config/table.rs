@@ -34,7 +34,6 @@ const NO_RDMA: Support = NoEffect("Cairn does not support RDMA.");
 const NO_MPTCP: Support = NoEffect("Cairn uses TCP with one path.");
 const NO_ARRAYS: Support = NoEffect("Cairn has no arrays yet.");
 const NO_PRODUCERS: Support = NoEffect("Cairn has no idempotent producers yet.");
-const NO_CLIENT_ADDRESS: Support = NoEffect("Clients get the same address and port as other nodes.");
 const OWN_THREADS: Support =
     NoEffect("Each worker reads, prefetches, runs and answers the requests of its connections.");
 const ONE_SYNC_CONNECTION: Support =
@@ -230,11 +229,12 @@ section "General" {
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
         NoEffect("Cairn always gives the replies of Redis.");
     /// The zone of this server. Clients can prefer replicas in their own zone.
-    availability_zone: String = unset(), "availability-zone", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET],
-        NoEffect("Cairn does not announce its zone yet.");
-    /// Seed of the hash function for keys. Servers with the same seed have the same SCAN cursors.
-    hash_seed: String = unset(), "hash-seed", Text(TextFormat::Any), [EMPTY_IS_UNSET],
-        NoEffect("Each process has a random seed. Begin a scan again after a failover.");
+    availability_zone: String = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE EMPTY_IS_UNSET],
+        Supported;
+    /// Seed of the hash function. With the same seed and the same build of Cairn, SCAN, HSCAN, SSCAN and ZSCAN can continue
+    /// on another server. Keep it secret: a client that knows it can choose keys that collide. Empty means a random seed.
+    hash_seed: String = unset(), "hash-seed", Text(TextFormat::Short), [EMPTY_IS_UNSET],
+        Supported;
     /// Neither expire nor evict keys, while a tool copies data from another server.
     import_mode: bool = false, "import-mode", Bool, [MUTABLE],
         Refused("Keys would expire during the import. Use REPLICAOF or cairn restore.");
@@ -635,14 +635,14 @@ section "Cluster" {
     /// Milliseconds between pings on the cluster bus. 0 means the default interval.
     cluster_ping_interval: i64 = 0, "cluster-ping-interval", Integer(0, LONG_MAX), [MUTABLE HIDDEN], TEST_ONLY;
     /// IPv4 address that the node announces to clients.
-    cluster_announce_client_ipv4: String = unset(), "cluster-announce-client-ipv4", Text(TextFormat::Any),
-        [MUTABLE EMPTY_IS_UNSET], NO_CLIENT_ADDRESS;
+    cluster_announce_client_ipv4: String = unset(), "cluster-announce-client-ipv4", Text(TextFormat::Ipv4),
+        [MUTABLE EMPTY_IS_UNSET], Supported;
     /// IPv6 address that the node announces to clients.
-    cluster_announce_client_ipv6: String = unset(), "cluster-announce-client-ipv6", Text(TextFormat::Any),
-        [MUTABLE EMPTY_IS_UNSET], NO_CLIENT_ADDRESS;
+    cluster_announce_client_ipv6: String = unset(), "cluster-announce-client-ipv6", Text(TextFormat::Ipv6),
+        [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Port that the node announces to clients.
     cluster_announce_client_port: u16 = 0, "cluster-announce-client-port", Integer(0, 65535), [MUTABLE],
-        NO_CLIENT_ADDRESS;
+        Supported;
     /// TLS port that the node announces to clients.
     cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE], NO_TLS;
     /// Seconds for which a node cannot return after CLUSTER FORGET.

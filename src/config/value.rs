@@ -189,6 +189,15 @@ fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), St
         TextFormat::NodeName if value.contains(|character| "!#$%&()*+:;<>?@[]^{|}~".contains(character)) => {
             Err(INVALID_NODE_NAME.to_string())
         }
+        TextFormat::Ipv4 if !value.is_empty() && value.parse::<std::net::Ipv4Addr>().is_err() => {
+            Err("Invalid IPv4 address".to_string())
+        }
+        TextFormat::Ipv6 if !value.is_empty() && value.parse::<std::net::Ipv6Addr>().is_err() => {
+            Err("Invalid IPv6 address".to_string())
+        }
+        TextFormat::Short if value.len() > 256 || value.contains('\0') => {
+            Err(format!("{name} must have at most 256 bytes, and no zero byte"))
+        }
         TextFormat::TitleTemplate if !is_title_template(value) => {
             Err("template format is invalid or contains unknown variables".to_string())
         }

@@ -31,7 +31,7 @@ use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
-use crate::cluster::node::NodeAddress;
+use crate::cluster::node::{ClientView, NodeAddress};
 use crate::cluster::position::{ReplicationId, ShardData};
 use crate::cluster::step::PrimaryLink;
 use crate::cluster::topology::SlotOwner;
@@ -156,6 +156,7 @@ impl Cluster {
 /// Returns the part of the configuration that concerns the cluster.
 pub fn cluster_settings(config: &Config) -> Settings {
     let or = |announced: u16, real: u16| if announced > 0 { announced } else { real };
+    let client_ips = [&config.cluster_announce_client_ipv4, &config.cluster_announce_client_ipv6];
     Settings {
         // The timer of the bus runs ten times a second. With a timeout below the minimum, all nodes would seem to have
         // failed.
@@ -176,6 +177,11 @@ pub fn cluster_settings(config: &Config) -> Settings {
         },
         hostname: config.cluster_announce_hostname.clone(),
         human_name: config.cluster_announce_human_nodename.clone(),
+        for_clients: ClientView {
+            ips: client_ips.into_iter().filter_map(|ip| ip.parse().ok()).collect(),
+            port: Some(config.cluster_announce_client_port).filter(|port| *port > 0),
+            zone: Some(config.availability_zone.clone()).filter(|zone| !zone.is_empty()),
+        },
     }
 }
 

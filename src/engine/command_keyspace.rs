@@ -257,7 +257,7 @@ impl<'a> CommandKeyspace<'a> {
     #[inline]
     pub fn read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let (location, at) = self.find_counted(key)?;
-        self.update_lru(location, at);
+        self.update_lru(location, at, true);
         Some(self.entry(location, at))
     }
 
@@ -278,7 +278,7 @@ impl<'a> CommandKeyspace<'a> {
     }
 
     #[inline(always)]
-    fn update_lru(&mut self, location: KeyLocation, at: EntryPosition) {
+    fn update_lru(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) {
         if self.updates_lru {
             let (clock, index) = (self.access_clock, self.db);
             // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
@@ -286,7 +286,7 @@ impl<'a> CommandKeyspace<'a> {
             let before = db.entry(at).lru();
             let after = clock.after_access(before, random::below);
             // Avoids a write to the entry if the entry is read again within the same second.
-            if before != after {
+            if before != after && !(is_read && self.shared_keyspace.access_clocks_ignore_reads()) {
                 db.set_lru(at, after);
             }
         }
@@ -306,7 +306,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn string_for_change(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        self.update_lru(location, at);
+        self.update_lru(location, at, false);
         let entry = self.entry(location, at);
         if entry.is_string() { Ok(Some(entry.value())) } else { Err(ReplyError::WrongType) }
     }

@@ -26,7 +26,7 @@ use crate::store::access_clock::{AccessClock, LfuConfig};
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::slot::DbIndex;
-use crate::store::{Db, EntryRef, SlotGuard};
+use crate::store::{Db, EntryRef, Keyspace, SlotGuard};
 
 /// Age after which the keys of the slots are counted again.
 const COUNTS_MAX_AGE_MS: u64 = 1000;
@@ -62,8 +62,14 @@ pub(super) fn counted_bytes(engine: &Engine) -> u64 {
     used_bytes.saturating_sub(uncounted_bytes + replicas_bytes.max(engine.replica_buffer_bytes()))
 }
 
+/// Makes the access clocks of the keys store what the eviction policy needs.
+pub fn set_access_clocks(keyspace: &Keyspace, config: &Config) {
+    let ignores_reads = matches!(config.maxmemory_policy, MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm);
+    keyspace.set_access_clocks(lfu_config(config), ignores_reads);
+}
+
 /// Returns the settings of the access counter if the eviction policy is LFU.
-pub fn lfu_config(config: &Config) -> Option<LfuConfig> {
+fn lfu_config(config: &Config) -> Option<LfuConfig> {
     matches!(config.maxmemory_policy, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
         .then_some(LfuConfig { log_factor: config.lfu_log_factor, decay_minutes: config.lfu_decay_time })
 }
@@ -71,7 +77,7 @@ pub fn lfu_config(config: &Config) -> Option<LfuConfig> {
 /// Returns true if the policy evicts only keys that have an expiry.
 fn is_volatile(policy: MaxmemoryPolicy) -> bool {
     use MaxmemoryPolicy::*;
-    matches!(policy, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl)
+    matches!(policy, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl | VolatileLrm)
 }
 
 /// Returns how long one command may evict keys, in nanoseconds: 0 at tenacity 0, half a millisecond at 10, no limit at

@@ -137,7 +137,7 @@ impl Engine {
         let databases = config.load().databases.min(u32::from(u16::MAX)) as u16;
         let users = Users::new(command_count, config.load().requirepass.as_bytes());
         let keyspace = Keyspace::new(databases, hasher);
-        keyspace.set_lfu_config(eviction::lfu_config(&config.load()));
+        eviction::set_access_clocks(&keyspace, &config.load());
         let statistics = Statistics::new(workers, command_count);
         let persistence = PersistenceState::default();
         persistence.last_save_seconds.store((statistics.started_ms / 1000) as i64, Ordering::Relaxed);

@@ -18,7 +18,7 @@ use super::oom_score::OomScore;
 use super::shutdown::{self, Signals};
 use super::title::Title;
 use super::{cron, logging};
-use crate::base::hash::KeyHasher;
+use crate::base::hash::{self, KeyHasher};
 use crate::base::memory;
 use crate::base::open_files::{self, Reserve};
 use crate::base::quoting::one_line;
@@ -120,7 +120,10 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     reserve.protect();
     let maxclients = adjust_maxclients(&config, reserve);
     let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
-    let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::from_entropy()));
+    if !config.hash_seed.is_empty() {
+        hash::set_seed(&config.hash_seed);
+    }
+    let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::for_process()));
     acl_check::load_users(&engine)?;
     let lookup = Arc::new(lookup);
     let lua = LuaEngine::with_lookup(config.lua_enable_deprecated_api, lookup.clone());

@@ -23,6 +23,8 @@ pub struct Keyspace {
     observers: RwLock<Observers>,
     /// The packed [`LfuConfig`] if access clocks count accesses, or 0 if they store the time of the last access.
     lfu_config: AtomicU64,
+    /// True if only writes change access clocks (LRM).
+    ignores_reads: AtomicBool,
     /// Bits of [`change_flag`]. Each bit requests extra work after a key changes. 0 if the log is on and no client
     /// tracks keys.
     change_flags: AtomicU8,
@@ -102,6 +104,7 @@ impl Keyspace {
             has_observers: AtomicBool::new(false),
             observers: RwLock::default(),
             lfu_config: AtomicU64::new(0),
+            ignores_reads: AtomicBool::new(false),
             change_flags: AtomicU8::new(change_flag::UNLOGGED),
         }
     }
@@ -187,9 +190,15 @@ impl Keyspace {
     }
 
     /// Selects what access clocks store: the frequency of accesses (LFU) if there is a configuration, else the time of
-    /// the last access (LRU).
-    pub fn set_lfu_config(&self, lfu_config: Option<LfuConfig>) {
+    /// the last access (LRU), or of the last write (LRM).
+    pub fn set_access_clocks(&self, lfu_config: Option<LfuConfig>, ignores_reads: bool) {
         self.lfu_config.store(lfu_config.map_or(0, LfuConfig::pack), Ordering::Relaxed);
+        self.ignores_reads.store(ignores_reads, Ordering::Relaxed);
+    }
+
+    #[inline]
+    pub fn access_clocks_ignore_reads(&self) -> bool {
+        self.ignores_reads.load(Ordering::Relaxed)
     }
 
     /// Returns the clock that gives entries their access time or updates their access counter.

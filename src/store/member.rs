@@ -33,7 +33,7 @@ const INLINE_FLAG: usize = 1;
 const _: () = assert!(cfg!(target_endian = "little") && size_of::<usize>() == 8);
 const _: () = assert!(size_of::<Option<Member>>() == 8);
 
-static HASHER: LazyLock<KeyHasher> = LazyLock::new(KeyHasher::from_entropy);
+static HASHER: LazyLock<KeyHasher> = LazyLock::new(KeyHasher::for_process);
 
 /// Returns the hash of a string, for [`super::member_table::MemberTable`].
 #[inline]

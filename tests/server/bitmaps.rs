@@ -64,7 +64,7 @@ fn bitcount() {
         BITCOUNT s -8 -1 BIT                         => :4
         BITCOUNT s 1 1 BYTE                          => :6
         BITCOUNT s 30 5 BIT                          => :0
-        BITCOUNT s 0                                 => -ERR syntax error
+        BITCOUNT s 0                                 => :26
         BITCOUNT missing 0                           => :0
         BITCOUNT s 0 1 WORD                          => -ERR syntax error
         BITCOUNT missing 0 1 WORD                    => :0

@@ -6,7 +6,9 @@ use std::fs;
 
 use crate::differential::newer_command;
 use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
-use crate::support::{Client, DataDirectory, Program, Random, Reply, Server, check, run_to_exit};
+use crate::support::{
+    Client, DataDirectory, Program, Random, Reply, Server, check, run_to_exit, start_cluster, wait_until,
+};
 use crate::tool::{Directory, cairn};
 
 const EXPIRING_FIELD: &str = "HSETEX hash PXAT 4000000000000 FIELDS 1 field value";
@@ -25,6 +27,7 @@ fn directives(server: &Server) -> BTreeMap<String, String> {
 fn all_directives_of_redis_8_and_valkey_are_known() {
     const OWN: &[&str] = &[
         "aof-load-skip-errors",
+        "io-threads-do-reads", // from Redis 7
         "log-checkpoint-bytes",
         "log-retention",
         "log-settle-bytes",
@@ -56,7 +59,7 @@ fn the_files_that_redis_8_and_valkey_rewrite_start_cairn() {
 
 #[test]
 fn settings_that_cannot_be_ignored_stop_the_start() {
-    for (text, reason) in [("import-mode yes\n", "import-mode"), ("port 0\rrequirepass secret\r", "CR")] {
+    for (text, reason) in [("import-mode yes\n", "import-mode"), ("# comment\rrequirepass secret\r", "CR")] {
         let exit = run_to_exit(&["-", "--check-config"], text);
         assert!(exit.output.contains(reason) && exit.code == Some(1), "{}", exit.output);
     }
@@ -202,4 +205,58 @@ fn the_log_can_have_pairs_of_names_and_values() {
     let log = server.log();
     let has_fields = |line: &str| line.starts_with("pid=") && line.contains(" message=\"");
     assert!(!log.is_empty() && log.lines().all(has_fields), "{log}");
+}
+
+#[test]
+fn cairn_and_valkey_pass_on_zones_and_addresses_for_clients() {
+    let nodes = start_cluster("ccv", 3);
+    for (at, node) in nodes.iter().enumerate() {
+        let address = format!("cluster-announce-client-ipv4 10.0.0.{at} cluster-announce-client-port 700{at}");
+        assert_eq!(node.run(&format!("CONFIG SET availability-zone zone{at} {address}")), Reply::ok());
+    }
+    let has_all = |slots: Reply| {
+        slots.items().iter().enumerate().all(|(at, range)| {
+            let [ip, port, _, more] = range.items()[2].items() else { panic!("{range:?}") };
+            (ip.text(), port.integer()) == (&format!("10.0.0.{at}"), 7000 + at as i64)
+                && more.items() == [Reply::bulk("availability-zone"), Reply::bulk(&format!("zone{at}"))]
+        })
+    };
+    wait_until("all nodes have the values", || nodes.iter().all(|node| has_all(node.run("CLUSTER SLOTS"))));
+    check(&mut nodes[0].server.client(), "GET foo => -MOVED 12182 10.0.0.2:7002");
+    assert_eq!(nodes[0].run("HELLO").field("availability_zone").text(), "zone0");
+}
+
+#[test]
+fn a_scan_continues_on_a_server_with_the_same_hash_seed() {
+    let servers = [0, 1].map(|_| Server::start_with(&["--hash-seed", "secret"]));
+    let mut clients = servers.each_ref().map(Server::client);
+    for (client, order) in clients.iter_mut().zip(["1,2000", "2000,1,-1"]) {
+        let fill = "redis.call('hset','h',i,i) redis.call('sadd','s','m'..i) redis.call('zadd','z',i,i) redis.call('set','{k}'..i,i)";
+        client.command(&["EVAL", &format!("for i={order} do {fill} end"), "0"]);
+    }
+    for (before, after) in [("HSCAN h", "NOVALUES"), ("SSCAN s", ""), ("ZSCAN z", "NOSCORES"), ("SCAN", "MATCH {k}*")] {
+        let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
+        for call in 0..2000 {
+            let reply = clients[call % 2].run(format!("{before} {cursor} COUNT 100 {after}").trim_end());
+            found.extend(reply.items()[1].items().iter().map(|name| name.text().to_owned()));
+            cursor = reply.items()[0].text().to_owned();
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert_eq!(found.len(), 2000, "{before}");
+    }
+}
+
+#[test]
+fn only_writes_count_as_access_with_lrm() {
+    let server = Server::start_with(&["--maxmemory-policy", "allkeys-lrm"]);
+    let mut client = server.client();
+    for (create, read, write) in [("SET key 1", "GET key", "INCR key"), ("SADD key a", "SMEMBERS key", "SADD key b")] {
+        check(&mut client, &format!("DEL key\n{create}"));
+        let payload = client.run("DUMP key");
+        client.command(&[b"RESTORE", &b"key"[..], b"0", payload.bytes(), b"REPLACE", b"IDLETIME", b"1000"]);
+        let idle = "OBJECT IDLETIME key =>";
+        check(&mut client, &format!("{read}\n{idle} :1000..1100\n{write}\n{idle} :0..100"));
+    }
 }

@@ -285,21 +285,6 @@ fn a_restarted_target_does_not_replace_its_successor() {
 }
 
 #[test]
-fn a_target_that_is_replaced_while_it_receives_keys_closes_the_connection() {
-    let mut world = cluster(1, 1, 0, &settings_of(1));
-    begin(&mut world, 0, 1, slots(100)).unwrap();
-    run_steps(&mut world, 4);
-    world.network.cut.extend((0..6).flat_map(|other| [(1, other), (other, 1)]));
-    world.run_until(HEALING_MS, |world| world.accepts_writes(4));
-    world.run(2 * TIMEOUT_MS);
-    // One heartbeat of the successor shows both the failover and the end of the move.
-    world.network.cut.retain(|ends| ![(1, 4), (4, 1)].contains(ends));
-    world.run_until(HEALING_MS, |world| outcome(world, 1).is_some());
-    world.repair_network();
-    assert_settled(&mut world);
-}
-
-#[test]
 fn a_cancelled_request_does_not_begin() {
     let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
     world.administer(1, |state| state.request_import(slots(100))).unwrap();

@@ -30,9 +30,11 @@ fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node) {
     }
     reply.integer(i64::from(address.port));
     reply.bulk(node.id.as_bytes());
+    let zone = node.for_clients.zone.clone().unwrap_or_default();
     let others = [
         ("ip", &address.ip, preferred != EndpointType::Ip),
         ("hostname", &node.hostname, preferred != EndpointType::Hostname && !node.hostname.is_empty()),
+        ("availability-zone", &zone, !zone.is_empty()),
     ];
     reply.map(others.iter().filter(|(_, _, is_shown)| *is_shown).count());
     for (name, value, _) in others.iter().filter(|(_, _, is_shown)| *is_shown) {
@@ -75,7 +77,7 @@ fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node, o
         _ => "online",
     };
     let has_hostname = !node.hostname.is_empty();
-    reply.map(7 + usize::from(has_hostname));
+    reply.map(7 + usize::from(has_hostname) + usize::from(node.for_clients.zone.is_some()));
     let mut field = |name: &str, value: &str| {
         reply.bulk_text(name);
         reply.bulk_text(value);
@@ -97,6 +99,10 @@ fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node, o
     reply.integer(offset as i64);
     reply.bulk_text("health");
     reply.bulk_text(health);
+    if let Some(zone) = &node.for_clients.zone {
+        reply.bulk_text("availability-zone");
+        reply.bulk_text(zone);
+    }
 }
 
 /// CLUSTER SHARDS

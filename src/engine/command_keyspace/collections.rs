@@ -31,7 +31,7 @@ impl CommandKeyspace<'_> {
     ) -> Result<Option<EntryRef<'_>>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        self.update_lru(location, at);
+        self.update_lru(location, at, false);
         of_type(self.entry(location, at), value_type).map(Some)
     }
 

@@ -335,7 +335,7 @@ pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool)
         command.iter_mut().filter(|word| is_number(word)).for_each(|word| word.truncate(CLAIM_COUNT_DIGITS_MAX));
     }
     // Adds an end to the range of BITCOUNT. Only Valkey accepts a range without one.
-    if command[0].eq_ignore_ascii_case(b"BITCOUNT") && command.len() == 3 && template != "BITCOUNT <key> <index>" {
+    if command[0].eq_ignore_ascii_case(b"BITCOUNT") && command.len() == 3 {
         command.push(b"-1".to_vec());
     }
     // Removes WITHSCORE, which the oracle (7.0) does not have.
@@ -382,7 +382,7 @@ fn wrap(command: Vec<Vec<u8>>, random: &mut Random) -> Vec<Vec<u8>> {
 }
 
 /// Appends the arguments that a template stands for. [`templates`] describes the notation.
-fn expand(template: &str, random: &mut Random, command: &mut Vec<Vec<u8>>) {
+pub fn expand(template: &str, random: &mut Random, command: &mut Vec<Vec<u8>>) {
     let mut rest = template;
     while !rest.is_empty() {
         rest = rest.trim_start();

@@ -132,6 +132,11 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
             are_equivalent_pages(ours, &with_short_scores(theirs), 2)
         }
         (b"ACL", Reply::Array(_), Reply::Array(_)) if subcommand == b"LOG" => true,
+        (b"ACL", Reply::Array(ours), Reply::Array(_)) if subcommand == b"CAT" && command.len() == 3 => {
+            let newer = ["script|show", "xackdel", "xdelex"].map(Reply::bulk);
+            let older = ours.iter().filter(|name| !newer.contains(name)).cloned().collect();
+            sorted(&Reply::Array(older), 1) == sorted(oracle, 1)
+        }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs))
@@ -163,6 +168,11 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (b"PUBSUB", Reply::Array(_), Reply::Array(_)) => sorted(tested, 1) == sorted(oracle, 1),
         (b"CONFIG", _, _) if subcommand == b"GET" => sorted(tested, 2) == sorted(oracle, 2),
+        // The list of valid words has become longer.
+        (b"CONFIG", Reply::Error(ours), Reply::Error(theirs)) => {
+            String::from_utf8_lossy(ours).replace("volatile-lrm, ", "").replace("allkeys-lrm, ", "").as_bytes()
+                == theirs
+        }
         // 7.2 has more commands, and more information about each.
         (b"COMMAND", _, _) if command.len() <= 2 => !tested.is_error() && !oracle.is_error(),
         (b"COMMAND", Reply::Array(_), Reply::Array(_)) if subcommand == b"LIST" => {

@@ -1,6 +1,6 @@
 //! Compares the commands and options that Redis 7 lacks, with Redis 8.8 and Valkey 9.1.
 
-use super::commands::fill_template;
+use super::commands::{expand, fill_template};
 use super::{CONNECTIONS, SEQUENCE, Step, compare_sequences, seconds};
 use crate::support::{Program, Random};
 
@@ -50,24 +50,32 @@ const VALKEY: &[&str] = &[
     "GEOSEARCHSTORE found geo BYPOLYGON 4 0 0 5|10 0 3|10 5|10 0 4|10",
 ];
 
-fn command_of(templates: &[&[&'static str]], random: &mut Random) -> Vec<Vec<u8>> {
-    fill_template(random.pick(&templates.concat()), random, false)
+/// Returns a command of Redis 8. Some have a wrong argument.
+fn redis_command(random: &mut Random) -> Vec<Vec<u8>> {
+    fill_template(random.pick(&[DATA, REDIS].concat()), random, false)
+}
+
+/// Returns a command of Valkey with the right syntax. For wrong syntax, Cairn has the errors of Redis.
+fn valkey_command(random: &mut Random) -> Vec<Vec<u8>> {
+    let mut command = Vec::new();
+    expand(random.pick(&[DATA, VALKEY].concat()), random, &mut command);
+    command
 }
 
 /// Returns a random command of either peer.
 pub fn newer_command(random: &mut Random) -> Vec<Vec<u8>> {
-    command_of(&[DATA, REDIS, VALKEY], random)
+    if random.chance(75) { redis_command(random) } else { valkey_command(random) }
 }
 
-fn compare(oracle: Program, templates: &[&'static str]) {
+fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>) {
     compare_sequences(oracle, seconds(60) / 20, |random| {
-        let step = |_| Step { connection: random.below(CONNECTIONS), command: command_of(&[DATA, templates], random) };
+        let step = |_| Step { connection: random.below(CONNECTIONS), command: command(random) };
         ((0..SEQUENCE).map(step).collect(), false)
     });
 }
 
 #[test]
 fn the_commands_of_redis_8_and_valkey_have_the_same_replies() {
-    compare(Program::Redis8, REDIS);
-    compare(Program::Valkey, VALKEY);
+    compare(Program::Redis8, redis_command);
+    compare(Program::Valkey, valkey_command);
 }
