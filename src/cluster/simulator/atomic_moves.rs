@@ -7,6 +7,7 @@ use super::scenarios::settings;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::by_key::slot_change::SlotChange;
 use crate::cluster::moves::{ExportPhase, Outcome, Phase};
 use crate::cluster::{Settings, SlotSet};
 
@@ -282,6 +283,19 @@ fn a_restarted_target_does_not_replace_its_successor() {
     world.repair_network();
     assert_settled(&mut world);
     assert!(world.accepts_writes(4));
+}
+
+#[test]
+fn a_source_that_imports_a_slot_stays_a_primary_without_its_own_slots() {
+    let mut world = cluster(1, 1, 0, &settings(TIMEOUT_MS));
+    let (last, owner) = (SlotId::all().last().unwrap(), world.id_of(2));
+    world.administer(0, |state| state.set_slot(last, SlotChange::ImportingFrom(owner), false)).unwrap();
+    let all = (*world.machines[0].state.as_ref().unwrap().myself().slots).clone();
+    begin(&mut world, 0, 1, all).unwrap();
+    world.run_until(HEALING_MS, |world| outcome(world, 0) == Some(Outcome::Success));
+    world.run(1000);
+    let source = world.machines[0].state.as_ref().unwrap();
+    assert!(source.myself().is_primary() && source.importing_from(last).is_some());
 }
 
 #[test]

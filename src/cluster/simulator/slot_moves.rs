@@ -26,6 +26,22 @@ fn take_first_slot(world: &mut World, id: MachineId) {
 }
 
 #[test]
+fn a_restarted_target_takes_no_slot_before_a_majority_has_answered() {
+    let mut world = cluster_with_open_slot(1);
+    world.kill(1);
+    world.run_until(2000, |world| world.accepts_writes(4));
+    world.network.cut.extend((0..6).map(|other| (other, 1)));
+    world.start(1);
+    for _ in 0..50 {
+        world.run(100);
+        let change = SlotChange::OwnedBy(world.id_of(1));
+        assert!(world.administer(1, |state| state.set_slot(first_slot(), change, true)).is_err());
+    }
+    world.repair_network();
+    world.run_until(15_000, |world| is_replica(world, 1));
+}
+
+#[test]
 fn a_target_that_dies_during_a_move_returns_as_a_replica() {
     for seed in 0..40 {
         let mut world = cluster_with_open_slot(seed);

@@ -65,7 +65,7 @@ pub fn add(
     let new_id = when_loaded(|| new.text(&["CLUSTER", "MYID"]))?;
     if must_rebalance && members.len() > 1 && members.iter().any(|member| member.id == new_id && member.has("master")) {
         // The command runs again after an interrupt.
-        return rebalance::rebalance(node, &Default::default());
+        return rebalance_when_ready(node, &mut new);
     }
     let NodeView { id, bus_port, .. } = check_new_node(&mut new, new_node)?;
     members.retain(|member| member.is_connected && !member.has("fail") && !member.has("handshake"));
@@ -104,8 +104,7 @@ pub fn add(
     .map_err(|reason| format!("{reason}. A node that was just removed joins after 60 seconds"))?;
     println!("{new_node} is part of the cluster, with the id {id}.");
     if must_rebalance {
-        wait("waiting until the new node serves clients", || view::is_cluster_up(&mut new))?;
-        return rebalance::rebalance(node, &Default::default());
+        return rebalance_when_ready(node, &mut new);
     }
     if replica_of.is_none() {
         if NodeReport::read(&mut new)?.needs_acks() {
@@ -117,6 +116,15 @@ pub fn add(
         println!("To give it slots: cairn cluster rebalance {}", node.node);
     }
     Ok(ToolStatus::Intact)
+}
+
+fn rebalance_when_ready(node: &NodeArguments, new: &mut Client) -> Result<ToolStatus, String> {
+    wait("waiting until the new node serves clients", || {
+        let (primaries, known) = (view::read_primaries(&node.node, &node.credentials)?, view::read(new)?);
+        let knows_all = primaries.iter().all(|primary| known.iter().any(|node| node.id == primary.id));
+        Ok(knows_all && view::is_cluster_up(new)?)
+    })?;
+    rebalance::rebalance(node, &Default::default())
 }
 
 fn copy_functions(from: &mut Client, to: &mut Client) -> Result<(), String> {
