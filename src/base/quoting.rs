@@ -199,7 +199,7 @@ fn hex_pair(text: &[u8]) -> Option<u8> {
 /// The error for a file for which [`has_only_cr_line_ends`] is true.
 pub const ONLY_CR_LINE_ENDS: &str = "The lines end with CR instead of LF, so the first comment would hide all of them";
 
-/// Returns true if a file is one line, but an editor would show several lines that begin with a comment.
+/// Returns true if a file begins with a comment, and has CR but no LF. A parser would read all of it as one comment.
 pub fn has_only_cr_line_ends(content: &[u8]) -> bool {
     let content = content.trim_ascii();
     content.starts_with(b"#") && content.contains(&b'\r') && !content.contains(&b'\n')

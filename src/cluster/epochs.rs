@@ -36,8 +36,8 @@ impl ClusterState {
         }
     }
 
-    /// Takes the configuration epoch of the sender only from a heartbeat, whose claims are read next. A known epoch
-    /// without its claims would make this node ignore each UPDATE about the sender.
+    /// Takes the configuration epoch of the sender only from a heartbeat, because only then are its slots read, too.
+    /// Otherwise this node would know the new epoch but not the slots, and would ignore each UPDATE about the sender.
     pub(super) fn read_epochs_and_offset(&mut self, sender: NodeKey, header: &Header, body: &Body) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;

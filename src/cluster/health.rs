@@ -130,7 +130,7 @@ impl ClusterState {
     /// Returns true if a replica may have replaced this node.
     pub(super) fn may_be_replaced(&self) -> bool {
         let now_ms = self.environment.now_ms;
-        // A node also confirms its slots after a restart or a partition. Then it can have a rival.
+        // A node also confirms its slots after a restart or a partition. A replica may have replaced it by then.
         let is_safe_meanwhile = self.is_confirming_ownership() && now_ms < self.unrivaled_until_ms;
         let is_unconfirmed = self.write_permission_until_ms() <= now_ms && !is_safe_meanwhile;
         // After CLUSTER FAILOVER FORCE, a replica can win while the permission of this node is still valid.

@@ -186,7 +186,7 @@ impl ClusterState {
         if let Some(key) = receiver {
             self.add_in_sync_extensions(self.node(key), &mut extensions);
             extensions.move_records = self.move_records_for(key);
-            // Redis 8 would take the address for its secret. Only Valkey has this flag.
+            // Redis 8 uses the same extension type for its secret, so it must not get the address. Only Valkey has this flag.
             if is_to_cairn || self.node(key).has(flag::SHORT_HEADER) {
                 extensions.for_clients = myself.for_clients.clone();
             }

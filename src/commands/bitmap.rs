@@ -75,7 +75,7 @@ fn bit_range(start: i64, end: i64, len: usize, in_bits: bool) -> Option<(u64, u6
 }
 
 pub fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    // Valkey checks a start without an end before it reads the key.
+    // If the range has no end, Valkey checks its start even if the key is missing.
     if let [_, _, start] = args {
         parse_integer(start)?;
     }

@@ -195,7 +195,7 @@ impl<'a> ClientFilter<'a> {
     }
 }
 
-/// Parses one or more ids. CLIENT LIST also accepts numbers that are no ids, as in Redis.
+/// Parses one or more ids. CLIENT LIST also accepts numbers below 1, as in Redis.
 fn parse_ids(reader: &mut ArgumentReader<'_>, purpose: Purpose) -> Result<Vec<u64>, ReplyError> {
     let mut ids = Vec::new();
     while let Some(id) = reader.remaining().first().and_then(|text| parse_i64(text)) {

@@ -222,7 +222,7 @@ struct GeoQuery<'a> {
     center: Option<Coordinates>,
     has_center: bool,
     shape: Option<(AreaShape, f64)>,
-    /// A polygon replaces the center and the shape.
+    /// Set by BYPOLYGON. The search then needs no center and no shape.
     polygon: Option<Polygon>,
     with_distance: bool,
     with_score: bool,

@@ -32,7 +32,7 @@ trait Number: Copy {
     fn text(self) -> impl AsRef<[u8]>;
     fn write(self, reply: &mut ReplyWriter<'_>);
 
-    /// `name` begins the error.
+    /// The error message begins with `name`.
     fn parse_as(name: &str, text: &[u8]) -> Result<Self, ReplyError> {
         Self::from_text(text).ok_or_else(|| ReplyError::Text(format!("ERR {name} is not {}", Self::INVALID).into()))
     }

@@ -74,7 +74,7 @@ pub fn record_if_slow(
 #[inline]
 pub fn record_if_large(worker: &Worker, session: &Session, args: &[&[u8]], request_bytes: usize, reply_bytes: usize) {
     let config = worker.config();
-    // -1 becomes the largest number.
+    // The limit -1 becomes the largest number, so it lists nothing.
     if request_bytes as u64 >= config.commandlog_request_larger_than as u64 {
         add_to_log(worker, session, args, LogKind::LargeRequest, request_bytes as u64, config);
     }

@@ -76,7 +76,7 @@ impl XaddOptions {
         Ok(options)
     }
 
-    /// Takes the trim out of the options if it depends on the consumer groups, and reserves log space for it.
+    /// Removes the trim from the options if it depends on the consumer groups, and reserves log space for it.
     fn take_group_trim(
         &mut self,
         cx: &mut Cx<'_>,

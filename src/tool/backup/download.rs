@@ -108,7 +108,7 @@ impl Download<'_> {
         };
         let copied = copy_keys(self.input, &mut file, keeps).map_err(|error| match error {
             CopyError::Write(error) => failed(error),
-            // A file that ends within its header counts as no RDB file.
+            // The reader reports `NotRdb` if the data ends within the header.
             CopyError::Read(error)
                 if matches!(error.fault, RdbFault::Io(_) | RdbFault::Truncated | RdbFault::NotRdb) =>
             {

@@ -13,8 +13,8 @@ use crate::cluster::step::Action;
 const RECENT_IMPORT_MS: u64 = 60_000;
 
 impl ClusterState {
-    /// Returns true if another shard takes a slot that this node has just imported. Then the source got a new epoch
-    /// before it learned of the move, for example in a failover. Only this node has the keys.
+    /// Returns true if another shard takes a slot that this node has just imported. This happens if the source gets a
+    /// new epoch before it learns of the move, for example in a failover. Only this node has the keys.
     pub(in crate::cluster) fn undoes_import(&self, slot: SlotId, claimant: NodeKey) -> bool {
         let is_recent = |time_ms: &u64| self.environment.now_ms < time_ms + RECENT_IMPORT_MS;
         self.is_mine(slot)
