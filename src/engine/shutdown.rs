@@ -1,5 +1,5 @@
 //! Requests to end the process. They come from the command SHUTDOWN or from a signal. SHUTDOWN ABORT cancels a shutdown
-//! while it is scheduled.
+//! until it begins to save, even if the main thread has not seen the request yet.
 //!
 //! ```text
 //! signal, SHUTDOWN --> scheduled: waits for replicas --> saving --> process ends
@@ -62,7 +62,7 @@ impl ShutdownRequest {
     }
 
     /// Reports to the client that sent SHUTDOWN that the process cannot end.
-    pub fn report_failure(self) {
+    fn report_failure(self) {
         if let Some((client, failure)) = self.client {
             failure.store(true, Ordering::Release);
             client.wake();
@@ -70,14 +70,30 @@ impl ShutdownRequest {
     }
 }
 
-/// The requests to end the process that the server has not acted on.
+/// The state of the current attempt to end the process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Attempt {
+    #[default]
+    None,
+    /// SHUTDOWN ABORT can cancel the attempt.
+    Scheduled,
+    /// The main thread has not noticed the SHUTDOWN ABORT yet.
+    Aborted,
+    Closing,
+}
+
+#[derive(Default)]
+struct ShutdownState {
+    /// The requests of clients that have no attempt yet. The oldest is first.
+    requests: VecDeque<ShutdownRequest>,
+    attempt: Attempt,
+}
+
+/// The requests to end the process, and the current attempt.
 #[derive(Default)]
 pub struct Shutdown {
-    /// Requests from clients, the oldest first.
-    requests: Mutex<VecDeque<ShutdownRequest>>,
+    state: Mutex<ShutdownState>,
     request_notify: tokio::sync::Notify,
-    /// True while SHUTDOWN ABORT can cancel a shutdown.
-    scheduled: AtomicBool,
     /// End of the wait for writes and replicas, on the steady clock. 0 if the server does not wait.
     pub deadline_ms: AtomicU64,
     /// Set by DEBUG PAUSE-CRON. While this is true, a signal schedules a shutdown, but the shutdown does not start.
@@ -90,50 +106,96 @@ impl Shutdown {
     pub fn request(&self, request: ShutdownRequest, client: &Arc<ClientHandle>) -> FailureFlag {
         let failure = FailureFlag::default();
         let client = Some((client.clone(), failure.clone()));
-        self.requests.lock().push_back(ShutdownRequest { client, ..request });
+        self.state.lock().requests.push_back(ShutdownRequest { client, ..request });
         self.request_notify.notify_one();
         failure
     }
 
-    /// Waits until a client requests the end of the process. Only one task may call this.
+    /// Waits until a client requests the end of the process, and schedules its attempt. Only one task may call this.
     pub async fn wait_for_request(&self) -> ShutdownRequest {
         loop {
-            if let Some(request) = self.requests.lock().pop_front() {
-                // This shutdown also satisfies a scheduled signal.
-                self.scheduled.store(false, Ordering::Relaxed);
+            if let Some(request) = self.take_request() {
                 return request;
             }
             self.request_notify.notified().await;
         }
     }
 
+    fn take_request(&self) -> Option<ShutdownRequest> {
+        let mut state = self.state.lock();
+        state.requests.pop_front().inspect(|_| state.attempt = Attempt::Scheduled)
+    }
+
     /// Returns true if a request of a client waits and matches `filter`.
     pub fn has_request(&self, filter: impl Fn(&ShutdownRequest) -> bool) -> bool {
-        self.requests.lock().iter().any(filter)
+        self.state.lock().requests.iter().any(filter)
     }
 
-    /// Cancels the scheduled shutdown and all requests that wait. Returns false if no shutdown is scheduled.
+    /// Cancels the scheduled attempt and all requests that wait. Returns false if there are none, or if it is too late.
     pub fn abort(&self) -> bool {
-        let mut requests = self.requests.lock();
-        let was_scheduled = self.take_scheduled();
-        if was_scheduled {
-            requests.drain(..).for_each(ShutdownRequest::report_failure);
+        let mut state = self.state.lock();
+        match state.attempt {
+            Attempt::Scheduled => state.attempt = Attempt::Aborted,
+            Attempt::None | Attempt::Aborted if !state.requests.is_empty() => {}
+            Attempt::None | Attempt::Aborted | Attempt::Closing => return false,
         }
-        was_scheduled
+        state.requests.drain(..).for_each(ShutdownRequest::report_failure);
+        true
     }
 
-    /// Starts the time in which SHUTDOWN ABORT can cancel the shutdown.
+    /// Schedules an attempt after a signal.
     pub fn schedule(&self) {
-        self.scheduled.store(true, Ordering::Relaxed);
+        self.state.lock().attempt = Attempt::Scheduled;
     }
 
     pub fn is_scheduled(&self) -> bool {
-        self.scheduled.load(Ordering::Relaxed)
+        self.state.lock().attempt == Attempt::Scheduled
     }
 
-    /// Atomically clears the `scheduled` flag and returns its old value. The shutdown and SHUTDOWN ABORT both call
-    /// this, and only the first caller proceeds.
-    pub fn take_scheduled(&self) -> bool {
-        self.scheduled.swap(false, Ordering::Relaxed)
+    /// Ends the time in which SHUTDOWN ABORT can cancel the attempt. Returns false if it has done so.
+    pub fn begin_closing(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.attempt == Attempt::Scheduled {
+            state.attempt = Attempt::Closing;
+        }
+        state.attempt == Attempt::Closing
+    }
+
+    /// Ends an attempt that has failed or was aborted.
+    pub fn end_attempt(&self, request: ShutdownRequest) {
+        self.state.lock().attempt = Attempt::None;
+        request.report_failure();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add_request(shutdown: &Shutdown) {
+        shutdown.state.lock().requests.push_back(ShutdownRequest::new(ShutdownFlags::default(), &Config::default()));
+    }
+
+    #[test]
+    fn a_request_can_be_aborted_before_the_main_thread_has_seen_it() {
+        let shutdown = Shutdown::default();
+        assert!(!shutdown.abort());
+        add_request(&shutdown);
+        assert!(shutdown.abort());
+        assert!(shutdown.take_request().is_none() && !shutdown.abort());
+    }
+
+    #[test]
+    fn a_new_request_does_not_revive_an_aborted_attempt() {
+        let shutdown = Shutdown::default();
+        add_request(&shutdown);
+        let first = shutdown.take_request().unwrap();
+        assert!(shutdown.abort());
+        add_request(&shutdown);
+        assert!(!shutdown.begin_closing());
+        shutdown.end_attempt(first);
+        assert!(shutdown.take_request().is_some() && shutdown.begin_closing());
+        add_request(&shutdown);
+        assert!(!shutdown.abort());
     }
 }

@@ -51,7 +51,7 @@ pub async fn wait_and_shut_down(
             engine.administer_cluster(|state| state.save());
             return Ok(());
         }
-        request.report_failure();
+        engine.shutdown.end_attempt(request);
     }
 }
 
@@ -62,24 +62,9 @@ async fn shut_down(
     request: &ShutdownRequest,
 ) -> Result<bool, JoinError> {
     engine.pause.set_shutdown(true);
-    if request.is_urgent {
-        if refuse_if_unsafe(engine, request) {
-            return Ok(false);
-        }
-        engine.pause.hold_migration();
-        return close_data_set(service, request.kind).await;
-    }
-    let (shutdown, started_ms) = (&engine.shutdown, clock::steady_ms());
-    let has_replicas = !engine.is_replica()
-        && (engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, started_ms));
-    shutdown.schedule();
-    shutdown.deadline_ms.store(started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000, Ordering::Relaxed);
-    wait_for_writes(engine).await;
-    if has_replicas {
-        wait_for_replicas(engine, started_ms).await;
-    }
-    shutdown.deadline_ms.store(0, Ordering::Relaxed);
-    if !shutdown.take_scheduled() {
+    let has_replicas = !request.is_urgent && wait_for_writes_and_replicas(engine).await;
+    let shutdown = &engine.shutdown;
+    if !shutdown.begin_closing() {
         engine.pause.set_shutdown(false);
         return Ok(false);
     }
@@ -89,7 +74,24 @@ async fn shut_down(
     if refuse_if_unsafe(engine, request) {
         return Ok(false);
     }
+    if request.is_urgent {
+        engine.pause.hold_migration();
+    }
     close_data_set(service, request.kind).await
+}
+
+/// Does the first step. Returns true if this server is a primary that has or expects replicas.
+async fn wait_for_writes_and_replicas(engine: &Arc<Engine>) -> bool {
+    let (shutdown, started_ms) = (&engine.shutdown, clock::steady_ms());
+    let has_replicas = !engine.is_replica()
+        && (engine.replication.replicas.count() > 0 || is_waiting_for_candidate(engine, started_ms));
+    shutdown.deadline_ms.store(started_ms + u64::from(engine.config.load().shutdown_timeout) * 1000, Ordering::Relaxed);
+    wait_for_writes(engine).await;
+    if has_replicas {
+        wait_for_replicas(engine, started_ms).await;
+    }
+    shutdown.deadline_ms.store(0, Ordering::Relaxed);
+    has_replicas
 }
 
 /// Returns true if the option SAFE forbids the shutdown. Writes then continue.
@@ -226,7 +228,7 @@ impl Signals {
             while engine.shutdown.paused.load(Ordering::Relaxed) && engine.shutdown.is_scheduled() {
                 tokio::time::sleep(POLL).await;
             }
-            if engine.shutdown.take_scheduled() {
+            if engine.shutdown.is_scheduled() {
                 return ShutdownRequest::new(flags, &engine.config.load());
             }
         }
