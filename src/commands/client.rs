@@ -318,6 +318,8 @@ mod tests {
             ("CLIENT LIST TYPE", "-ERR syntax error\r\n"),
             ("CLIENT LIST ID", "-ERR syntax error\r\n"),
             ("CLIENT LIST ID x", "-ERR Invalid client ID\r\n"),
+            ("CLIENT LIST ID 1 x x", "-ERR Invalid client ID\r\n"),
+            ("CLIENT LIST TYPE bogus bogus", "-ERR syntax error\r\n"),
             ("CLIENT LIST ID -1", "$0\r\n\r\n"),
             ("CLIENT LIST TYPE pubsub", "$0\r\n\r\n"),
         ] {
@@ -334,6 +336,7 @@ mod tests {
             ("CLIENT KILL ID 0", "-ERR client-id should be greater than 0\r\n"),
             ("CLIENT KILL USER nobody", "-ERR No such user 'nobody'\r\n"),
             ("CLIENT KILL ID 1 BOGUS", "-ERR syntax error\r\n"),
+            ("CLIENT KILL ID 1 0", "-ERR syntax error\r\n"),
             ("CLIENT KILL ID 1", ":0\r\n"),
             ("CLIENT KILL ID 2 USER default TYPE normal", ":1\r\n"),
             ("CLIENT KILL ID 2", ":0\r\n"),

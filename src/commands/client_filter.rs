@@ -157,6 +157,18 @@ impl<'a> ClientFilter<'a> {
             let conditions = vec![("ADDR".to_owned(), Condition::Address(address))];
             return Ok(ClientFilter { conditions, skips_self: false });
         }
+        // In Redis, CLIENT LIST has one filter. Each other form gets the error that it gets there.
+        ClientFilter::parse_conditions(cx, args, purpose).map_err(|error| match (args, purpose) {
+            (_, Purpose::Kill) => error,
+            ([name, _], Purpose::List) if name.eq_ignore_ascii_case(b"TYPE") => error,
+            ([name, _, ..], Purpose::List) if name.eq_ignore_ascii_case(b"ID") => {
+                ReplyError::new("ERR Invalid client ID")
+            }
+            (_, Purpose::List) => ReplyError::Syntax,
+        })
+    }
+
+    fn parse_conditions(cx: &Cx<'_>, args: &'a [&'a [u8]], purpose: Purpose) -> Result<ClientFilter<'a>, ReplyError> {
         let mut filter = ClientFilter { conditions: Vec::new(), skips_self: purpose == Purpose::Kill };
         let mut reader = ArgumentReader::from(args, 0);
         while !reader.is_done() {
@@ -203,13 +215,11 @@ fn parse_ids(reader: &mut ArgumentReader<'_>, purpose: Purpose) -> Result<Vec<u6
         reader.next_bytes();
     }
     match purpose {
-        // The last argument cannot be the name of a filter.
-        Purpose::List if ids.is_empty() || reader.remaining().len() == 1 => {
-            Err(ReplyError::new("ERR Invalid client ID"))
-        }
-        Purpose::Kill if ids.is_empty() || ids.contains(&0) => {
+        Purpose::Kill if ids.first().is_none_or(|id| *id == 0) => {
             Err(ReplyError::new("ERR client-id should be greater than 0"))
         }
+        Purpose::Kill if ids.contains(&0) => Err(ReplyError::Syntax),
+        Purpose::List if ids.is_empty() => Err(ReplyError::Syntax),
         Purpose::List | Purpose::Kill => Ok(ids),
     }
 }

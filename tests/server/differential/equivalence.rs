@@ -168,8 +168,6 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (b"PUBSUB", Reply::Array(_), Reply::Array(_)) => sorted(tested, 1) == sorted(oracle, 1),
         (b"CONFIG", _, _) if subcommand == b"GET" => sorted(tested, 2) == sorted(oracle, 2),
-        // Cairn accepts several filters and ids, as Valkey does. So it can find another error first.
-        (b"CLIENT", Reply::Error(_), Reply::Error(_)) if is_word(1, &[b"LIST", b"KILL"]) && command.len() > 4 => true,
         // The list of valid words has become longer.
         (b"CONFIG", Reply::Error(ours), Reply::Error(theirs)) => {
             String::from_utf8_lossy(ours).replace("volatile-lrm, ", "").replace("allkeys-lrm, ", "").as_bytes()
