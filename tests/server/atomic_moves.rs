@@ -289,8 +289,7 @@ fn kill_during_moves(rounds: usize) {
     println!("CAIRN_MOVES_SEED={seed}");
     let (mut nodes, mut random) = (start_cluster("cccccc", 3), Random::new(seed));
     send_all(&mut nodes[0].server.client(), (0..1000).map(|at| format!("SET {{bar}}{at} {at}")));
-    // Without `replica-acks`, a reader can see a write that is not acknowledged yet, and that the kill then undoes.
-    Counters::run(Load::Writes, |counters| {
+    Counters::run(Load::WritesAndUnheldReads, |counters| {
         let (mut move_time, mut moved_count) = (Duration::ZERO, 0);
         for round in 0..=rounds {
             counters.wait_for_cluster(&nodes);

@@ -27,6 +27,9 @@ pub enum Load {
     Writes,
     /// Each counter also has a reader.
     WritesAndReads,
+    /// The same without `replica-acks`. A read must show each acknowledged write. But it can also show a write that has no
+    /// reply yet, and that a kill then undoes. So later replies are not compared with reads.
+    WritesAndUnheldReads,
     /// The writers send pipelines without a pause. They also write to other keys, in all slots.
     Saturating,
 }
@@ -42,6 +45,7 @@ pub struct Counters {
     /// The first reply with an old value.
     old_value: OnceLock<String>,
     is_over: AtomicBool,
+    has_unheld_reads: bool,
 }
 
 /// Sets a flag when it is dropped, also after a panic. This ends the threads that poll the flag.
@@ -56,8 +60,12 @@ impl Drop for SetOnDrop<'_> {
 impl Counters {
     /// Runs the clients until `test` returns. They begin with the first [`Counters::wait_for_writes`].
     pub fn run(load: Load, test: impl FnOnce(&Counters)) {
-        let counters = &Counters::default();
-        let commands: &[&str] = if load == Load::WritesAndReads { &["INCR", "GET"] } else { &["INCR"] };
+        let counters = &Counters { has_unheld_reads: load == Load::WritesAndUnheldReads, ..Counters::default() };
+        let commands: &[&str] = if matches!(load, Load::WritesAndReads | Load::WritesAndUnheldReads) {
+            &["INCR", "GET"]
+        } else {
+            &["INCR"]
+        };
         thread::scope(|scope| {
             let _end = SetOnDrop(&counters.is_over);
             for key in 0..KEYS.len() {
@@ -162,7 +170,9 @@ impl Counters {
             self.old_value
                 .get_or_init(|| format!("{command} {} on port {port} finds {before} after {seen}", KEYS[key]));
         }
-        self.seen[key].fetch_max(after, Ordering::SeqCst);
+        if command == "INCR" || !self.has_unheld_reads {
+            self.seen[key].fetch_max(after, Ordering::SeqCst);
+        }
         Some(())
     }
 }
