@@ -7,7 +7,7 @@ use super::{ImportPhase, MoveName, MoveTask, Outcome, Phase};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::ClusterState;
 use crate::cluster::admin::AdminResult;
-use crate::cluster::node::NodeKey;
+use crate::cluster::node::{Node, NodeKey};
 
 /// Longest wait for ESTABLISH after a request.
 const REQUEST_MS_MAX: u64 = 10_000;
@@ -48,7 +48,23 @@ impl ClusterState {
         if slots.iter().any(|slot| self.importing_from(slot).is_some()) {
             return Err("Slots are being manually imported".into());
         }
+        self.require_working_shard()?;
         self.require_replicas_for_acks()
+    }
+
+    /// Fails if a node of this shard would miss a move, and could then replace this primary without the keys.
+    fn require_working_shard(&self) -> AdminResult {
+        let working = self.working_replicas();
+        let is_absent = |(key, node): &(NodeKey, &Node)| {
+            *key != self.myself && self.is_in_shard_of(*key, self.myself) && !working.contains(&node.id)
+        };
+        // With `replica-acks`, only the members of the in-sync set can win an election.
+        match self.nodes().find(is_absent).filter(|_| self.in_sync_set(self.myself()).is_none()) {
+            Some((_, Node { id, .. })) => Err(format!(
+                "The node {id} of the target shard is not a working replica. Start it, or remove it from the cluster"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// CLUSTER SYNCSLOTS ESTABLISH. The task [`MoveTask::Accept`] sends the reply.
@@ -135,6 +151,9 @@ impl ClusterState {
         // After a failover, a replica with the record would claim the slots. So it must have all of their keys.
         if one.keepers.iter().any(|keeper| !working.contains(&keeper.id)) {
             return self.fail_import(at, "A replica of the target has failed");
+        }
+        if let Err(reason) = self.require_working_shard() {
+            return self.fail_import(at, &reason);
         }
         let has_copy = |id| self.has_stored_record(at, id) && self.has_acked(id, one.offset);
         if !one.is_synced || !working.iter().all(has_copy) {

@@ -299,6 +299,30 @@ fn a_source_that_imports_a_slot_stays_a_primary_without_its_own_slots() {
 }
 
 #[test]
+fn a_node_that_misses_a_move_does_not_take_over_its_slots() {
+    // The absent node is the replica of the target shard, or its former primary.
+    for (absent, target) in [(4, 1), (1, 4)] {
+        let mut world = cluster(1, 1, 0, &settings_of(0));
+        world.kill(absent);
+        world.run(3 * TIMEOUT_MS);
+        begin(&mut world, 0, target, slots(100)).unwrap();
+        world.run_until(HEALING_MS, |world| phases(world).is_empty());
+        world.machines[absent].drops_replication = true;
+        world.start(absent);
+        world.run(1000);
+        world.kill(target);
+        let owns_key = |world: &World, id| world.machines[id].state.as_ref().unwrap().is_mine(SlotId::new(0).unwrap());
+        world.run_until(HEALING_MS, |world| world.machines[absent].data.primary.is_none());
+        assert!(owns_key(&world, 0) && !owns_key(&world, absent), "{absent} lacks the key of its new slot");
+        // The shard takes slots again when all its nodes work.
+        world.start(target);
+        world.run(3 * TIMEOUT_MS);
+        begin(&mut world, 0, absent, slots(100)).unwrap();
+        world.run_until(HEALING_MS, |world| owns_key(world, absent));
+    }
+}
+
+#[test]
 fn a_cancelled_request_does_not_begin() {
     let mut world = cluster(1, 0, 0, &settings(TIMEOUT_MS));
     world.administer(1, |state| state.request_import(slots(100))).unwrap();

@@ -102,7 +102,8 @@ impl Run<'_> {
     }
 }
 
-/// A replica that misses a move lacks its keys. They would be lost if it took over before it has caught up.
+/// A replica that misses a move would lose its keys if it took over. Cairn refuses such an atomic move itself, but
+/// Valkey and moves with MIGRATE do not.
 fn require_working_replicas(client: &mut Client, target: &NodeView) -> Result<(), String> {
     let is_missing = |node: &NodeView| node.primary.as_ref() == Some(&target.id) && node.is_silent();
     view::read(client)?.into_iter().find(is_missing).map_or(Ok(()), |NodeView { id, address, .. }| {
