@@ -15,8 +15,8 @@ use crate::resp::write_command;
 use crate::store::value_reader::{Item, LargeKey, StreamOrder};
 use crate::store::{DbIndex, EntryRef};
 
-/// CPU share of the export, in percent. The pauses let a worker on the same core run. The target is still the slower side.
-const EXPORT_PERCENT: u64 = 50;
+/// CPU share of the export, in percent. The pauses let a worker on the same core run. With a lower share, the target waits for keys.
+const EXPORT_PERCENT: u64 = 75;
 
 struct CommandEncoder {
     has_several_databases: bool,
