@@ -18,7 +18,7 @@ use super::message::{Extensions, Header, HeartbeatKind};
 use super::node::{Introduction, Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::state::ClusterState;
-use super::step::{Action, LinkId, PeerAddress};
+use super::step::{Action, LinkId, Origin, PeerAddress};
 
 /// Time in which nobody may add a removed node again.
 pub(super) const FORGET_MS: u64 = 60_000;
@@ -191,7 +191,7 @@ impl ClusterState {
         node.address = address.clone();
         node.set(flag::NO_ADDRESS, false);
         if self.my_primary() == Some(key) {
-            self.actions.push(Action::Follow { address, is_same_shard: true, is_drained: false });
+            self.actions.push(Action::Follow { address, origin: Origin::SameShard });
         }
         (self.changes.config, self.changes.topology) = (true, true);
     }

@@ -6,7 +6,7 @@ use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::position::ShardData;
 use super::state::ClusterState;
-use super::step::Action;
+use super::step::{Action, Origin};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 
@@ -97,7 +97,7 @@ impl ClusterState {
         self.become_replica(primary, false);
     }
 
-    /// See [`Action::Follow`] for `is_drained`.
+    /// `is_drained` is true if this primary has moved all its keys away.
     fn become_replica(&mut self, primary: NodeKey, is_drained: bool) {
         let open_slots = self.open_slots_of_successor(primary);
         if self.myself().is_primary() {
@@ -123,7 +123,12 @@ impl ClusterState {
         self.changes.commitment = true;
         self.reset_manual_failover();
         let address = self.node(primary).address.clone();
-        self.actions.push(Action::Follow { address, is_same_shard, is_drained });
+        let origin = match (is_same_shard, is_drained) {
+            (true, _) => Origin::SameShard,
+            (false, true) => Origin::DrainedShard,
+            (false, false) => Origin::OtherShard,
+        };
+        self.actions.push(Action::Follow { address, origin });
         // Announce the new role now. Otherwise other nodes would learn only seconds later that the primary has this
         // replica.
         self.broadcast_pong(|_, _| true);

@@ -87,6 +87,16 @@ pub struct PeerAddress {
     pub local_ip: String,
 }
 
+/// Where a node comes from when it follows a primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The node has data of the shard of this primary. See [`ShardData::Earlier`].
+    SameShard,
+    /// The node was a primary, and has moved all its keys away. So its next sync discards no write.
+    DrainedShard,
+    OtherShard,
+}
+
 /// What the caller must do after a step. The caller must keep the order of the returned actions.
 #[derive(Clone, Debug)]
 pub enum Action {
@@ -116,13 +126,10 @@ pub enum Action {
     CheckExports(Box<SlotSet>),
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
-    /// Become a replica of this primary, or follow it at its new address. If `is_same_shard` is true, this node
-    /// has data of the shard of this primary. See [`ShardData::Earlier`].
+    /// Become a replica of this primary, or follow it at its new address.
     Follow {
         address: NodeAddress,
-        is_same_shard: bool,
-        /// True if this node was a primary, and has moved all its keys away. So its next sync discards no write.
-        is_drained: bool,
+        origin: Origin,
     },
     /// Stop being a replica. The data stays.
     BecomePrimary,

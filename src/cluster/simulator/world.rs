@@ -17,7 +17,7 @@ use crate::base::random::Rng;
 use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
-use crate::cluster::step::{Action, Environment, Input, PrimaryLink};
+use crate::cluster::step::{Action, Environment, Input, Origin, PrimaryLink};
 use crate::cluster::{ClusterState, NodeId, Settings, SlotSet};
 
 const TICK_MS: u64 = 100;
@@ -316,9 +316,9 @@ impl World {
                     self.check_vote(id, &message);
                     self.send(id, &links, &message);
                 }
-                Action::Follow { address, is_same_shard, .. } => {
+                Action::Follow { address, origin } => {
                     let primary = self.machine_at(&address.ip);
-                    self.follow(id, primary, is_same_shard);
+                    self.follow(id, primary, origin == Origin::SameShard);
                 }
                 Action::BecomePrimary => {
                     self.check_new_primary(id);

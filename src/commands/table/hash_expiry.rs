@@ -1,5 +1,6 @@
 //! Rows of the commands for the expiry of hash fields.
 
+use super::string::{MILLISECONDS, SECONDS, UNIX_MILLISECONDS, UNIX_SECONDS};
 use crate::commands::hash_expiry;
 use crate::execution::Handler;
 use crate::execution::keys::*;
@@ -16,11 +17,6 @@ const FIELD_NAMES: ArgSpec = block("fields", &[integer("numfields"), string("fie
 
 const CONDITION: ArgSpec =
     one_of("condition", &[word("nx", "NX"), word("xx", "XX"), word("gt", "GT"), word("lt", "LT")]).optional();
-
-const SECONDS: ArgSpec = integer("seconds").token("EX");
-const MILLISECONDS: ArgSpec = integer("milliseconds").token("PX");
-const UNIX_SECONDS: ArgSpec = unix_time("unix-time-seconds").token("EXAT");
-const UNIX_MILLISECONDS: ArgSpec = unix_time("unix-time-milliseconds").token("PXAT");
 
 static CHANGED_KEY: [KeySpec; 1] = [key_at(1, RW | UPDATE)];
 static READ_KEY: [KeySpec; 1] = [key_at(1, RO | ACCESS)];

@@ -10,17 +10,14 @@ const fn row(name: &'static str, arity: i16, flags: Flags, categories: Categorie
     CommandSpec::new(CommandGroup::String, name, arity, flags, categories, handler)
 }
 
-const EXPIRY_OR_PERSIST: ArgSpec = one_of(
-    "expiration",
-    &[
-        integer("seconds").token("EX"),
-        integer("milliseconds").token("PX"),
-        unix_time("unix-time-seconds").token("EXAT"),
-        unix_time("unix-time-milliseconds").token("PXAT"),
-        word("persist", "PERSIST"),
-    ],
-)
-.optional();
+pub(super) const SECONDS: ArgSpec = integer("seconds").token("EX");
+pub(super) const MILLISECONDS: ArgSpec = integer("milliseconds").token("PX");
+pub(super) const UNIX_SECONDS: ArgSpec = unix_time("unix-time-seconds").token("EXAT");
+pub(super) const UNIX_MILLISECONDS: ArgSpec = unix_time("unix-time-milliseconds").token("PXAT");
+
+const EXPIRY_OR_PERSIST: ArgSpec =
+    one_of("expiration", &[SECONDS, MILLISECONDS, UNIX_SECONDS, UNIX_MILLISECONDS, word("persist", "PERSIST")])
+        .optional();
 
 pub static ROWS: &[CommandSpec] = &[
     row("append", 3, WRITE | DENYOOM | FAST, STRING, string::append)
@@ -141,17 +138,8 @@ pub static ROWS: &[CommandSpec] = &[
             integer("numkeys"),
             block("data", &[key("key", 0), string("value")]).multiple(),
             one_of("condition", &[word("nx", "NX"), word("xx", "XX")]).optional(),
-            one_of(
-                "expiration",
-                &[
-                    integer("seconds").token("EX"),
-                    integer("milliseconds").token("PX"),
-                    unix_time("unix-time-seconds").token("EXAT"),
-                    unix_time("unix-time-milliseconds").token("PXAT"),
-                    word("keepttl", "KEEPTTL"),
-                ],
-            )
-            .optional(),
+            one_of("expiration", &[SECONDS, MILLISECONDS, UNIX_SECONDS, UNIX_MILLISECONDS, word("keepttl", "KEEPTTL")])
+                .optional(),
         ]),
     row("msetnx", -3, WRITE | DENYOOM, STRING, string::msetnx)
         .doc("1.0.1", "Sets several strings at once, unless any of the keys exists.", "O(N), N: keys")
@@ -193,10 +181,10 @@ pub static ROWS: &[CommandSpec] = &[
             one_of(
                 "expiration",
                 &[
-                    integer("seconds").token("EX").since("2.6.12"),
-                    integer("milliseconds").token("PX").since("2.6.12"),
-                    unix_time("unix-time-seconds").token("EXAT").since("6.2.0"),
-                    unix_time("unix-time-milliseconds").token("PXAT").since("6.2.0"),
+                    SECONDS.since("2.6.12"),
+                    MILLISECONDS.since("2.6.12"),
+                    UNIX_SECONDS.since("6.2.0"),
+                    UNIX_MILLISECONDS.since("6.2.0"),
                     word("keepttl", "KEEPTTL").since("6.0.0"),
                 ],
             )

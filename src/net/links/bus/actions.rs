@@ -144,8 +144,8 @@ impl ClusterDriver for BusDriver {
                 Action::UpdateTopology => self.role.send(RoleTask::ApplyTopology).map_err(drop),
                 Action::DropKeys(slots) => self.role.send(RoleTask::DropKeys(slots)).map_err(drop),
                 Action::CheckExports(slots) => self.role.send(RoleTask::CheckExports(slots)).map_err(drop),
-                Action::Follow { address, is_same_shard, is_drained } => {
-                    self.role.send(RoleTask::Follow { address, is_same_shard, is_drained }).map_err(drop)
+                Action::Follow { address, origin } => {
+                    self.role.send(RoleTask::Follow { address, origin }).map_err(drop)
                 }
                 Action::BecomePrimary => self.role.send(RoleTask::BecomePrimary).map_err(drop),
                 Action::PauseWrites { until_ms } => self.role.send(RoleTask::PauseWrites { until_ms }).map_err(drop),

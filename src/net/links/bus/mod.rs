@@ -30,6 +30,7 @@ use self::actions::BusDriver;
 use self::connections::{LinkTask, Links};
 pub use self::hand_over::hand_over;
 use crate::base::{random, supervisor};
+use crate::cluster::step::Origin;
 use crate::cluster::{ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
@@ -76,7 +77,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));
     engine.administer_cluster(|state| state.save());
     if let Some(address) = primary {
-        role::follow(engine, address, false, false);
+        role::follow(engine, address, Origin::OtherShard);
     }
     tracing::info!("This node of the cluster has the id {id}. Its bus listens on port {}.", bus_port(config));
     Ok(PreparedBus { tasks: received, mover })

@@ -10,6 +10,7 @@ use crate::base::supervisor;
 use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
+use crate::cluster::step::Origin;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
 use crate::net::links::moves::removal::{self, Removal};
@@ -31,8 +32,7 @@ pub enum RoleTask {
     },
     Follow {
         address: NodeAddress,
-        is_same_shard: bool,
-        is_drained: bool,
+        origin: Origin,
     },
     BecomePrimary,
     PauseWrites {
@@ -71,9 +71,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>, removals: &Sender<Remov
             }
             RoleTask::RemoveMovedKeys(removal) => drop(removals.send(removal)),
             RoleTask::ReportMove { name, event } => engine.report_move_event(name, event),
-            RoleTask::Follow { address, is_same_shard, is_drained } => {
-                follow(engine, address, is_same_shard, is_drained)
-            }
+            RoleTask::Follow { address, origin } => follow(engine, address, origin),
             RoleTask::BecomePrimary => {
                 // Waits for the end of a rewind that has begun after the election.
                 let _background = engine.background_lock.lock();
@@ -94,19 +92,20 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>, removals: &Sender<Remov
     }
 }
 
-pub(super) fn follow(engine: &Engine, address: NodeAddress, is_same_shard: bool, is_drained: bool) {
+pub(super) fn follow(engine: &Engine, address: NodeAddress, origin: Origin) {
     let primary = PrimaryAddress { host: address.ip, port: address.port };
     let _exclusive_guard = engine.global_lock.lock_exclusive();
     let before = engine.replication.role.status();
     if before.as_ref().is_none_or(|status| status.primary != primary) {
         tracing::warn!("This node is a replica of {}:{} from now on.", primary.host, primary.port);
         engine.become_replica_of(primary);
-        if is_drained {
-            engine.end_unshared_writes();
-        }
-        if is_same_shard {
-            let as_primary = ReplicaStatus { data: ShardData::Earlier, ..ReplicaStatus::default() };
-            engine.replication.role.keep_earlier_data(&before.unwrap_or(as_primary));
+        match origin {
+            Origin::SameShard => {
+                let as_primary = ReplicaStatus { data: ShardData::Earlier, ..ReplicaStatus::default() };
+                engine.replication.role.keep_earlier_data(&before.unwrap_or(as_primary));
+            }
+            Origin::DrainedShard => engine.end_unshared_writes(),
+            Origin::OtherShard => {}
         }
     }
 }
