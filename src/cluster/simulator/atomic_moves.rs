@@ -311,7 +311,8 @@ fn a_node_that_misses_a_move_does_not_take_over_its_slots() {
         world.start(absent);
         world.run(1000);
         world.kill(target);
-        let owns_key = |world: &World, id| world.machines[id].state.as_ref().unwrap().is_mine(SlotId::new(0).unwrap());
+        let owns_key =
+            |world: &World, id: MachineId| world.machines[id].state.as_ref().unwrap().is_mine(SlotId::new(0).unwrap());
         world.run_until(HEALING_MS, |world| world.machines[absent].data.primary.is_none());
         assert!(owns_key(&world, 0) && !owns_key(&world, absent), "{absent} lacks the key of its new slot");
         // The shard takes slots again when all its nodes work.
