@@ -95,6 +95,11 @@ impl ClusterState {
         self.acks_period.as_ref().is_some_and(|period| now_ms < period.started_ms.max(self.myself().voted_ms) + WAIT_MS)
     }
 
+    /// Returns false if a majority has confirmed an in-sync set without this node of the shard.
+    pub(super) fn is_electable(&self, id: &NodeId) -> bool {
+        self.acks_period.as_ref().is_none_or(|period| period.confirmed.is_none() || period.electable.contains(id))
+    }
+
     // ---- the period ---------------------------------------------------------------------------------------------
 
     /// Begins or ends the period, if the role, the slots or the directive have changed.

@@ -235,6 +235,7 @@ impl ClusterState {
                 if self.manual_failover.is_paused() {
                     // The replica may have won the election, and this node may not know it yet. So ask a majority
                     // before the next write.
+                    self.unrivaled_until_ms = self.unrivaled_until_ms.min(self.environment.now_ms);
                     self.confirm_ownership();
                 }
                 self.reset_manual_failover();

@@ -18,7 +18,7 @@ impl ClusterState {
     }
 
     /// Returns the current primary of the shard of a node, or the node itself if none is known.
-    fn shard_primary(&self, key: NodeKey) -> NodeKey {
+    pub(super) fn shard_primary(&self, key: NodeKey) -> NodeKey {
         // The primary of a replica may have become a replica itself, so follow the chain. Outdated messages can cause a
         // loop in the chain, so limit its length.
         let chain = std::iter::successors(Some(key), |key| self.node(*key).primary);

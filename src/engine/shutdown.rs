@@ -1,5 +1,5 @@
 //! Requests to end the process. They come from the command SHUTDOWN or from a signal. SHUTDOWN ABORT cancels a shutdown
-//! until it begins to save, even if the main thread has not seen the request yet.
+//! until its wait for replicas ends, even if the main thread has not seen the request yet.
 //!
 //! ```text
 //! signal, SHUTDOWN --> scheduled: waits for replicas --> saving --> process ends

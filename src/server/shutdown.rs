@@ -33,11 +33,7 @@ pub async fn wait_and_shut_down(
         tracing::warn!("User requested shutdown...");
         let outcome = tokio::select! {
             outcome = shut_down(engine, service, &request) => outcome,
-            () = wait_for_no_save(engine) => {
-                let outcome = close_data_set(service, ShutdownKind::NoSave).await;
-                snapshot::remove_temporary(&engine.config.load());
-                outcome
-            }
+            () = wait_for_no_save(engine) => shut_down_without_saving(engine, service).await,
             () = signals.wait_for_second_sigint() => {
                 tracing::warn!("You insist... exiting now.");
                 snapshot::remove_temporary(&engine.config.load());
@@ -78,6 +74,17 @@ async fn shut_down(
         engine.pause.hold_migration();
     }
     close_data_set(service, request.kind).await
+}
+
+/// Ends the current attempt for a SHUTDOWN NOSAVE during a busy script. Returns true if the process can end.
+async fn shut_down_without_saving(engine: &Engine, service: &Arc<PersistenceService>) -> Result<bool, JoinError> {
+    if !engine.shutdown.begin_closing() {
+        engine.pause.set_shutdown(false);
+        return Ok(false);
+    }
+    let outcome = close_data_set(service, ShutdownKind::NoSave).await;
+    snapshot::remove_temporary(&engine.config.load());
+    outcome
 }
 
 /// Does the first step. Returns true if this server is a primary that has or expects replicas.

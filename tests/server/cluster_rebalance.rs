@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 
-use crate::atomic_moves::send_all;
+use crate::atomic_moves::{begin_move, last_move, send_all, wait_for_end};
 use crate::cluster_tool::{run, text};
 use crate::support::{
     Counters, Load, Node, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
@@ -52,6 +52,14 @@ fn a_cluster_grows_and_shrinks_under_load() {
 }
 
 #[test]
+fn a_drain_does_not_remove_a_replica() {
+    let nodes = start_cluster("ccc", 2);
+    let output = run(&["remove", &nodes[2].id(), &nodes[2].address(), "--drain"]);
+    assert!(text(&output).contains(&format!("name the primary, which is {}", nodes[0].id())), "{}", text(&output));
+    assert!(!output.status.success() && !nodes[2].is_primary());
+}
+
+#[test]
 fn a_drained_primary_reports_no_discarded_writes() {
     let nodes = start_cluster("cccc", 2);
     check(&mut nodes[0].server.client(), "SET hello 1\nWAIT 1 0 => :1");
@@ -72,6 +80,10 @@ fn no_slot_moves_to_a_primary_with_a_failed_replica() {
     wait_until("the replica has failed", || {
         nodes.iter().all(|node| node.run("CLUSTER NODES").text().contains("slave,fail"))
     });
+    assert_eq!((begin_move(&nodes[0], &nodes[1], "5 5"), wait_for_end(&nodes[0]).as_str()), (Reply::ok(), "failed"));
+    assert!(
+        last_move(&nodes[0], "message").contains(&format!("{replica} of the target shard is not a working replica"))
+    );
     let line = format!("reshard {first} --slots 5 --to {}", nodes[1].id());
     let output = text(&run(&line.split(' ').collect::<Vec<_>>()));
     assert!(output.contains(&format!("cairn cluster remove {replica}")), "{output}");

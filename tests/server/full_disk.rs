@@ -9,8 +9,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crate::atomic_moves::{RANGE, last_move, wait_for_end};
 use crate::replication::wait_for_link;
-use crate::support::{Client, DataDirectory, Random, Reply, Server, check, encode_command, wait_until};
+use crate::support::{
+    Client, DataDirectory, Random, Reply, Server, check, encode_command, free_port, start_cluster, wait_until,
+};
 
 const IMAGE_BYTES: u64 = 96 << 20;
 /// For a server with default settings.
@@ -469,4 +472,32 @@ fn a_store_into_the_journal_that_fails_is_an_error_and_no_crash() {
     server = Server::start_on(&messages, &arguments);
     check_keys(&mut server.client());
     check(&mut server.client(), "SET resumed yes => +OK");
+}
+
+#[test]
+fn a_target_with_little_disk_space_refuses_a_move() {
+    let Some(disk) = small_disk("a_target_with_little_disk_space_refuses_a_move", LARGER_IMAGE_BYTES) else { return };
+    let (source, bus_port) = (start_cluster("c", 1).remove(0), free_port().to_string());
+    let directory = disk.path("");
+    let target = Server::start_with(&[
+        "--dir",
+        directory.to_str().unwrap(),
+        "--cluster-enabled",
+        "yes",
+        "--cluster-port",
+        &bus_port,
+    ]);
+    check(&mut source.server.client(), &format!("SET bar 1\nCLUSTER MEET 127.0.0.1 {} {bus_port}", target.port()));
+    wait_until(
+        "the target knows the source",
+        || matches!(target.client().run("GET bar"), Reply::Error(text) if text.starts_with(b"MOVED")),
+    );
+    let start = format!("CLUSTER MIGRATESLOTS SLOTSRANGE {RANGE} NODE {}", target.client().run("CLUSTER MYID").text());
+    disk.fill_up_to(40 << 20);
+    wait_until("the move begins", || source.run(&start) == Reply::ok());
+    assert_eq!(wait_for_end(&source), "failed");
+    assert!(last_move(&source, "message").contains("free disk space"), "{}", last_move(&source, "message"));
+    disk.empty();
+    assert_eq!((source.run(&start), wait_for_end(&source).as_str()), (Reply::ok(), "success"));
+    check(&mut target.client(), "GET bar => \"1\"");
 }

@@ -114,6 +114,10 @@ impl ClusterState {
                 self.decide(at, Outcome::Failed("Slots are no longer owned by myself".into()));
             }
             _ if is_peer_lost => self.decide(at, Outcome::Failed("The target is no longer a primary".into())),
+            // The grant would wait for this replica, and the slots would not be served meanwhile.
+            _ if self.has_absent_in_sync_replica() => {
+                self.decide(at, Outcome::Failed("A replica that the source needs for replica-acks is down".into()));
+            }
             ExportPhase::Announcing => self.connect_if_announced(at, self.peer_of(at).expect("the peer is not lost")),
             ExportPhase::Asked if self.speaks_for_shard() => {
                 self.moves.running[at].epoch = self.myself().config_epoch;

@@ -56,12 +56,13 @@ impl ClusterState {
     fn require_working_shard(&self) -> AdminResult {
         let working = self.working_replicas();
         let is_absent = |(key, node): &(NodeKey, &Node)| {
-            *key != self.myself && self.is_in_shard_of(*key, self.myself) && !working.contains(&node.id)
+            let is_member = self.is_in_shard_of(*key, self.myself) && self.shard_primary(*key) == self.myself;
+            is_member && *key != self.myself && !working.contains(&node.id) && self.is_electable(&node.id)
         };
-        // With `replica-acks`, only the members of the in-sync set can win an election.
-        match self.nodes().find(is_absent).filter(|_| self.in_sync_set(self.myself()).is_none()) {
-            Some((_, Node { id, .. })) => Err(format!(
-                "The node {id} of the target shard is not a working replica. Start it, or remove it from the cluster"
+        match self.nodes().find(is_absent) {
+            Some((_, Node { id, address, .. })) => Err(format!(
+                "The node {id} of the target shard is not a working replica. Start it at {}:{}, or remove it from the cluster",
+                address.ip, address.port
             )),
             None => Ok(()),
         }

@@ -54,7 +54,7 @@ pub type MoveName = NodeId;
 /// Number of ended moves that a node remembers.
 const ENDED_MOVES_MAX: usize = 1000;
 /// Longest time for which clients wait for a handover. A move that is not in doubt then fails.
-const HANDOVER_MS_MAX: u64 = 5000;
+pub const HANDOVER_MS_MAX: u64 = 5000;
 /// Longest wait for the log and the replicas after the keys are removed.
 const FINISHING_MS_MAX: u64 = 10_000;
 

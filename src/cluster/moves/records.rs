@@ -96,6 +96,10 @@ impl Move {
     }
 }
 
+fn works(node: &Node) -> bool {
+    !node.has(flag::SUSPECTED | flag::FAILED) && node.refused_since_ms.is_none()
+}
+
 impl ClusterState {
     pub(in crate::cluster) fn move_records(&self) -> impl Iterator<Item = MoveRecord> {
         self.moves.running.iter().filter_map(Move::record)
@@ -175,10 +179,13 @@ impl ClusterState {
         members.filter(|id| *id != self.myself().id && self.find(id).is_some()).collect()
     }
 
+    pub(super) fn has_absent_in_sync_replica(&self) -> bool {
+        self.in_sync_replicas().iter().filter_map(|id| self.find(id)).any(|key| !works(self.node(key)))
+    }
+
     /// Returns the other nodes of this shard that could replace this primary soon.
     pub(super) fn working_replicas(&self) -> Vec<NodeId> {
         let in_sync = self.in_sync_replicas();
-        let works = |node: &Node| !node.has(flag::SUSPECTED | flag::FAILED) && node.refused_since_ms.is_none();
         let is_replica = |key| self.node(key).is_replica() && self.is_in_shard_of(key, self.myself);
         let chosen = self.nodes().filter(|(key, node)| is_replica(*key) && works(node) || in_sync.contains(&node.id));
         chosen.map(|(_, node)| node.id).collect()

@@ -296,31 +296,49 @@ fn a_source_that_imports_a_slot_stays_a_primary_without_its_own_slots() {
     world.run(1000);
     let source = world.machines[0].state.as_ref().unwrap();
     assert!(source.myself().is_primary() && source.importing_from(last).is_some());
+    assert_eq!(world.machines[3].data.primary, Some(0), "the imported keys keep their replica");
 }
 
 #[test]
-fn a_node_that_misses_a_move_does_not_take_over_its_slots() {
-    // The absent node is the replica of the target shard, or its former primary.
-    for (absent, target) in [(4, 1), (1, 4)] {
-        let mut world = cluster(1, 1, 0, &settings_of(0));
-        world.kill(absent);
-        world.run(3 * TIMEOUT_MS);
-        begin(&mut world, 0, target, slots(100)).unwrap();
-        world.run_until(HEALING_MS, |world| phases(world).is_empty());
-        world.machines[absent].drops_replication = true;
-        world.start(absent);
-        world.run(1000);
-        world.kill(target);
-        let owns_key =
-            |world: &World, id: MachineId| world.machines[id].state.as_ref().unwrap().is_mine(SlotId::new(0).unwrap());
-        world.run_until(HEALING_MS, |world| world.machines[absent].data.primary.is_none());
-        assert!(owns_key(&world, 0) && !owns_key(&world, absent), "{absent} lacks the key of its new slot");
-        // The shard takes slots again when all its nodes work.
-        world.start(target);
-        world.run(3 * TIMEOUT_MS);
-        begin(&mut world, 0, absent, slots(100)).unwrap();
-        world.run_until(HEALING_MS, |world| owns_key(world, absent));
-    }
+fn a_replica_that_misses_a_move_does_not_take_over_its_slots() {
+    let mut world = cluster(1, 1, 0, &settings_of(0));
+    world.network.cut.extend((0..6).flat_map(|other| [(4, other), (other, 4)]));
+    world.run(2 * TIMEOUT_MS);
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    world.run_until(HEALING_MS, |world| phases(world).is_empty());
+    world.machines[4].drops_replication = true;
+    world.network.cut.clear();
+    world.run(1000);
+    world.kill(1);
+    world.run_until(HEALING_MS, |world| world.machines[4].data.primary.is_none());
+    let owner = world.running().find(|(_, state)| state.is_mine(SlotId::new(0).unwrap())).unwrap().0;
+    assert!(world.value_at(owner, 0).is_some(), "the owner {owner} lacks the key");
+}
+
+#[test]
+fn a_shard_takes_slots_only_when_its_former_primary_is_back() {
+    let mut world = cluster(1, 1, 0, &settings_of(0));
+    let former = world.id_of(1);
+    world.kill(1);
+    world.run_until(HEALING_MS, |world| world.accepts_writes(4));
+    let error = world.administer(4, |state| state.request_import(slots(100))).unwrap_err();
+    assert!(error.contains(&format!("{former} of the target shard is not a working replica")), "{error}");
+    world.start(1);
+    world.run(3 * TIMEOUT_MS);
+    begin(&mut world, 0, 4, slots(100)).unwrap();
+    world.run_until(HEALING_MS, |world| outcome(world, 0) == Some(Outcome::Success));
+}
+
+#[test]
+fn a_source_without_its_in_sync_replica_holds_no_slot() {
+    let mut world = cluster(1, 1, 0, &settings_of(1));
+    world.kill(3);
+    world.run(2 * TIMEOUT_MS);
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    world.run_until(TIMEOUT_MS, |world| phases(world).is_empty());
+    assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains("replica-acks")));
+    world.start(3);
+    assert_settled(&mut world);
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! `cairn cluster check`: finds the problems of a cluster, and prints the commands that solve them.
 
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+
 use super::NodeArguments;
 use super::client::Client;
 use super::view::{self, NodeReport, NodeView};
 use crate::base::key_slot::SLOT_COUNT;
+use crate::cluster::moves::HANDOVER_MS_MAX;
 use crate::tool::ToolStatus;
 
 /// A problem, and the command or advice that solves it.
@@ -15,7 +18,17 @@ struct Problem {
 pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
     let nodes = view::read(&mut client)?;
-    let problems = find_problems(&nodes, &view::read_reports(&nodes, &node.credentials), &node.node);
+    let reports = view::read_reports(&nodes, &node.credentials);
+    let mut problems = find_problems(&nodes, &reports, &node.node);
+    for (source, report) in nodes.iter().zip(&reports).filter(|(node, _)| node.slot_count() > 0) {
+        // Nodes without atomic moves reply with an error.
+        let read = || Client::connect(&source.address, &node.credentials)?.run(&["CLUSTER", "GETSLOTMIGRATIONS"]);
+        if let Ok(report) = report
+            && let Ok(moves) = read()
+        {
+            problems.extend(Client::items(&moves).iter().filter_map(|one| stuck_handover(source, report, one)));
+        }
+    }
     for problem in &problems {
         println!("{}\n    {}", problem.what, problem.remedy);
     }
@@ -24,6 +37,22 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
         return Ok(ToolStatus::Intact);
     }
     Ok(ToolStatus::Damaged)
+}
+
+/// Returns a problem if the source of this move has waited in its handover for so long that clients get errors.
+fn stuck_handover(source: &NodeView, report: &NodeReport, one: &OwnedFrame) -> Option<Problem> {
+    let text = |name| Client::entry(one, name).and_then(Resp2Frame::to_string).unwrap_or_default();
+    let OwnedFrame::Integer(since_seconds) = Client::entry(one, "last_update_time")? else { return None };
+    let now_us: i64 = Client::field(&report.info, "server_time_usec").parse().ok()?;
+    let is_waiting =
+        text("operation") == "EXPORT" && ["failover-paused", "failover-granted"].contains(&text("state").as_str());
+    (is_waiting && now_us / 1000 - since_seconds * 1000 > HANDOVER_MS_MAX as i64).then(|| Problem {
+        what: format!("The slots {} are not served: {} waits in their handover.", text("slot_ranges"), source.address),
+        remedy: format!(
+            "Start the missing nodes of its shard, and of the shard of {}. The move then ends by itself.",
+            text("target_node")
+        ),
+    })
 }
 
 /// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
@@ -184,6 +213,22 @@ mod tests {
         let problems = find_problems(&nodes, &[Err("refused".into()), Ok(report)], "a:1");
         assert_eq!(problems[0].what, "The cluster is down: 1 of 1 primaries do not answer a:1.");
         assert!(problems[1].remedy.contains("FAILOVER TAKEOVER") && problems.len() == 2);
+    }
+
+    #[test]
+    fn only_a_handover_that_has_waited_for_long_is_a_problem() {
+        let report = NodeReport { view: Vec::new(), info: "server_time_usec:100000000".into() };
+        let find = |state: &str, since_seconds| {
+            let words = ["operation", "EXPORT", "state", state, "slot_ranges", "0-99", "last_update_time"];
+            let words = words.into_iter().map(|word| OwnedFrame::BulkString(word.into()));
+            let one = OwnedFrame::Array(words.chain([OwnedFrame::Integer(since_seconds)]).collect());
+            stuck_handover(&node("a", "master", None, &[]), &report, &one).map(|problem| problem.what)
+        };
+        assert_eq!(
+            find("failover-granted", 90).unwrap(),
+            "The slots 0-99 are not served: a:1 waits in their handover."
+        );
+        assert_eq!((find("failover-granted", 99), find("snapshotting", 90)), (None, None));
     }
 
     #[test]

@@ -159,8 +159,18 @@ fn check_new_node(client: &mut Client, name: &str) -> Result<NodeView, String> {
 
 pub fn drain_and_remove(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     let mut client = Client::to_node(node)?;
-    let drained = view::read(&mut client)?.into_iter().find(|known| known.id == id && known.slot_count() > 0);
-    let Some(drained) = drained else { return remove(node, id) };
+    let drained = match view::read(&mut client)?.into_iter().find(|known| known.id == id) {
+        Some(drained) if drained.slot_count() > 0 => drained,
+        // After a failover, the slots are still in its shard.
+        Some(former) if former.primary.is_some() || former.is_silent() => {
+            let primary = former.primary.map_or(String::new(), |primary| format!(", which is {primary}"));
+            return Err(format!(
+                "{} has no slots now. To remove only this node, leave out --drain. To drain its shard, name the primary{primary}.",
+                former.address
+            ));
+        }
+        _ => return remove(node, id),
+    };
     rebalance::drain(node, id)?;
     // Unless `cluster-allow-replica-migration` is off, the node and its replicas now follow another primary.
     let mut own = Client::connect(&drained.address, &node.credentials)?;

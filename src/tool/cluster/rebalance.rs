@@ -109,7 +109,9 @@ fn parse_slots(text: &str) -> Result<Box<SlotSet>, String> {
 fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
     match (0..primaries.len()).filter(|at| primaries[*at].id.starts_with(id)).collect::<Vec<_>>()[..] {
         [at] => Ok(at),
-        [] => Err(format!("no working primary has the id {id}")),
+        [] => Err(format!(
+            "no working primary has the id {id}. After a failover, name its successor: see cairn cluster status"
+        )),
         _ => Err(format!("the ids of several primaries begin with \"{id}\"")),
     }
 }

@@ -116,7 +116,7 @@ pub fn is_valkey(info: &str) -> bool {
 
 /// Returns the number of keys in all databases, from the reply to INFO.
 pub fn key_count(info: &str) -> u64 {
-    let count = |line: &str| line.strip_prefix("db")?.split([',', '=']).nth(1)?.parse::<u64>().ok();
+    let count = |line: &str| line.strip_prefix("db")?.split_once(":keys=")?.1.split(',').next()?.parse::<u64>().ok();
     info.lines().filter_map(count).sum()
 }
 
@@ -182,6 +182,11 @@ pub fn read_primaries(address: &str, credentials: &Credentials) -> Result<Vec<No
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_histograms_of_redis_8_are_not_counted_as_keys() {
+        assert_eq!(key_count("db0:keys=3,expires=1\r\ndb7:keys=4,expires=0\r\ndb0_distrib_strings_sizes:1=3\r\n"), 7);
+    }
 
     #[test]
     fn lines_of_all_versions_are_read() {
