@@ -22,7 +22,7 @@ STARTED := $(shell date +%s)
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite clients cluster-clients cluster-acks \
+.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
     cluster-moves replication-suite replication-peers fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
@@ -72,6 +72,11 @@ compat: quick setup-test ## Run the test suite of Redis with cairn-server in pla
 cluster-suite: quick setup-test ## Run the cluster tests of Redis's suite, which take 20 minutes
 	$(STAGE) "The cluster tests of Redis's suite"
 	redis-tests/run --server $(QUICK_SERVER) --cluster
+
+tls-suite: quick setup-test ## Run the test suite of Redis with TLS on all connections, which takes about 10 minutes
+	@tests/setup.sh tls
+	$(STAGE) 'The test suite of Redis with TLS'
+	redis-tests/run --server $(QUICK_SERVER) --tls
 
 clients: quick setup-test ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'

@@ -25,4 +25,5 @@ pub mod server;
 #[cfg(test)]
 mod simulation;
 pub mod store;
+pub mod tls;
 pub mod tool;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 const RANKS: &[&[&str]] = &[
     &["base"],
     &["config"],
+    &["tls"],
     &["metrics"],
     &["resp"],
     &["store"],

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Checks that the machine has all tools to build (`build`), test (`test`), replicate with other servers (`peers`) or
+# Checks that the machine has all tools to build (`build`), test (`test`, or `tls` for the suite with TLS), replicate with other servers (`peers`) or
 # measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
 # the packages, and the script fails.
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|test|peers|bench}
+purpose=${1:?usage: setup.sh build|test|tls|peers|bench}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -28,6 +28,9 @@ if [[ $purpose == peers ]]; then
     need ps procps
     need git git
 fi
+if [[ $purpose == tls ]]; then
+    echo 'if {[catch {package require tls}]} {exit 1}' | tclsh 2>/dev/null || packages+=(tcl-tls)
+fi
 if [[ $purpose == test ]]; then
     need c++ build-essential      # libFuzzer
     need redis-server redis-server # tests compare its replies
@@ -35,6 +38,7 @@ if [[ $purpose == test ]]; then
     need redis-benchmark redis-tools
     need shellcheck shellcheck
     need tclsh tcl
+    need openssl openssl          # certificates for the tests of TLS
     need dpkg-source dpkg-dev
     need node nodejs
     need npm npm
@@ -105,7 +109,7 @@ install_server() {
     fi
 }
 
-if [[ $purpose != build ]]; then
+if [[ $purpose != build && $purpose != tls ]]; then
     install_server Valkey valkey valkey-server 9.1
     install_server Redis redis8 redis-server 8.8
 fi

@@ -1,5 +1,5 @@
 //! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
-//! CLUSTER SYNCSLOTS, and Lua code. The server compiles Lua code and analyzes its bytecode, but does not run it.
+//! CLUSTER SYNCSLOTS, `tls-ciphers`, and Lua code. The server compiles Lua code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -27,6 +27,8 @@ repeat n = n + 1 until n >= 3
 redis.register_function('f', f)
 return f(KEYS, unpack(KEYS))";
 
+const CIPHERS: &str = "ECDHE+AESGCM:CHACHA20:+AES128:-ECDSA:!aNULL:@STRENGTH";
+
 static LUA: LazyLock<LuaEngine> = LazyLock::new(|| LuaEngine::new(false));
 
 fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
@@ -37,7 +39,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 9 {
+    match format % 10 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
@@ -46,6 +48,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         5 => round_trips::loss_file(&changed(round_trips::LOSS_FILE)),
         6 => round_trips::backup_manifest(&changed(round_trips::BACKUP_MANIFEST)),
         7 => round_trips::sync_command(&changed(round_trips::SYNC_COMMAND)),
+        8 => cairn::tls::ciphers::for_tls12(&String::from_utf8_lossy(&changed(CIPHERS))).is_ok(),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

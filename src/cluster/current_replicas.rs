@@ -27,7 +27,7 @@
 use std::collections::VecDeque;
 
 use super::message::{Announcement, HeartbeatKind};
-use super::node::{Node, NodeKey, flag};
+use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::position::ShardData;
 use super::state::ClusterState;
@@ -66,7 +66,10 @@ impl AckedLink {
     fn belongs_to(&self, replica: &Node) -> bool {
         match self.node_id {
             Some(id) => id == replica.id,
-            None => (&self.address.0, self.address.1) == (&replica.address.ip, replica.address.port),
+            None => {
+                let NodeAddress { ip, port, other_port, .. } = &replica.address;
+                self.address.0 == *ip && (self.address.1 == *port || self.address.1 == *other_port && *other_port > 0)
+            }
         }
     }
 }
@@ -268,7 +271,9 @@ impl ClusterState {
     /// Returns true if the primary of this node has this address, and has answered a ping from `since_ms` or later.
     pub fn has_primary_answered(&self, since_ms: u64, ip: &str, port: u16) -> bool {
         self.my_primary().map(|key| self.node(key)).is_some_and(|primary| {
-            primary.answered_ping_ms >= since_ms && primary.address.ip == ip && primary.address.port == port
+            primary.answered_ping_ms >= since_ms
+                && primary.address.ip == ip
+                && self.replication_address(primary).port == port
         })
     }
 

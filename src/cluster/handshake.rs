@@ -177,7 +177,7 @@ impl ClusterState {
     pub(super) fn update_address(&mut self, key: NodeKey, header: &Header, peer: &PeerAddress) {
         let address = announced_address(header, peer);
         let node = self.node(key);
-        if node.address == address {
+        if node.address == (NodeAddress { other_port: node.address.other_port, ..address.clone() }) {
             return;
         }
         tracing::info!("The node {} has the new address {}:{}.", node.id, address.ip, address.port);
@@ -185,12 +185,21 @@ impl ClusterState {
         self.close_link(key);
     }
 
+    /// CLUSTER MEET names only one client port. So any heartbeat sets the other one.
+    pub(super) fn update_other_port(&mut self, key: NodeKey, header: &Header) {
+        let (address, other_port) = (&self.node(key).address, header.address.other_port);
+        if address.other_port != other_port && address.port == header.address.port {
+            self.set_address(key, NodeAddress { other_port, ..address.clone() });
+        }
+    }
+
     /// Sets the address of a node. If the node is the primary of this node, replication continues at the new address.
     pub(super) fn set_address(&mut self, key: NodeKey, address: NodeAddress) {
         let node = self.node_mut(key);
-        node.address = address.clone();
+        node.address = address;
         node.set(flag::NO_ADDRESS, false);
         if self.my_primary() == Some(key) {
+            let address = self.replication_address(self.node(key));
             self.actions.push(Action::Follow { address, origin: Origin::SameShard });
         }
         (self.changes.config, self.changes.topology) = (true, true);

@@ -241,6 +241,7 @@ impl ClusterState {
         if kind == HeartbeatKind::Ping && !self.node(sender).has(flag::HANDSHAKE) {
             self.update_address(sender, header, peer);
         }
+        self.update_other_port(sender, header);
         let is_answer = kind == HeartbeatKind::Pong && !link.is_inbound;
         if is_answer {
             self.on_pong(sender);

@@ -313,7 +313,7 @@ impl ClusterState {
             (true, None) => HandoverRequest::BusAndCommand,
             (false, _) => HandoverRequest::Command,
         };
-        let handover = Handover { replica: node.id, address: node.address.clone(), request };
+        let handover = Handover { replica: node.id, address: self.replication_address(node), request };
         if !self.manual_failover.pauses_writes() {
             self.offer_handover(replica);
         }

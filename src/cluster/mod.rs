@@ -32,6 +32,7 @@ pub mod node;
 pub mod node_id;
 pub mod nodes_file;
 mod own_data;
+pub mod ports;
 pub mod position;
 pub mod published;
 mod replica_migration;

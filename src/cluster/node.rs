@@ -47,7 +47,7 @@ pub struct NodeAddress {
     pub ip: String,
     /// Port for clients. If the cluster bus uses TLS, this is the TLS port.
     pub port: u16,
-    /// Second port for clients, or 0. Cairn announces `cluster-announce-tls-port` here.
+    /// The port for the other kind of clients, or 0.
     pub other_port: u16,
     pub bus_port: u16,
 }
@@ -78,6 +78,7 @@ pub struct ClientView {
     /// At most one address of each family.
     pub ips: Vec<IpAddr>,
     pub port: Option<u16>,
+    pub tls_port: Option<u16>,
     pub zone: Option<String>,
 }
 
@@ -188,13 +189,6 @@ impl Node {
             refused_since_ms: None,
             ended_ms: 0,
         }
-    }
-
-    /// Returns the address that clients get.
-    pub fn client_address(&self) -> NodeAddress {
-        let ip = self.for_clients.ips.iter().find(|ip| ip.is_ipv6() == self.address.ip.contains(':'));
-        let ip = ip.map_or_else(|| self.address.ip.clone(), IpAddr::to_string);
-        NodeAddress { ip, port: self.for_clients.port.unwrap_or(self.address.port), ..self.address }
     }
 
     pub fn has(&self, flags: u16) -> bool {

@@ -31,6 +31,7 @@ use super::moves::records::MoveRecord;
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
+use super::ports::ClientPorts;
 use super::settings::Settings;
 use super::state::ClusterState;
 use super::wire::is_valid_name;
@@ -61,12 +62,19 @@ fn without_invalid_name(line: &str) -> Cow<'_, str> {
     if is_valid { line.into() } else { [before, after].concat().into() }
 }
 
+/// Who gets the line of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reader {
+    File,
+    Client { has_tls: bool },
+}
+
 impl ClusterState {
     /// Returns the content of nodes.conf.
     pub fn config_text(&self) -> String {
         let mut text = String::new();
         for (key, _) in self.nodes().filter(|(_, node)| !node.has(flag::HANDSHAKE)) {
-            self.write_node(&mut text, key, true);
+            self.write_node(&mut text, key, Reader::File);
         }
         let _ = write!(text, "vars currentEpoch {} lastVoteEpoch {}", self.current_epoch, self.last_vote_epoch);
         if !self.key_moves.open_on_primary.is_empty() {
@@ -84,27 +92,35 @@ impl ClusterState {
         text
     }
 
-    /// Returns the reply of CLUSTER NODES.
-    pub fn nodes_text(&self) -> String {
+    /// Returns the reply of CLUSTER NODES for a client with or without TLS.
+    pub fn nodes_text(&self, has_tls: bool) -> String {
         let mut text = String::new();
-        self.nodes().for_each(|(key, _)| self.write_node(&mut text, key, false));
+        self.nodes().for_each(|(key, _)| self.write_node(&mut text, key, Reader::Client { has_tls }));
         text
     }
 
     /// Returns the line of one node, without a line end.
-    pub fn node_text(&self, key: NodeKey) -> String {
+    pub fn node_text(&self, key: NodeKey, has_tls: bool) -> String {
         let mut text = String::new();
-        self.write_node(&mut text, key, false);
+        self.write_node(&mut text, key, Reader::Client { has_tls });
         text.pop();
         text
     }
 
-    fn write_node(&self, out: &mut String, key: NodeKey, is_file: bool) {
+    fn write_node(&self, out: &mut String, key: NodeKey, reader: Reader) {
         let node = self.node(key);
-        let address = if is_file { node.address.clone() } else { node.client_address() };
-        let _ = write!(out, "{} {}:{}@{}", node.id, address.ip, address.port, address.bus_port);
-        if is_file {
+        let (ip, port) = match (reader, self.client_address(node)) {
+            (Reader::File, _) => (node.address.ip.clone(), node.address.port),
+            (Reader::Client { has_tls }, address) => (address.ip, address.ports.port(has_tls)),
+        };
+        let _ = write!(out, "{} {ip}:{port}@{}", node.id, node.address.bus_port);
+        if reader == Reader::File {
             let _ = write!(out, ",{},shard-id={}", node.hostname, node.shard_id);
+            if self.settings.bus_has_tls {
+                let _ = write!(out, ",tcp-port={}", node.address.other_port);
+            } else if node.address.other_port > 0 {
+                let _ = write!(out, ",tls-port={}", node.address.other_port);
+            }
             if !node.human_name.is_empty() {
                 let _ = write!(out, ",nodename={}", node.human_name);
             }
@@ -175,17 +191,24 @@ impl ClusterState {
             Some(key) => key,
             None => self.add_node(Node::new(id, 0, 0)),
         };
-        let node = self.node_mut(key);
-        node.address =
-            NodeAddress { ip: ip.into(), port: port.parse().ok()?, other_port: 0, bus_port: bus_port.parse().ok()? };
+        let (bus_has_tls, port): (bool, u16) = (self.settings.bus_has_tls, port.parse().ok()?);
+        let (node, mut tcp, mut tls) = (self.node_mut(key), None, None);
         node.hostname = names.next().filter(|name| is_valid_name(name))?.into();
         for name in names {
             match name.split_once('=')? {
                 ("shard-id", shard_id) => node.shard_id = NodeId::parse(shard_id.as_bytes())?,
                 ("nodename", name) if is_one_word(name) => node.human_name = name.into(),
+                ("tcp-port", port) => tcp = port.parse().ok(),
+                ("tls-port", port) => tls = port.parse().ok(),
                 _ => {}
             }
         }
+        // If a line has only one of the two keys, its address has the other port.
+        let (port, other_port) = match (tcp, tls) {
+            (None, None) => (port, 0),
+            _ => ClientPorts { tcp: tcp.unwrap_or(port), tls: tls.unwrap_or(port) }.for_bus(bus_has_tls),
+        };
+        node.address = NodeAddress { ip: ip.into(), port, other_port, bus_port: bus_port.parse().ok()? };
         node.flags = 0;
         for name in flags.split(',').filter(|name| *name != "noflags") {
             node.flags |= FLAG_NAMES.iter().find(|(_, known)| *known == name)?.0;
@@ -278,7 +301,7 @@ mod tests {
         assert_eq!((state.current_epoch(), state.myself().slot_count, state.my_epoch()), (9, 102, 3));
         assert!(
             state
-                .nodes_text()
+                .nodes_text(false)
                 .starts_with("1111111111111111111111111111111111111111 10.0.0.1:7000@17000,one.example myself")
         );
         for (old, new, error) in [
@@ -308,6 +331,17 @@ mod tests {
         let [read, expected] =
             [&valkey, FILE].map(|text| ClusterState::from_config_text(text, Settings::default(), 1).unwrap());
         assert_eq!(read.config_text(), expected.config_text());
+    }
+
+    #[test]
+    fn both_ports_survive_a_change_of_tls_cluster() {
+        let mut text = FILE.replace("::1:7000@17000,,", "::1:7000@17000,,tls-port=7001,");
+        for bus_has_tls in [false, true, true, false] {
+            let state =
+                ClusterState::from_config_text(&text, Settings { bus_has_tls, ..Settings::default() }, 1).unwrap();
+            assert!(state.nodes_text(false).contains("::1:7000@") && state.nodes_text(true).contains("::1:7001@"));
+            text = state.config_text();
+        }
     }
 
     #[test]

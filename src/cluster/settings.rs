@@ -22,6 +22,10 @@ pub struct Settings {
     pub has_log: bool,
     /// `replica-acks`
     pub replica_acks: usize,
+    /// `tls-cluster`
+    pub bus_has_tls: bool,
+    /// `tls-replication`
+    pub replication_has_tls: bool,
     /// The address that other nodes and clients get. Its `ip` is empty if `cluster-announce-ip` is not set: then others
     /// use the address from which this node connects.
     pub announced: NodeAddress,
@@ -44,6 +48,8 @@ impl Default for Settings {
             no_failover: false,
             has_log: true,
             replica_acks: 0,
+            bus_has_tls: false,
+            replication_has_tls: false,
             announced: NodeAddress::default(),
             hostname: String::new(),
             human_name: String::new(),

@@ -125,7 +125,7 @@ impl ClusterState {
         self.set_replica(self.myself, Some(primary));
         self.changes.commitment = true;
         self.reset_manual_failover();
-        let address = self.node(primary).address.clone();
+        let address = self.replication_address(self.node(primary));
         let origin = match (is_same_shard, is_drained) {
             (true, _) => Origin::SameShard,
             (false, true) => Origin::DrainedShard,

@@ -200,9 +200,13 @@ impl ClusterState {
     pub fn set_settings(&mut self, settings: Settings) {
         if self.settings != settings {
             let stored_doubt = self.must_store_doubt();
+            let has_new_port = self.settings.replication_has_tls != settings.replication_has_tls;
             self.settings = settings;
             self.changes.commitment |= self.must_store_doubt() != stored_doubt;
             self.apply_settings();
+            if let Some(primary) = self.my_primary().filter(|_| has_new_port && self.started_ms > 0) {
+                self.set_address(primary, self.node(primary).address.clone());
+            }
         }
     }
 
@@ -268,9 +272,10 @@ impl ClusterState {
     /// Returns true if a node with Valkey has this address.
     pub fn is_valkey(&self, host: &[u8], port: &[u8]) -> bool {
         let is_at = |node: &Node| {
-            [&node.address, &node.client_address()].iter().any(|address| {
-                [&address.ip, &node.hostname].iter().any(|known| known.as_bytes() == host)
-                    && address.port.to_string().as_bytes() == port
+            let for_clients = self.client_address(node);
+            [(&node.address.ip, self.ports_of(node)), (&for_clients.ip, for_clients.ports)].iter().any(|(ip, ports)| {
+                [*ip, &node.hostname].iter().any(|known| known.as_bytes() == host)
+                    && ports.port(self.settings.bus_has_tls).to_string().as_bytes() == port
             })
         };
         self.nodes.values().any(|node| node.is_valkey() && is_at(node))

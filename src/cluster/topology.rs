@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use super::moves::MovingSlots;
-use super::node::{NodeAddress, NodeKey, flag};
+use super::node::{NodeKey, flag};
+use super::ports::ClientAddress;
 use super::state::ClusterState;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 
@@ -14,7 +15,7 @@ const NO_OWNER: NodeIndex = NodeIndex::MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopologyNode {
-    pub address: NodeAddress,
+    pub address: ClientAddress,
     pub hostname: String,
 }
 
@@ -91,7 +92,7 @@ impl ClusterState {
         let indexed = |(slot, key)| (slot, index(key));
         let view = |key: &NodeKey| {
             let node = self.node(*key);
-            TopologyNode { address: node.client_address(), hostname: node.hostname.clone() }
+            TopologyNode { address: self.client_address(node), hostname: node.hostname.clone() }
         };
         Topology {
             nodes: known.iter().map(view).collect(),

@@ -68,11 +68,11 @@ mod extension {
     pub const HUMAN_NAME: u16 = 1;
     pub const FORGOTTEN_NODE: u16 = 2;
     pub const SHARD_ID: u16 = 3;
-    /// The types 4 to 8 are from Valkey. Redis 8 uses type 4 for a secret, which is never a valid address. Type 7 (TLS port)
-    /// is ignored.
+    /// The types 4 to 8 are from Valkey. Redis 8 uses type 4 for a secret, which is never a valid address.
     pub const CLIENT_IPV4: u16 = 4;
     pub const CLIENT_IPV6: u16 = 5;
     pub const CLIENT_PORT: u16 = 6;
+    pub const CLIENT_TLS_PORT: u16 = 7;
     pub const ZONE: u16 = 8;
     /// Only between Cairn nodes: id[40] of the peer, u16 slot, u8 1 for an import or 0 for an export.
     pub const OPEN_SLOT: u16 = 0xCA01;
@@ -221,6 +221,9 @@ fn encode_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
     if let Some(port) = extensions.for_clients.port {
         put_extension(out, extension::CLIENT_PORT, &port.to_be_bytes());
     }
+    if let Some(port) = extensions.for_clients.tls_port {
+        put_extension(out, extension::CLIENT_TLS_PORT, &port.to_be_bytes());
+    }
     if let Some(zone) = &extensions.for_clients.zone {
         put_extension(out, extension::ZONE, &text(zone));
     }
@@ -302,6 +305,7 @@ impl Extensions {
             self.human_name.is_some(),
             self.shard_id.is_some(),
             self.for_clients.port.is_some(),
+            self.for_clients.tls_port.is_some(),
             self.for_clients.zone.is_some(),
             self.has_no_log,
             self.announcement.replication_id.is_some(),
@@ -495,6 +499,9 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
             }
             extension::CLIENT_PORT => {
                 extensions.for_clients.port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
+            }
+            extension::CLIENT_TLS_PORT => {
+                extensions.for_clients.tls_port = FieldReader { bytes: data }.u16().filter(|port| *port > 0)
             }
             extension::ZONE => extensions.for_clients.zone = text_until_zero(data).filter(|zone| !zone.is_empty()),
             extension::NO_LOG => extensions.has_no_log = true,

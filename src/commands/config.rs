@@ -10,6 +10,7 @@ use crate::metrics::WorkerStats;
 use crate::metrics::slow_log::LogKind;
 use crate::resp::ReplyError;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
+use crate::tls::TlsContext;
 
 /// CONFIG GET pattern [pattern ...]
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -37,8 +38,21 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let context =
         ConfigSetContext { is_local: cx.session.handle.peer.is_local(), is_loading: engine.persistence.is_loading() };
     let changed = engine.config.set(&pairs, context, |old, new| {
+        // An unchanged value also reloads the files, because they may have a new content.
+        let tls_name = pairs
+            .iter()
+            .map(|(name, _)| String::from_utf8_lossy(name).to_lowercase())
+            .find(|name| name.starts_with("tls-"));
+        let tls = tls_name
+            .map(|name| {
+                TlsContext::load(new).map_err(|reason| (name, format!("Unable to update TLS configuration. {reason}")))
+            })
+            .transpose()?;
         if let Some(hook) = engine.config_hook.get() {
             hook(old, new)?;
+        }
+        if let Some(context) = tls {
+            engine.tls.replace(context);
         }
         if old.requirepass != new.requirepass {
             engine.users.set_required_password(new.requirepass.as_bytes());

@@ -160,7 +160,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("process_id", std::process::id());
     text.field("process_supervised", supervised);
     text.field("run_id", &engine.statistics.run_id);
-    text.field("tcp_port", config.port);
+    text.field("tcp_port", config.any_port());
     text.field("server_time_usec", clock::unix_us());
     text.field("uptime_in_seconds", uptime_seconds);
     text.field("uptime_in_days", uptime_seconds / 86_400);
@@ -176,12 +176,15 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("io_threads_active", u8::from(engine.statistics.workers.len() > 1));
     text.field("availability_zone", &config.availability_zone);
     text.field("workers", engine.statistics.workers.len());
+    let addresses = config.bind.iter().map(|address| item(address)).collect::<Vec<Cow<'_, str>>>().join(",bind=");
     if config.port != 0 && !config.bind.is_empty() {
-        let addresses: Vec<Cow<'_, str>> = config.bind.iter().map(|address| item(address)).collect();
-        text.field("listener0", format!("name=tcp,bind={},port={}", addresses.join(",bind="), config.port));
+        text.field("listener0", format!("name=tcp,bind={addresses},port={}", config.port));
     }
     if !config.unixsocket.is_empty() {
         text.field("listener1", format!("name=unix,bind={}", item(&config.unixsocket)));
+    }
+    if config.tls_port != 0 && !config.bind.is_empty() {
+        text.field("listener2", format!("name=tls,bind={addresses},port={}", config.tls_port));
     }
 }
 

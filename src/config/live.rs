@@ -141,6 +141,12 @@ impl LiveConfig {
         self.publish(new);
     }
 
+    /// Calls `work` with the current configuration, which does not change meanwhile.
+    pub fn hold<R>(&self, work: impl FnOnce(&Config) -> R) -> R {
+        let _changing = self.change_lock.lock();
+        work(&self.load())
+    }
+
     /// CONFIG REWRITE: writes the current configuration to its file.
     pub fn rewrite(&self, options: RewriteOptions<'_>) -> Result<(), RewriteError> {
         let _changing = self.change_lock.lock();

@@ -126,6 +126,11 @@ pub fn directives_without_effect(config: &Config) -> Vec<(&'static Directive, &'
 }
 
 impl Config {
+    /// Returns `port`, or `tls-port` if `port` is 0.
+    pub fn any_port(&self) -> u16 {
+        if self.port > 0 { self.port } else { self.tls_port }
+    }
+
     /// Returns true for a node of a cluster that has only database 0, as in Redis.
     pub fn is_single_database_cluster(&self) -> bool {
         self.cluster_enabled && self.databases == 1

@@ -23,7 +23,8 @@ const ULONG_MAX: i128 = u64::MAX as i128;
 /// No limit for the number of arguments of a `Repeated` directive.
 const UNLIMITED: usize = usize::MAX;
 
-const NO_TLS: Support = NoEffect("TLS is not supported yet.");
+const NO_DHE: Support = NoEffect("Cairn exchanges keys only with elliptic curves.");
+const OWN_HANDSHAKES: Support = NoEffect("Handshakes run on the main thread, which serves no clients.");
 const NO_REWRITE: Support =
     NoEffect("Cairn writes no append-only file. It compacts the log of each slot in the background.");
 const NO_FORK: Support = NoEffect("Cairn does not fork, so there is no child process to pin.");
@@ -98,60 +99,61 @@ section "Network" {
 
 section "TLS" {
     /// TCP port for clients that use TLS. 0 means none.
-    tls_port: u16 = 0, "tls-port", Integer(0, 65535), [MUTABLE], NO_TLS;
+    tls_port: u16 = 0, "tls-port", Integer(0, 65535), [MUTABLE], Supported;
     /// File with the certificate of the server, in PEM format.
-    tls_cert_file: String = unset(), "tls-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_TLS;
+    tls_cert_file: String = unset(), "tls-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// File with the private key of the certificate, in PEM format.
-    tls_key_file: String = unset(), "tls-key-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_TLS;
+    tls_key_file: String = unset(), "tls-key-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key, if it is encrypted.
-    tls_key_file_pass: String = unset(), "tls-key-file-pass", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], NO_TLS;
+    tls_key_file_pass: String = unset(), "tls-key-file-pass", Text(TextFormat::Any),
+        [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with the certificate for connections that the server opens, in PEM format. Empty means tls-cert-file.
     tls_client_cert_file: String = unset(), "tls-client-cert-file", Text(TextFormat::Any),
-        [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_TLS;
+        [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// File with the private key of tls-client-cert-file, in PEM format.
     tls_client_key_file: String = unset(), "tls-client-key-file", Text(TextFormat::Any),
-        [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_TLS;
+        [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key in tls-client-key-file, if it is encrypted.
     tls_client_key_file_pass: String = unset(), "tls-client-key-file-pass", Text(TextFormat::Any),
-        [MUTABLE EMPTY_IS_UNSET], NO_TLS;
+        [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with Diffie-Hellman parameters, in PEM format. Only old versions of OpenSSL need it.
     tls_dh_params_file: String = unset(), "tls-dh-params-file", Text(TextFormat::Any),
-        [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_TLS;
+        [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_DHE;
     /// File with the CA certificates that the server trusts, in PEM format.
     tls_ca_cert_file: String = unset(), "tls-ca-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
-        NO_TLS;
+        Supported;
     /// Directory with the CA certificates that the server trusts.
     tls_ca_cert_dir: String = unset(), "tls-ca-cert-dir", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
-        NO_TLS;
+        Supported;
     /// Whether TLS clients must have a valid certificate.
     tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes, "tls-auth-clients", Enum(TlsAuthClients::NAMES),
-        [MUTABLE], NO_TLS;
+        [MUTABLE], Supported;
     /// Use TLS for the connections between a primary and its replicas.
-    tls_replication: bool = false, "tls-replication", Bool, [MUTABLE], NO_TLS;
-    /// Use TLS for the cluster bus.
-    tls_cluster: bool = false, "tls-cluster", Bool, [MUTABLE], NO_TLS;
-    /// Allowed TLS versions, such as "TLSv1.2 TLSv1.3". Empty means the default of the TLS library.
-    tls_protocols: String = unset(), "tls-protocols", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], NO_TLS;
-    /// Allowed ciphers for TLS 1.2 and older, in the syntax of OpenSSL.
-    tls_ciphers: String = unset(), "tls-ciphers", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], NO_TLS;
+    tls_replication: bool = false, "tls-replication", Bool, [MUTABLE], Supported;
+    /// Use TLS for the cluster bus and for MIGRATE.
+    tls_cluster: bool = false, "tls-cluster", Bool, [MUTABLE], Supported;
+    /// Allowed TLS versions, such as "TLSv1.2 TLSv1.3". Empty means these two. Cairn has no older version.
+    tls_protocols: String = unset(), "tls-protocols", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
+    /// Allowed ciphers for TLS 1.2, in the syntax of OpenSSL. Cairn has those with ECDHE, and with AES-GCM or CHACHA20.
+    tls_ciphers: String = unset(), "tls-ciphers", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Allowed cipher suites for TLS 1.3.
-    tls_ciphersuites: String = unset(), "tls-ciphersuites", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], NO_TLS;
+    tls_ciphersuites: String = unset(), "tls-ciphersuites", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Choose the cipher by the preference of the server instead of the client.
-    tls_prefer_server_ciphers: bool = false, "tls-prefer-server-ciphers", Bool, [MUTABLE], NO_TLS;
+    tls_prefer_server_ciphers: bool = false, "tls-prefer-server-ciphers", Bool, [MUTABLE], Supported;
     /// Allow clients to resume TLS sessions.
-    tls_session_caching: bool = true, "tls-session-caching", Bool, [MUTABLE], NO_TLS;
-    /// Maximum number of TLS sessions in the cache. 0 means no limit.
-    tls_session_cache_size: u32 = 20480, "tls-session-cache-size", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
+    tls_session_caching: bool = true, "tls-session-caching", Bool, [MUTABLE], Supported;
+    /// Maximum number of TLS sessions in the cache. 0, and values above 100,000, mean 100,000.
+    tls_session_cache_size: u32 = 20480, "tls-session-cache-size", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Seconds during which a TLS session can be resumed.
-    tls_session_cache_timeout: u32 = 300, "tls-session-cache-timeout", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
+    tls_session_cache_timeout: u32 = 300, "tls-session-cache-timeout", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// The field of a client certificate that names its ACL user.
     tls_auth_clients_user: CertificateUser = CertificateUser::Off, "tls-auth-clients-user",
-        Enum(CertificateUser::NAMES), [MUTABLE], NO_TLS;
+        Enum(CertificateUser::NAMES), [MUTABLE], Supported;
     /// Seconds between checks for changed certificates. 0 means never.
-    tls_auto_reload_interval: u32 = 0, "tls-auto-reload-interval", Integer(0, INT_MAX), [MUTABLE], NO_TLS;
+    tls_auto_reload_interval: u32 = 0, "tls-auto-reload-interval", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Maximum number of new TLS connections that are accepted at a time.
     max_new_tls_connections_per_cycle: u32 = 1, "max-new-tls-connections-per-cycle", Integer(1, 1000), [MUTABLE],
-        NO_TLS;
+        OWN_HANDSHAKES;
 }
 
 section "General" {
@@ -620,7 +622,7 @@ section "Cluster" {
     /// Client port that the node announces. 0 means the value of port.
     cluster_announce_port: u16 = 0, "cluster-announce-port", Integer(0, 65535), [MUTABLE], Supported;
     /// TLS port that the node announces. 0 means the value of tls-port.
-    cluster_announce_tls_port: u16 = 0, "cluster-announce-tls-port", Integer(0, 65535), [MUTABLE], NO_TLS;
+    cluster_announce_tls_port: u16 = 0, "cluster-announce-tls-port", Integer(0, 65535), [MUTABLE], Supported;
     /// Bus port that the node announces. 0 means the real bus port.
     cluster_announce_bus_port: u16 = 0, "cluster-announce-bus-port", Integer(0, 65535), [MUTABLE], Supported;
     /// Host name that the node announces.
@@ -644,7 +646,7 @@ section "Cluster" {
     cluster_announce_client_port: u16 = 0, "cluster-announce-client-port", Integer(0, 65535), [MUTABLE],
         Supported;
     /// TLS port that the node announces to clients.
-    cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE], NO_TLS;
+    cluster_announce_client_tls_port: u16 = 0, "cluster-announce-client-tls-port", Integer(0, 65535), [MUTABLE], Supported;
     /// Seconds for which a node cannot return after CLUSTER FORGET.
     cluster_blacklist_ttl: u64 = 60, "cluster-blacklist-ttl", Integer(0, LONG_MAX), [MUTABLE],
         NoEffect("The time is always 60 seconds.");

@@ -78,6 +78,7 @@ pub mod flag {
     pub const ACK_FAILED: u32 = 1 << 17;
     /// The client has sent CLIENT CAPA redirect.
     pub const FOLLOWS_REDIRECTS: u32 = 1 << 18;
+    pub const TLS: u32 = 1 << 19;
 
     const LETTERS: &[(u32, char)] = &[
         (REPLICA, 'S'),
@@ -249,6 +250,10 @@ impl ClientHandle {
 
     pub fn has_flag(&self, flag: u32) -> bool {
         self.flags.load(Ordering::Relaxed) & flag != 0
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.has_flag(flag::TLS)
     }
 
     pub fn set_flag(&self, flag: u32, on: bool) {

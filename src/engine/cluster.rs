@@ -32,6 +32,7 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
 use crate::cluster::node::{ClientView, NodeAddress};
+use crate::cluster::ports::ClientPorts;
 use crate::cluster::position::{ReplicationId, ShardData};
 use crate::cluster::step::PrimaryLink;
 use crate::cluster::topology::SlotOwner;
@@ -157,6 +158,11 @@ impl Cluster {
 pub fn cluster_settings(config: &Config) -> Settings {
     let or = |announced: u16, real: u16| if announced > 0 { announced } else { real };
     let client_ips = [&config.cluster_announce_client_ipv4, &config.cluster_announce_client_ipv6];
+    let ports = ClientPorts {
+        tcp: or(config.cluster_announce_port, config.port),
+        tls: or(config.cluster_announce_tls_port, config.tls_port),
+    };
+    let (port, other_port) = ports.for_bus(config.tls_cluster);
     Settings {
         // The timer of the bus runs ten times a second. With a timeout below the minimum, all nodes would seem to have
         // failed.
@@ -169,10 +175,12 @@ pub fn cluster_settings(config: &Config) -> Settings {
         no_failover: config.cluster_replica_no_failover,
         has_log: config.appendonly,
         replica_acks: config.replica_acks as usize,
+        bus_has_tls: config.tls_cluster,
+        replication_has_tls: config.tls_replication,
         announced: NodeAddress {
             ip: config.cluster_announce_ip.clone(),
-            port: or(config.cluster_announce_port, config.port),
-            other_port: config.cluster_announce_tls_port,
+            port,
+            other_port,
             bus_port: or(config.cluster_announce_bus_port, bus_port(config)),
         },
         hostname: config.cluster_announce_hostname.clone(),
@@ -180,6 +188,7 @@ pub fn cluster_settings(config: &Config) -> Settings {
         for_clients: ClientView {
             ips: client_ips.into_iter().filter_map(|ip| ip.parse().ok()).collect(),
             port: Some(config.cluster_announce_client_port).filter(|port| *port > 0),
+            tls_port: Some(config.cluster_announce_client_tls_port).filter(|port| *port > 0),
             zone: Some(config.availability_zone.clone()).filter(|zone| !zone.is_empty()),
         },
     }
@@ -187,7 +196,12 @@ pub fn cluster_settings(config: &Config) -> Settings {
 
 /// Returns the port on which the cluster bus listens.
 pub fn bus_port(config: &Config) -> u16 {
-    if config.cluster_port > 0 { config.cluster_port } else { config.port.saturating_add(BUS_PORT_OFFSET) }
+    if config.cluster_port > 0 { config.cluster_port } else { main_port(config).saturating_add(BUS_PORT_OFFSET) }
+}
+
+/// Returns the client port from which the port of the bus follows.
+pub fn main_port(config: &Config) -> u16 {
+    ClientPorts { tcp: config.port, tls: config.tls_port }.port(config.tls_cluster)
 }
 
 impl Engine {
@@ -201,9 +215,9 @@ impl Engine {
             Some(last_ms) => clock::steady_ms().saturating_sub(last_ms),
         };
         // Another thread applies a new role. Until then, `status` describes the old role.
-        let primary = state.my_primary().map(|key| &state.node(key).address);
+        let primary = state.my_primary().map(|key| state.replication_address(state.node(key)));
         let status = status.filter(|status| {
-            primary.is_some_and(|NodeAddress { ip, port, .. }| {
+            primary.as_ref().is_some_and(|NodeAddress { ip, port, .. }| {
                 ip.is_empty() || (&status.primary.host, &status.primary.port) == (ip, port)
             })
         });

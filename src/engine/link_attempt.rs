@@ -32,7 +32,11 @@ impl Engine {
         ReplicaInfo {
             user: some(&config.masteruser),
             password: some(&config.masterauth),
-            listening_port: if config.replica_announce_port > 0 { config.replica_announce_port } else { config.port },
+            listening_port: match config.replica_announce_port {
+                0 if config.tls_replication && config.tls_port > 0 => config.tls_port,
+                0 => config.port,
+                announced => announced,
+            },
             address: some(&config.replica_announce_ip),
             node_id: self.cluster.read(|state| state.myself().id.to_string()),
             primary_node_id: self.cluster.read(|state| Some(state.node(state.my_primary()?).id.to_string())).flatten(),

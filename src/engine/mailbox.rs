@@ -26,6 +26,7 @@ use super::clients::ClientHandle;
 use crate::base::memory::{self, Gauge};
 use crate::metrics::WorkerStats;
 use crate::resp::Protocol;
+use crate::tls::BlockingStream;
 
 /// Messages up to this length are copied.
 const COPIED_BYTES_MAX: usize = 1024;
@@ -157,7 +158,7 @@ impl MessageBuffer {
     }
 }
 
-/// A client's socket for writing. Writes do not block.
+/// A client's socket for writing. Writes do not block. The next write must begin with the bytes that a write has left.
 pub trait SocketWriter: Send + Sync {
     fn try_write(&self, bytes: &[u8]) -> std::io::Result<usize>;
 }
@@ -196,7 +197,7 @@ pub struct ConnectionRequests {
     /// End the subscriptions to shard channels that this node no longer serves.
     pub check_shard_channels: bool,
     /// Use this socket for acknowledgements, see `replication::ack_socket`.
-    pub ack_socket: Option<std::net::TcpStream>,
+    pub ack_socket: Option<BlockingStream>,
 }
 
 impl ConnectionRequests {

@@ -36,6 +36,7 @@ use crate::config::{Config, LiveConfig};
 use crate::replication::ids::ReplicationIds;
 use crate::replication::rewind::RewindState;
 use crate::store::Keyspace;
+use crate::tls::LiveTls;
 
 /// A function that applies a change of the configuration before the change becomes visible. For example, it opens new
 /// listening sockets. The arguments are the old and the new configuration. If the function fails, nothing has changed,
@@ -47,6 +48,7 @@ pub struct Engine {
     pub config: LiveConfig,
     /// The server sets this when it starts to accept clients.
     pub config_hook: OnceLock<ConfigHook>,
+    pub tls: LiveTls,
     /// State of each slot on this node, for example migrating or refused.
     pub slots: Slots,
     /// State of cluster mode. Empty if cluster mode is off.
@@ -148,6 +150,7 @@ impl Engine {
             keyspace,
             config,
             config_hook: OnceLock::new(),
+            tls: LiveTls::default(),
             slots: Slots::default(),
             cluster: Cluster::default(),
             feeds,

@@ -19,6 +19,7 @@ use crate::cluster::position::ShardData;
 use crate::cluster::topology::{SlotOwner, TopologyNode};
 use crate::config::Config;
 use crate::config::choices::EndpointType;
+use crate::engine::clients::ClientHandle;
 use crate::engine::persistence_state::restriction;
 use crate::engine::{Engine, Session, Worker};
 use crate::resp::ReplyError;
@@ -55,9 +56,9 @@ pub fn endpoint<'n>(config: &Config, ip: &'n str, hostname: &'n str) -> &'n str 
     }
 }
 
-fn redirect(config: &Config, word: &str, slot: SlotId, node: &TopologyNode) -> ReplyError {
+fn redirect(config: &Config, client: &ClientHandle, word: &str, slot: SlotId, node: &TopologyNode) -> ReplyError {
     let host = endpoint(config, &node.address.ip, &node.hostname);
-    let text = format!("{word} {} {host}:{}", slot.number(), node.address.port);
+    let text = format!("{word} {} {host}:{}", slot.number(), node.address.ports.port(client.has_tls()));
     ReplyError::Text(text.into())
 }
 
@@ -220,14 +221,14 @@ fn check_slot(
     if let Some(target) = target.filter(|_| missing > 0 || routed.crosses_databases) {
         // Some keys have moved already, and others have not.
         let is_split = missing < routed.keys.len() || routed.crosses_databases;
-        return Err(if is_split { TRY_AGAIN } else { redirect(&config, "ASK", slot, target) });
+        return Err(if is_split { TRY_AGAIN } else { redirect(&config, &session.handle, "ASK", slot, target) });
     }
     if is_importing && (session.is_asking || command.has(ASKING)) {
         let has_several = routed.keys.iter().any(|key| *key != routed.keys[0]);
         let is_split = has_several && missing > 0 || routed.crosses_databases;
         return if is_split { Err(TRY_AGAIN) } else { Ok(()) };
     }
-    if is_served_here { Ok(()) } else { Err(redirect(&config, "MOVED", slot, node)) }
+    if is_served_here { Ok(()) } else { Err(redirect(&config, &session.handle, "MOVED", slot, node)) }
 }
 
 /// Returns true on a replica that would report existing keys as missing, because it waits for its first full sync.
@@ -265,12 +266,12 @@ pub fn check_unlocked(worker: &Worker, session: &Session, command: &Command, arg
 }
 
 /// Returns the error for a client that was blocked on these keys. This node no longer serves the slot of the keys.
-pub fn unblock_error(engine: &Engine, keys: &[Vec<u8>]) -> ReplyError {
+pub fn unblock_error(engine: &Engine, client: &ClientHandle, keys: &[Vec<u8>]) -> ReplyError {
     let (Some(topology), Some(key)) = (engine.cluster.topology(), keys.first()) else { return DOWN };
     let slot = SlotId::of_key(key);
     match topology.owner_node(slot) {
         _ if !topology.is_ok => DOWN,
         None => NOT_SERVED,
-        Some(node) => redirect(&engine.config.load(), "MOVED", slot, node),
+        Some(node) => redirect(&engine.config.load(), client, "MOVED", slot, node),
     }
 }

@@ -38,6 +38,7 @@ use self::timer::{Timer, wake_at};
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
 use crate::acl::Users;
+use crate::acl::user::SharedUser;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::moves::protocol::SyncCommand;
@@ -103,13 +104,18 @@ enum ConnectionEnd {
 }
 
 impl Connection {
+    /// `user` is the user that the certificate of the client names.
     pub fn new(
         socket: ClientSocket,
         handle: Arc<ClientHandle>,
         shared: &Rc<RefCell<WorkerShared>>,
         users: &Users,
+        user: Option<SharedUser>,
     ) -> Connection {
-        let session = Session::new(handle.clone(), users);
+        let mut session = Session::new(handle.clone(), users);
+        if let Some(user) = user {
+            session.log_in(user, users);
+        }
         Connection::with_session(socket, session, shared, Vec::new())
     }
 
@@ -378,6 +384,7 @@ impl Drop for Connection {
         }
         self.session.unwatch(&engine, |_, _| false);
         self.session.stop_notifications(&engine);
+        self.socket.announce_close();
     }
 }
 

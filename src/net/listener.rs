@@ -1,6 +1,7 @@
-//! Accepts connections and assigns each one to a worker. This runs on the main thread.
+//! Accepts connections and assigns each one to a worker. This runs on the main thread, and so do the handshakes of TLS.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,17 +10,18 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 use super::socket::AcceptedSocket;
-use super::worker::{NewConnection, WorkerHandle};
+use super::worker::{ConnectionKind, NewConnection, WorkerHandle};
 use crate::base::{clock, open_files};
 use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, Peer, flag};
+use crate::tls::{BlockingStream, Stream};
 
 /// Pause after an error of `accept`, for example because the process has no free file descriptors.
 const ACCEPT_PAUSE_MS: u64 = 100;
@@ -33,8 +35,31 @@ turn protected mode off with 'CONFIG SET protected-mode no' from this machine or
 const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
 const MAX_CLUSTER_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients + cluster connections reached\r\n";
 
-/// All TCP listeners. Each one has a task that accepts its connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    Tcp,
+    Tls,
+}
+
+impl Transport {
+    pub const ALL: [Transport; 2] = [Transport::Tcp, Transport::Tls];
+
+    pub fn port(self, config: &Config) -> u16 {
+        if self == Transport::Tls { config.tls_port } else { config.port }
+    }
+
+    pub fn port_directive(self) -> &'static str {
+        if self == Transport::Tls { "tls-port" } else { "port" }
+    }
+
+    pub fn name(self) -> &'static str {
+        if self == Transport::Tls { "TLS" } else { "TCP" }
+    }
+}
+
+/// All listeners of `port`, or all of `tls-port`. Each one has a task that accepts its connections.
 pub struct TcpListeners {
+    pub transport: Transport,
     runtime: Handle,
     listeners: Mutex<Vec<BoundListener>>,
 }
@@ -57,8 +82,8 @@ pub struct PreparedListeners {
 
 impl TcpListeners {
     /// `runtime` runs the tasks that accept connections.
-    pub fn new(runtime: Handle) -> TcpListeners {
-        TcpListeners { runtime, listeners: Mutex::default() }
+    pub fn new(runtime: Handle, transport: Transport) -> TcpListeners {
+        TcpListeners { transport, runtime, listeners: Mutex::default() }
     }
 
     /// Stops all listeners. Their sockets close the next time that the runtime runs.
@@ -70,28 +95,27 @@ impl TcpListeners {
     /// [`TcpListeners::switch_to`], which cannot fail. An optional address is skipped if this machine does not have it.
     pub fn prepare(&self, config: &Config) -> io::Result<PreparedListeners> {
         let _entered = self.runtime.enter();
-        let bound = self.listeners.lock();
-        let addresses = if config.port == 0 { Vec::new() } else { config.bind.clone() };
+        let (bound, port) = (self.listeners.lock(), self.transport.port(config));
+        let addresses = if port == 0 { Vec::new() } else { config.bind.clone() };
         let mut new = Vec::new();
         for entry in &addresses {
-            if bound.iter().any(|known| known.port == config.port && known.address == *entry) {
+            if bound.iter().any(|known| known.port == port && known.address == *entry) {
                 continue;
             }
             let (optional, address) = match entry.strip_prefix('-') {
                 Some(address) => (true, address),
                 None => (false, entry.as_str()),
             };
-            match bind_address(address, config.port, config.tcp_backlog).and_then(TcpListener::from_std) {
+            match bind_address(address, port, config.tcp_backlog).and_then(TcpListener::from_std) {
                 Ok(listener) => new.push((entry.clone(), listener)),
                 Err(error) if optional && is_unavailable(&error) => {}
                 Err(error) => {
-                    let text =
-                        format!("Could not create server TCP listening socket {address}:{}: {error}", config.port);
+                    let text = format!("Could not create server TCP listening socket {address}:{port}: {error}");
                     return Err(io::Error::new(error.kind(), text));
                 }
             }
         }
-        Ok(PreparedListeners { port: config.port, addresses, new })
+        Ok(PreparedListeners { port, addresses, new })
     }
 
     /// Accepts connections on the prepared listeners, and stops all listeners that are not in the new configuration.
@@ -103,7 +127,7 @@ impl TcpListeners {
             removed.task.abort();
         }
         bound.extend(new.into_iter().map(|(address, listener)| {
-            let task = self.runtime.spawn(acceptor.clone().serve_tcp(listener));
+            let task = self.runtime.spawn(acceptor.clone().serve_tcp(listener, self.transport));
             BoundListener { address, port, task: task.abort_handle() }
         }));
         bound.len()
@@ -195,21 +219,40 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    pub async fn serve_tcp(self: Arc<Self>, listener: TcpListener) {
+    async fn serve_tcp(self: Arc<Self>, listener: TcpListener, transport: Transport) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
-                    let local = stream.local_addr().unwrap_or(peer);
+                    let peer = Peer::Tcp { peer, local: stream.local_addr().unwrap_or(peer) };
+                    self.set_options(&SockRef::from(&stream));
+                    if transport == Transport::Tls {
+                        tokio::spawn(self.clone().admit_after_handshake(stream, peer));
+                        continue;
+                    }
                     match stream.into_std() {
-                        Ok(stream) => {
-                            self.set_options(&stream);
-                            self.admit(AcceptedSocket::Tcp(stream), Peer::Tcp { peer, local });
-                        }
+                        Ok(stream) => self.admit(AcceptedSocket::Tcp(Stream::plain(stream)), peer),
                         Err(error) => tracing::debug!("Accepting client connection: {error}"),
                     }
                 }
                 Err(error) => pause_after(error).await,
             }
+        }
+    }
+
+    /// A client counts for `maxclients` during its handshake. If there are too many clients, it gets no reply.
+    async fn admit_after_handshake(self: Arc<Self>, socket: TcpStream, peer: Peer) {
+        if !self.reserve_client(socket.as_raw_fd()) {
+            return;
+        }
+        let stream = async { self.engine.tls.client_acceptor()?.accept(socket).await?.into_blocking() }.await;
+        self.engine.clients.release();
+        match stream {
+            Ok(stream) => self.admit(AcceptedSocket::Tcp(stream), peer),
+            // Health checks connect and close. So only a peer that has sent something is worth a warning.
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!("Error accepting a client connection from {}: {error}", peer.address());
+            }
+            Err(error) => tracing::debug!("Error accepting a client connection from {}: {error}", peer.address()),
         }
     }
 
@@ -225,15 +268,15 @@ impl Acceptor {
         }
     }
 
-    fn set_options(&self, stream: &std::net::TcpStream) {
+    fn set_options(&self, socket: &SockRef<'_>) {
         let config = self.engine.config.load();
         // Ignore errors: the connection also works without these options.
-        let _ = stream.set_nodelay(true);
+        let _ = socket.set_tcp_nodelay(true);
         if config.tcp_keepalive > 0 {
             let idle = Duration::from_secs(u64::from(config.tcp_keepalive));
             let interval = Duration::from_secs(u64::from((config.tcp_keepalive / 3).max(1)));
             let keepalive = TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3);
-            let _ = SockRef::from(stream).set_tcp_keepalive(&keepalive);
+            let _ = socket.set_tcp_keepalive(&keepalive);
         }
     }
 
@@ -244,32 +287,44 @@ impl Acceptor {
             self.engine.statistics.totals.rejected_connections.add(1);
             return reject(socket, PROTECTED_MODE_ERROR);
         }
-        let limit = match open_files::is_protected(socket.file_descriptor()) {
-            true => 0,
-            false => (config.maxclients as usize).saturating_sub(self.engine.bus_link_count()),
-        };
-        // One client can always connect, so that an administrator can change the limit.
-        if !self.engine.clients.reserve(limit.max(1)) {
-            self.engine.statistics.totals.rejected_connections.add(1);
+        if !self.reserve_client(socket.file_descriptor()) {
             return reject(socket, if config.cluster_enabled { MAX_CLUSTER_CLIENTS_ERROR } else { MAX_CLIENTS_ERROR });
         }
         self.engine.statistics.totals.connections_received.add(1);
+        let names = match &socket {
+            AcceptedSocket::Tcp(stream) => stream.peer_names(config.tls_auth_clients_user),
+            AcceptedSocket::Unix(_) => Vec::new(),
+        };
+        let user =
+            names.iter().filter_map(|name| self.engine.users.get(name.as_bytes())).find(|user| user.is_enabled());
         let handle = self.new_client_handle(&socket, peer);
-        self.assign_worker(NewConnection { socket, handle, primary_input: None });
+        self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
+    }
+
+    /// Counts a new client. Returns false if there are too many clients or open files.
+    fn reserve_client(&self, file_descriptor: RawFd) -> bool {
+        let limit = match open_files::is_protected(file_descriptor) {
+            true => 0,
+            false => (self.engine.config.load().maxclients as usize).saturating_sub(self.engine.bus_link_count()),
+        };
+        // One client can always connect, so that an administrator can change the limit.
+        let is_reserved = self.engine.clients.reserve(limit.max(1));
+        self.engine.statistics.totals.rejected_connections.add(u64::from(!is_reserved));
+        is_reserved
     }
 
     /// Hands the link with the primary over to a worker. `first_bytes` is the part of the replication stream that was
     /// already read. The limit `maxclients` does not apply. Closes the connection if `generation` is no longer current.
-    pub fn admit_primary(&self, generation: u64, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> io::Result<()> {
-        let peer = Peer::Tcp { peer: socket.peer_addr()?, local: socket.local_addr()? };
-        self.set_options(&socket);
-        let socket = AcceptedSocket::Tcp(socket);
+    pub fn admit_primary(&self, generation: u64, stream: BlockingStream, first_bytes: Vec<u8>) -> io::Result<()> {
+        let peer = Peer::Tcp { peer: stream.socket.peer_addr()?, local: stream.socket.local_addr()? };
+        self.set_options(&SockRef::from(&stream.socket));
+        let socket = AcceptedSocket::Tcp(stream);
         let handle = self.new_client_handle(&socket, peer);
         handle.set_flag(flag::PRIMARY, true);
         self.engine.clients.reserve(usize::MAX);
         if self.engine.attach_link(generation, &handle) {
             self.engine.administer_cluster(ClusterState::on_synced);
-            self.assign_worker(NewConnection { socket, handle, primary_input: Some(first_bytes) });
+            self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Primary { first_bytes } });
         } else {
             self.engine.clients.release();
         }
@@ -281,7 +336,9 @@ impl Acceptor {
         let fewest = self.workers.iter().enumerate().min_by_key(|(_, worker)| worker.connections());
         let index = fewest.map_or(0, |(index, _)| index);
         let id = self.engine.clients.next_id();
-        Arc::new(ClientHandle::new(id, peer, socket.file_descriptor(), index, clock::steady_ms()))
+        let handle = ClientHandle::new(id, peer, socket.file_descriptor(), index, clock::steady_ms());
+        handle.set_flag(flag::TLS, matches!(socket, AcceptedSocket::Tcp(stream) if stream.has_tls()));
+        Arc::new(handle)
     }
 
     fn assign_worker(&self, connection: NewConnection) {

@@ -1,7 +1,7 @@
-//! Client sockets: TCP or Unix.
+//! Client sockets: TCP with or without TLS, or Unix.
 
 use std::future::Future;
-use std::io;
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::{Pin, pin};
@@ -13,17 +13,19 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
 use crate::engine::mailbox::SocketWriter;
+use crate::tls::{AsyncStream, BlockingStream, Stream};
 
 /// The two halves of a socket. Only the connection reads. Other threads can write if the connection allows it. On a link
 /// with an ack socket, the halves belong to different sockets.
 pub enum ClientSocket {
-    Tcp(tcp::OwnedReadHalf, Arc<tcp::OwnedWriteHalf>),
+    Tcp(Stream<tcp::OwnedReadHalf>, Arc<Stream<tcp::OwnedWriteHalf>>),
     Unix(unix::OwnedReadHalf, Arc<unix::OwnedWriteHalf>),
 }
 
-impl SocketWriter for tcp::OwnedWriteHalf {
+impl SocketWriter for Stream<tcp::OwnedWriteHalf> {
+    #[inline]
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        tcp::OwnedWriteHalf::try_write(self, bytes)
+        self.write_with(|bytes| self.socket.try_write(bytes), bytes)
     }
 }
 
@@ -45,7 +47,7 @@ pub async fn connect_from(source: &str, address: SocketAddr) -> io::Result<TcpSt
 
 /// An accepted socket that is not yet registered with the runtime of its worker.
 pub enum AcceptedSocket {
-    Tcp(std::net::TcpStream),
+    Tcp(BlockingStream),
     Unix(std::os::unix::net::UnixStream),
 }
 
@@ -54,7 +56,7 @@ impl AcceptedSocket {
     pub fn into_client_socket(self) -> io::Result<ClientSocket> {
         Ok(match self {
             AcceptedSocket::Tcp(stream) => {
-                let (input, output) = TcpStream::from_std(stream)?.into_split();
+                let (input, output) = stream.into_async()?.into_split();
                 ClientSocket::Tcp(input, Arc::new(output))
             }
             AcceptedSocket::Unix(stream) => {
@@ -66,7 +68,7 @@ impl AcceptedSocket {
 
     pub fn file_descriptor(&self) -> RawFd {
         match self {
-            AcceptedSocket::Tcp(stream) => stream.as_raw_fd(),
+            AcceptedSocket::Tcp(stream) => stream.socket.as_raw_fd(),
             AcceptedSocket::Unix(stream) => stream.as_raw_fd(),
         }
     }
@@ -85,7 +87,8 @@ impl ClientSocket {
     pub fn poll_input(&self, cx: &mut Context<'_>) -> Poll<()> {
         // Ignore errors: the next read returns the same error.
         match self {
-            ClientSocket::Tcp(input, _) => input.as_ref().poll_read_ready(cx).map(drop),
+            ClientSocket::Tcp(input, _) if input.has_buffered_input() => Poll::Ready(()),
+            ClientSocket::Tcp(input, _) => input.socket.as_ref().poll_read_ready(cx).map(drop),
             ClientSocket::Unix(input, _) => input.as_ref().poll_read_ready(cx).map(drop),
         }
     }
@@ -115,7 +118,7 @@ impl ClientSocket {
 
     pub fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
-            ClientSocket::Tcp(_, output) => (**output).as_ref().poll_write_ready(cx),
+            ClientSocket::Tcp(_, output) => output.socket.as_ref().poll_write_ready(cx),
             ClientSocket::Unix(_, output) => (**output).as_ref().poll_write_ready(cx),
         }
     }
@@ -128,48 +131,62 @@ impl ClientSocket {
         }
     }
 
-    /// Returns the socket of the input, for use without the runtime. It is non-blocking.
-    pub fn input_ref(&self) -> SockRef<'_> {
+    /// Reads without the runtime, and without waiting.
+    pub fn read_now(&self, into: &mut [u8]) -> io::Result<usize> {
         match self {
-            ClientSocket::Tcp(input, _) => SockRef::from(input.as_ref()),
-            ClientSocket::Unix(input, _) => SockRef::from(input.as_ref()),
+            ClientSocket::Tcp(input, _) => input.read_from(&*SockRef::from(input.socket.as_ref()), into),
+            ClientSocket::Unix(input, _) => (&*SockRef::from(input.as_ref())).read(into),
         }
     }
 
-    /// Like [`ClientSocket::input_ref`], for the output.
+    /// Like [`ClientSocket::read_now`], for the output.
+    pub fn write_now(&self, bytes: &[u8]) -> io::Result<usize> {
+        let send = |bytes: &[u8]| (&*self.output_ref()).write(bytes);
+        if let ClientSocket::Tcp(_, output) = self { output.write_with(send, bytes) } else { send(bytes) }
+    }
+
+    /// With TLS, tells the client that the connection ends.
+    pub fn announce_close(&self) {
+        if let ClientSocket::Tcp(_, output) = self {
+            // After an error, the client sees only that the socket closes.
+            let _ = output.close_with(|bytes| (&*self.output_ref()).write(bytes));
+        }
+    }
+
+    /// Returns the socket of the output, for its options.
     pub fn output_ref(&self) -> SockRef<'_> {
         match self {
-            ClientSocket::Tcp(_, output) => SockRef::from((**output).as_ref()),
+            ClientSocket::Tcp(_, output) => SockRef::from(output.socket.as_ref()),
             ClientSocket::Unix(_, output) => SockRef::from((**output).as_ref()),
         }
     }
 
     /// Takes the TCP socket, so that another worker can use it. Leaves a closed socket in its place.
-    pub fn take_tcp(&mut self) -> io::Result<std::net::TcpStream> {
+    pub fn take_tcp(&mut self) -> io::Result<BlockingStream> {
         let (input, output) = UnixStream::pair()?.0.into_split();
         let ClientSocket::Tcp(input, output) = std::mem::replace(self, ClientSocket::Unix(input, Arc::new(output)))
         else {
             return Err(io::ErrorKind::Unsupported.into());
         };
         let output = Arc::into_inner(output).ok_or(io::ErrorKind::ResourceBusy)?;
-        input.reunite(output).map_err(io::Error::other)?.into_std()
+        AsyncStream::reunite(input, output)?.into_blocking()
     }
 
     /// Reads from `socket` from now on. The old socket stays open for the output.
-    pub fn replace_input(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
+    pub fn replace_input(&mut self, socket: BlockingStream) -> io::Result<()> {
         let ClientSocket::Tcp(input, _) = self else { return Err(io::ErrorKind::Unsupported.into()) };
-        let (new_input, unused_output) = TcpStream::from_std(socket)?.into_split();
+        let (new_input, unused_output) = socket.into_async()?.into_split();
         // A dropped output half closes its direction. Some proxies then close the other direction, too.
-        unused_output.forget();
+        unused_output.socket.forget();
         *input = new_input;
         Ok(())
     }
 
     /// Writes to `socket` from now on. The old socket stays open for the input.
-    pub fn replace_output(&mut self, socket: std::net::TcpStream) -> io::Result<()> {
+    pub fn replace_output(&mut self, socket: BlockingStream) -> io::Result<()> {
         let ClientSocket::Tcp(_, output) = self else { return Err(io::ErrorKind::Unsupported.into()) };
         let output = Arc::get_mut(output).ok_or(io::ErrorKind::ResourceBusy)?;
-        std::mem::replace(output, TcpStream::from_std(socket)?.into_split().1).forget();
+        std::mem::replace(output, socket.into_async()?.into_split().1).socket.forget();
         Ok(())
     }
 }

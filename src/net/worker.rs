@@ -15,6 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use super::connection::{Connection, ConnectionTask};
 use super::links::migrate::MigrateClient;
 use super::socket::AcceptedSocket;
+use crate::acl::user::SharedUser;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
@@ -33,8 +34,14 @@ const STACK_BYTES: usize = 8 << 20;
 pub struct NewConnection {
     pub socket: AcceptedSocket,
     pub handle: Arc<ClientHandle>,
-    /// For the connection to the primary: the part of the replication stream that was already read.
-    pub primary_input: Option<Vec<u8>>,
+    pub kind: ConnectionKind,
+}
+
+pub enum ConnectionKind {
+    /// `user` is the user that the certificate of the client names.
+    Client { user: Option<SharedUser> },
+    /// `first_bytes` is the part of the replication stream that was already read.
+    Primary { first_bytes: Vec<u8> },
 }
 
 /// Used by other threads to send connections to a worker.
@@ -116,7 +123,7 @@ pub fn start(
             let _ = ready.send(Ok(()));
             // The first worker sets these hooks for all workers.
             let _ = engine.scripting.busy.serve_others_hook.set(Box::new(serve_during_script));
-            let _ = engine.migrate_transport.set(Box::new(MigrateClient::default()));
+            let _ = engine.migrate_transport.set(Box::new(MigrateClient::new(&engine)));
             let worker_thread = Rc::new(WorkerThread {
                 busy_script_executor: RefCell::new(Executor::for_busy_script(
                     Worker::new(engine.clone(), index),
@@ -225,9 +232,11 @@ impl WorkerThread {
         };
         match new_connection.socket.into_client_socket() {
             Ok(stream) => {
-                let connection = match new_connection.primary_input {
-                    None => Connection::new(stream, new_connection.handle, &self.shared, &self.engine.users),
-                    Some(first_bytes) => {
+                let connection = match new_connection.kind {
+                    ConnectionKind::Client { user } => {
+                        Connection::new(stream, new_connection.handle, &self.shared, &self.engine.users, user)
+                    }
+                    ConnectionKind::Primary { first_bytes } => {
                         Connection::for_primary(stream, new_connection.handle, &self.shared, first_bytes)
                     }
                 };

@@ -17,7 +17,7 @@ use super::daemon::{self, PidFile};
 use super::oom_score::OomScore;
 use super::shutdown::{self, Signals};
 use super::title::Title;
-use super::{cron, logging};
+use super::{cron, logging, tls_reload};
 use crate::base::hash::{self, KeyHasher};
 use crate::base::memory;
 use crate::base::open_files::{self, Reserve};
@@ -28,15 +28,16 @@ use crate::commands;
 use crate::config::text::parse_cpu_list;
 use crate::config::{Config, LiveConfig, LoadedConfig, directives_without_effect};
 use crate::engine::Engine;
-use crate::engine::cluster::cluster_settings;
+use crate::engine::cluster::{bus_port, cluster_settings};
 use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::links::{self, bus};
-use crate::net::listener::{self, Acceptor, TcpListeners};
+use crate::net::listener::{self, Acceptor, TcpListeners, Transport};
 use crate::net::worker;
 use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::{self, PersistenceService};
 use crate::replication::link_to_primary::PrimaryAddress;
 use crate::scripting::LuaEngine;
+use crate::tls::TlsContext;
 
 /// Runs cairn-server with the arguments after the program name. Returns the exit code.
 pub fn main(arguments: &[OsString]) -> i32 {
@@ -52,6 +53,7 @@ pub fn main(arguments: &[OsString]) -> i32 {
         .and_then(|loaded| {
             let lookup = command_names(&loaded.config)?;
             if check_only {
+                load_tls(&loaded.config)?;
                 return Ok(print("The configuration is valid.\n"));
             }
             serve(loaded, lookup).map_err(|reason| one_line(&reason).into_owned())
@@ -70,6 +72,10 @@ fn print(text: &str) -> i32 {
         Ok(()) => 0,
         Err(_) => 1,
     }
+}
+
+fn load_tls(config: &Config) -> Result<Option<TlsContext>, String> {
+    TlsContext::load(config).map_err(|reason| format!("Failed to configure TLS. {}", one_line(&reason)))
 }
 
 /// Returns the command names after `rename-command` is applied.
@@ -124,6 +130,8 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         hash::set_seed(&config.hash_seed);
     }
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::for_process()));
+    engine.tls.replace(load_tls(&config).inspect_err(|reason| tracing::error!("{reason}"))?);
+    tokio::spawn(tls_reload::run(engine.clone()));
     acl_check::load_users(&engine)?;
     let lookup = Arc::new(lookup);
     let lua = LuaEngine::with_lookup(config.lua_enable_deprecated_api, lookup.clone());
@@ -147,13 +155,18 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     cron::start(&engine).map_err(|error| format!("Can't start the background threads: {error}"))?;
 
     let acceptor = Arc::new(Acceptor { engine: engine.clone(), workers: handles });
-    let listeners = Arc::new(TcpListeners::new(tokio::runtime::Handle::current()));
-    let prepared_listeners = listeners.prepare(&config).map_err(|reason| {
-        tracing::warn!("Warning: {reason}");
-        tracing::warn!("Failed listening on port {} (TCP), aborting.", config.port);
-        format!("Failed listening on port {} (TCP), aborting: {reason}", config.port)
-    })?;
-    let tcp_count = listeners.switch_to(prepared_listeners, &acceptor);
+    let listeners =
+        Arc::new(Transport::ALL.map(|transport| TcpListeners::new(tokio::runtime::Handle::current(), transport)));
+    let mut counts = [0; 2];
+    for (listeners, count) in listeners.iter().zip(&mut counts) {
+        let prepared = listeners.prepare(&config).map_err(|reason| {
+            let (port, name) = (listeners.transport.port(&config), listeners.transport.name());
+            tracing::warn!("Warning: {reason}");
+            tracing::warn!("Failed listening on port {port} ({name}), aborting.");
+            format!("Failed listening on port {port} ({name}), aborting: {reason}")
+        })?;
+        *count = listeners.switch_to(prepared, &acceptor);
+    }
     let log_load_error = |reason: &String| tracing::error!("Can't load the data set: {reason}");
     if config.appendonly {
         LogDirectory::in_data_directory(&directory).check_unused().inspect_err(log_load_error)?;
@@ -162,7 +175,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         tracing::warn!("Failed opening Unix socket: bind: {error}");
         format!("Failed opening Unix socket {}: {error}", config.unixsocket)
     })?;
-    if tcp_count == 0 && unix.is_none() {
+    if counts == [0, 0] && unix.is_none() {
         tracing::warn!("Configured to not listen anywhere, exiting.");
         return Err("Configured to not listen anywhere, exiting.".into());
     }
@@ -209,9 +222,10 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
     // The start has succeeded. So write the pid file now, even if it contains the id of another process.
     let pid_file = pid_file.or_else(|| PidFile::write(&config));
-    if tcp_count > 0 {
-        tracing::info!("Listening on port {}, bind {}, with {workers} workers", config.port, config.bind.join(" "));
-        tracing::info!("Ready to accept connections tcp");
+    for (transport, _) in Transport::ALL.into_iter().zip(counts).filter(|(_, count)| *count > 0) {
+        let port = transport.port(&config);
+        tracing::info!("Listening on port {port}, bind {}, with {workers} workers", config.bind.join(" "));
+        tracing::info!("Ready to accept connections {}", transport.name().to_lowercase());
     }
     if socket_file.is_some() {
         tracing::info!("Listening on the socket {}", config.unixsocket);
@@ -226,7 +240,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     daemon::notify_supervisor(&config, "STOPPING=1\n");
     drop(socket_file);
     // Close the listeners before the process ends. Then clients cannot connect again when their connections close.
-    listeners.close();
+    listeners.iter().for_each(TcpListeners::close);
     tokio::task::yield_now().await;
     drop(pid_file);
     tracing::warn!("Cairn is now ready to exit, bye bye...");
@@ -274,7 +288,7 @@ fn apply_to_process(
 
 /// Installs the function that applies changes of the configuration to the process, for example after CONFIG SET. The
 /// steps that can fail come first.
-fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: Arc<Acceptor>, title: Title) {
+fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, acceptor: Arc<Acceptor>, title: Title) {
     if let Err(error) = title.apply(&engine.config.load()) {
         tracing::warn!("Can't set the process title: {error}");
     }
@@ -285,17 +299,27 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
     }
     let reserve = Reserve::for_workers(acceptor.workers.len());
     let hook = move |old: &Config, new: &Config| {
-        let mut prepared_listeners = None;
-        if old.port != new.port || old.bind != new.bind {
-            let (directive, reason) = if old.port != new.port {
-                ("port", "Unable to listen on this port. Check server logs.")
-            } else {
+        if new.cluster_enabled && old.tls_cluster != new.tls_cluster {
+            return Err(because("tls-cluster", "A node of a cluster must start again to change this."));
+        }
+        if new.cluster_enabled && old.tls_port != new.tls_port && bus_port(old) != bus_port(new) {
+            return Err(because("tls-port", "The port of the bus follows from it. Set cluster-port, and start again."));
+        }
+        let mut prepared_listeners = Vec::new();
+        for listeners in listeners.iter() {
+            let transport = listeners.transport;
+            let (directive, reason) = if transport.port(old) != transport.port(new) {
+                (transport.port_directive(), "Unable to listen on this port. Check server logs.")
+            } else if old.bind != new.bind {
                 ("bind", "Failed to bind to specified addresses.")
+            } else {
+                continue;
             };
-            prepared_listeners = Some(listeners.prepare(new).map_err(|error| {
+            let prepared = listeners.prepare(new).map_err(|error| {
                 tracing::warn!("{error}");
                 because(directive, reason)
-            })?);
+            })?;
+            prepared_listeners.push((listeners, prepared));
         }
         apply_to_process(old, new, reserve, &oom_score, &title).inspect_err(|_| {
             // Undo the steps before the one that failed. If this fails, too, the client still gets only the first
@@ -315,7 +339,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<TcpListeners>, acceptor: 
         if old.repl_backlog_disk_size != new.repl_backlog_disk_size {
             acceptor.engine.resize_stored_stream(new);
         }
-        if let Some(prepared) = prepared_listeners {
+        for (listeners, prepared) in prepared_listeners {
             listeners.switch_to(prepared, &acceptor);
         }
         if old.appendonly != new.appendonly {
@@ -376,15 +400,19 @@ fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
 /// Returns a command that tests the connection to this server.
 fn example_command(config: &Config) -> String {
     let mut command = "redis-cli".to_owned();
-    if config.port == 0 {
+    let port = config.any_port();
+    if port == 0 {
         command += &format!(" -s {}", config.unixsocket);
     } else {
         let is_local = |address: &&String| ["*", "0.0.0.0", "127.0.0.1", "localhost"].contains(&address.as_str());
         if let (None, Some(address)) = (config.bind.iter().find(is_local), config.bind.first()) {
             command += &format!(" -h {}", address.trim_start_matches('-'));
         }
-        if config.port != Config::default().port {
-            command += &format!(" -p {}", config.port);
+        if port != Config::default().port {
+            command += &format!(" -p {port}");
+        }
+        if config.port == 0 {
+            command += " --tls --cacert FILE --cert FILE --key FILE";
         }
     }
     if !config.requirepass.is_empty() {

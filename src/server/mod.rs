@@ -8,3 +8,4 @@ pub mod logging;
 mod oom_score;
 mod shutdown;
 mod title;
+mod tls_reload;

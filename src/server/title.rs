@@ -32,7 +32,7 @@ impl Title {
     /// Sets the title for this configuration.
     pub fn apply(&self, config: &Config) -> std::io::Result<()> {
         let Some(process_title) = &self.process_title else { return Ok(()) };
-        let port = if config.port != 0 { config.port } else { config.tls_port };
+        let port = config.any_port();
         let value = |name: &str| {
             Some(match name {
                 "title" => self.program.clone(),

@@ -129,7 +129,7 @@ impl Server {
         let handle = state.new_handle(&socket);
         let id = handle.id;
         state.serve(socket, handle, |socket, handle, worker| {
-            Connection::new(socket, handle, worker, &state.engine.users)
+            Connection::new(socket, handle, worker, &state.engine.users, None)
         });
         (endpoint, id)
     }

@@ -26,18 +26,18 @@ pub fn text(output: &Output) -> String {
 }
 
 /// A cluster that `cairn cluster up` has started. It is stopped when this is dropped.
-struct LocalCluster {
+pub struct LocalCluster {
     directory: DataDirectory,
     port: u16,
 }
 
 impl LocalCluster {
-    fn up(&self, arguments: &[&str]) -> Output {
+    pub fn up(&self, arguments: &[&str]) -> Output {
         let (dir, port) = (self.dir(), self.port.to_string());
         run(&[&["up", "--dir", &dir, "--port", &port], arguments].concat())
     }
 
-    fn dir(&self) -> String {
+    pub fn dir(&self) -> String {
         self.directory.path("cluster").to_str().expect("UTF-8").to_owned()
     }
 
@@ -45,7 +45,7 @@ impl LocalCluster {
         Client::connect(("127.0.0.1", self.port + node)).expect("connect to the node")
     }
 
-    fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
 }
@@ -58,7 +58,7 @@ impl Drop for LocalCluster {
 
 /// Returns a cluster that can use `nodes` free ports in a row. No other test uses these ports or the bus ports above
 /// them.
-fn new_cluster(nodes: u16) -> LocalCluster {
+pub fn new_cluster(nodes: u16) -> LocalCluster {
     const FIRST: u32 = 13_000;
     const COUNT: u32 = 7_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);

@@ -75,7 +75,7 @@ fn version_and_help() {
 
 #[test]
 fn the_start_logs_version_folder_port_and_unsupported_directives() {
-    let server = Server::start_with(&["--tls-port", "1", "--loadmodule", "/none.so"]);
+    let server = Server::start_with(&["--rdma-port", "1", "--loadmodule", "/none.so"]);
     let mut client = server.client();
     wait_until("the last message of the start is logged", || server.log().contains("To try it"));
     let log = server.log();
@@ -84,7 +84,7 @@ fn the_start_logs_version_folder_port_and_unsupported_directives() {
         ("version", vec!["Cairn 0.", "Redis 7.2.6"]),
         ("mode", vec!["standalone"]),
         ("folder", vec![server.path("").to_str().expect("UTF-8").trim_end_matches('/')]),
-        ("TLS", vec!["# The directive tls-port has no effect"]),
+        ("RDMA", vec!["# The directive rdma-port has no effect"]),
         ("modules", vec!["# The directive loadmodule has no effect"]),
         ("port", vec!["Listening", &port, "127.0.0.1"]),
         ("ready", vec!["* Ready to accept connections tcp"]),
@@ -93,8 +93,8 @@ fn the_start_logs_version_folder_port_and_unsupported_directives() {
         let is_logged = log.lines().any(|found| words.iter().all(|word| found.contains(word)));
         assert!(is_logged, "no line has the {line}, {words:?}:\n{log}");
     }
-    check(&mut client, "CONFIG SET tls-port 2 => +OK");
-    assert_eq!(server.log().matches("The directive tls-port has no effect").count(), 2);
+    check(&mut client, "CONFIG SET rdma-port 2 => +OK");
+    assert_eq!(server.log().matches("The directive rdma-port has no effect").count(), 2);
 }
 
 /// Without cluster mode the server would serve the keys of all slots. So it must not start if the configuration asks

@@ -56,5 +56,6 @@ mod strings;
 mod support;
 mod takeovers;
 mod text;
+mod tls;
 mod tool;
 mod transactions;

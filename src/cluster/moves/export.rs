@@ -66,7 +66,7 @@ impl ClusterState {
         let (node, one) = (self.node(target), &self.moves.running[at]);
         if node.answered_ping_ms >= one.since_ms {
             let establish = Establish { source: self.myself().id, name: one.name, slots: one.slots.clone() };
-            let address = node.address.clone();
+            let address = self.replication_address(node);
             self.moves.running[at].has_link = true;
             self.enter(at, Phase::Export(ExportPhase::Connecting));
             self.run_task(at, MoveTask::Export { address, establish });

@@ -29,7 +29,7 @@ impl ClusterState {
         self.check_import(owner, &slots)?;
         self.free_slots_for_move(&slots).map_err(|slot| format!("Slot {} is already moving", slot.number()))?;
         let (id, slots, node) = (MoveName::random(&mut self.rng), Arc::new(slots), self.node(owner));
-        let (peer, address) = (node.id, node.address.clone());
+        let (peer, address) = (node.id, self.replication_address(node));
         let at = self.add_move(id, peer, slots.clone(), Phase::Import(ImportPhase::Requested));
         self.run_task(at, MoveTask::Request { address, slots, target: self.myself().id });
         Ok(id)

@@ -11,7 +11,8 @@ use crate::execution::context::{CommandResult, Cx};
 
 /// CLUSTER NODES
 pub fn nodes(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let text = read(cx, |state| state.nodes_text())?;
+    let has_tls = cx.session.handle.has_tls();
+    let text = read(cx, |state| state.nodes_text(has_tls))?;
     cx.reply.verbatim("txt", text);
     Ok(())
 }
@@ -41,12 +42,13 @@ pub fn keyslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn replicas(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
     let id = parse_id(args[2], "Unknown node")?;
+    let has_tls = cx.session.handle.has_tls();
     let lines = read(cx, |state| {
         let key = state.find(&id).ok_or_else(|| format!("Unknown node {id}"))?;
         if state.node(key).is_replica() {
             return Err("The specified node is not a master".to_owned());
         }
-        Ok(state.replicas_of(key).map(|(replica, _)| state.node_text(replica)).collect::<Vec<String>>())
+        Ok(state.replicas_of(key).map(|(replica, _)| state.node_text(replica, has_tls)).collect::<Vec<String>>())
     })?;
     let lines = lines.map_err(error)?;
     cx.reply.array(lines.len());

@@ -20,15 +20,15 @@ fn offset_of(cx: &Cx<'_>, state: &ClusterState, key: NodeKey) -> u64 {
     }
 }
 
-fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node) {
-    let address = node.client_address();
+fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, state: &ClusterState, node: &Node, has_tls: bool) {
+    let address = state.client_address(node);
     let preferred = config.cluster_preferred_endpoint_type;
     reply.array(4);
     match preferred {
         EndpointType::UnknownEndpoint => reply.null(),
         _ => reply.bulk_text(endpoint(config, &address.ip, &node.hostname)),
     }
-    reply.integer(i64::from(address.port));
+    reply.integer(i64::from(address.ports.port(has_tls)));
     reply.bulk(node.id.as_bytes());
     let zone = node.for_clients.zone.clone().unwrap_or_default();
     let others = [
@@ -47,7 +47,7 @@ fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node) {
 pub fn slots(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let mut text = Vec::new();
     let mut reply = ReplyWriter::new(&mut text, cx.reply.protocol);
-    let config = cx.config();
+    let (config, has_tls) = (cx.config(), cx.session.handle.has_tls());
     read(cx, |state| {
         let owners =
             state.nodes().flat_map(|(key, node)| node.slots.ranges().into_iter().map(move |range| (range, key)));
@@ -61,30 +61,39 @@ pub fn slots(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             reply.array(3 + replicas.len());
             reply.integer(i64::from(first.number()));
             reply.integer(i64::from(last.number()));
-            write_slot_node(&mut reply, config, state.node(owner));
-            replicas.into_iter().for_each(|node| write_slot_node(&mut reply, config, node));
+            write_slot_node(&mut reply, config, state, state.node(owner), has_tls);
+            replicas.into_iter().for_each(|node| write_slot_node(&mut reply, config, state, node, has_tls));
         }
     })?;
     cx.reply.raw(&text);
     Ok(())
 }
 
-fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, node: &Node, offset: u64) {
-    let address = node.client_address();
+fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, state: &ClusterState, node: &Node, offset: u64) {
+    let address = state.client_address(node);
+    let has_tcp_port = address.ports.tcp > 0 || address.ports.tls == 0;
+    let ports = [
+        has_tcp_port.then_some(("port", address.ports.tcp)),
+        (address.ports.tls > 0).then_some(("tls-port", address.ports.tls)),
+    ];
     let health = match offset {
         _ if node.is_failed() => "fail",
         0 if node.is_replica() => "loading",
         _ => "online",
     };
     let has_hostname = !node.hostname.is_empty();
-    reply.map(7 + usize::from(has_hostname) + usize::from(node.for_clients.zone.is_some()));
+    reply.map(
+        6 + ports.iter().flatten().count() + usize::from(has_hostname) + usize::from(node.for_clients.zone.is_some()),
+    );
     let mut field = |name: &str, value: &str| {
         reply.bulk_text(name);
         reply.bulk_text(value);
     };
     field("id", node.id.as_str());
-    reply.bulk_text("port");
-    reply.integer(i64::from(address.port));
+    for (name, port) in ports.into_iter().flatten() {
+        reply.bulk_text(name);
+        reply.integer(i64::from(port));
+    }
     let mut field = |name: &str, value: &str| {
         reply.bulk_text(name);
         reply.bulk_text(value);
@@ -125,7 +134,7 @@ pub fn shards(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             reply.bulk_text("nodes");
             reply.array(nodes.len());
             for key in nodes {
-                write_shard_node(&mut reply, config, state.node(key), offset_of(cx, state, key));
+                write_shard_node(&mut reply, config, state, state.node(key), offset_of(cx, state, key));
             }
         }
     })?;

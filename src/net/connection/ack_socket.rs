@@ -2,7 +2,6 @@
 //! and the messages. The primary then reads from this socket, and the replica writes to it.
 
 use std::io::{self, Write};
-use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 
 use super::Connection;
@@ -10,20 +9,21 @@ use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::session::{AckSocketStep, BlockedOn};
 use crate::replication::ack_socket::{ACCEPTED_REPLY, switch_command};
+use crate::tls::BlockingStream;
 
 #[derive(Debug, Default)]
 pub(super) enum AckSocket {
     #[default]
     None,
     /// Only on a primary: the replica still writes to the first socket.
-    Accepted(TcpStream),
+    Accepted(BlockingStream),
     InUse,
 }
 
 impl Connection {
     /// Handles a socket from the mailbox.
     #[cold]
-    pub(super) fn receive_ack_socket(&mut self, mut socket: TcpStream) {
+    pub(super) fn receive_ack_socket(&mut self, mut socket: BlockingStream) {
         if matches!(self.ack_socket, AckSocket::InUse) {
             // The replica repeats its offer if its ack socket is broken. A new link gets a new one.
             self.handle.kill();
@@ -35,7 +35,7 @@ impl Connection {
     }
 
     /// Makes this replica send its next acknowledgements on `socket`.
-    fn write_to_ack_socket(&mut self, socket: TcpStream) {
+    fn write_to_ack_socket(&mut self, socket: BlockingStream) {
         self.unsent.push(&switch_command());
         if self.write_unsent().is_ok() && self.unsent.len() == 0 && self.socket.replace_output(socket).is_ok() {
             self.ack_socket = AckSocket::InUse;

@@ -123,7 +123,7 @@ impl Connection {
                         reply_unblock_error(worker, blocked_client.call.command, ROLE_CHANGED_ERROR, &mut reply)
                     }
                     UnblockReason::Redirected => {
-                        reply.error(&redirect::unblock_error(&worker.engine, &blocked_client.call.keys));
+                        reply.error(&redirect::unblock_error(&worker.engine, &self.handle, &blocked_client.call.keys));
                     }
                 }
             }

@@ -6,11 +6,10 @@
 //! allowed during a busy script. All of this happens on the thread of the worker, so the tasks of the connections
 //! cannot run at the same time. After the script, the runtime polls the connections as before.
 
-use std::io::Read;
-
 use super::run::parse_limits;
 use super::{Connection, RequestDelay};
 use crate::engine::clients::flag;
+use crate::engine::mailbox::MessageBuffer;
 use crate::engine::session::CloseMode;
 use crate::execution::{Executor, RequestBatch};
 use crate::resp::ReplyWriter;
@@ -51,7 +50,7 @@ impl Connection {
             return;
         }
         let mut buffer = [0; READ_BYTES];
-        let read = (&*self.socket.input_ref()).read(&mut buffer);
+        let read = self.socket.read_now(&mut buffer);
         // If the client has closed its side, the next poll closes the connection. But remove a replica now, because the
         // script can see the list of replicas.
         if let Ok(0) = read
@@ -66,6 +65,10 @@ impl Connection {
             return;
         }
         self.input.extend_from_slice(&buffer[..count]);
+        // Another thread may have written the start of a message. Its rest must come before the replies.
+        let mut messages = MessageBuffer::default();
+        self.handle.receive_messages(&mut messages);
+        messages.chunks().for_each(|chunk| self.queue_output(chunk));
         let mut output = Vec::new();
         self.run_during_script(executor, &mut output);
         self.hold_if_needed(&executor.worker, false);

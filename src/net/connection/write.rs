@@ -1,6 +1,6 @@
 //! Sends replies and messages to the socket, and applies the output buffer limits.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
@@ -108,7 +108,7 @@ impl Connection {
     /// Like [`Connection::send_unsent`], but does not use the runtime.
     pub(super) fn write_unsent(&mut self) -> io::Result<()> {
         while self.unsent.len() > 0 {
-            match (&*self.socket.output_ref()).write(self.unsent.next_chunk()) {
+            match self.socket.write_now(self.unsent.next_chunk()) {
                 Ok(count) => self.unsent.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),

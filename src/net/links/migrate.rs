@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,12 +25,13 @@ use crate::base::clock::{self, Ticks};
 use crate::base::number::DecimalText;
 use crate::base::open_files;
 use crate::commands::migrate::finish_migration;
-use crate::engine::lock_timeout;
 use crate::engine::migration::{
     Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigrateTransport, MigratedKey,
 };
+use crate::engine::{Engine, lock_timeout};
 use crate::net::worker::with_executor;
 use crate::resp::write_command;
+use crate::tls::{AsyncStream, BlockingStream};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of one write to the socket. The timeout of the request applies to each write.
@@ -53,21 +54,23 @@ struct TargetAddress {
 
 /// A connection to a target server.
 struct TargetConnection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<AsyncStream>,
     /// The selected database, or `None` if it is not known.
     db: Option<i64>,
 }
 
 /// A connection that is kept for the next request. It is not registered with a runtime.
 struct IdleConnection {
-    stream: std::net::TcpStream,
+    stream: BlockingStream,
     db: Option<i64>,
     idle_since: Ticks,
 }
 
 /// Sends requests, and keeps idle connections. Clones share the idle connections.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct MigrateClient {
+    /// The engine owns this client.
+    engine: Weak<Engine>,
     idle: Arc<Mutex<HashMap<TargetAddress, IdleConnection>>>,
 }
 
@@ -118,6 +121,10 @@ impl MigrateTransport for MigrateClient {
 }
 
 impl MigrateClient {
+    pub fn new(engine: &Arc<Engine>) -> MigrateClient {
+        MigrateClient { engine: Arc::downgrade(engine), idle: Arc::default() }
+    }
+
     async fn migrate(&self, request: &MigrateRequest) -> MigrateResult {
         let address = TargetAddress {
             host: request.host.clone(),
@@ -152,9 +159,10 @@ impl MigrateClient {
 
     /// Returns an idle connection, or opens a new one. The error is the step that failed.
     async fn connect(&self, address: &TargetAddress, max_wait: Duration) -> Result<TargetConnection, &'static str> {
-        let idle = self.idle.lock().remove(address);
-        if let Some(kept) = idle {
-            let stream = TcpStream::from_std(kept.stream).map_err(|_| CONNECTING)?;
+        let engine = self.engine.upgrade().ok_or(CONNECTING)?;
+        let (idle, has_tls) = (self.idle.lock().remove(address), engine.config.load().tls_cluster);
+        if let Some(kept) = idle.filter(|kept| kept.stream.has_tls() == has_tls) {
+            let stream = kept.stream.into_async().map_err(|_| CONNECTING)?;
             return Ok(TargetConnection { stream: BufReader::new(stream), db: kept.db });
         }
         let host = std::str::from_utf8(&address.host).map_err(|_| CONNECTING)?;
@@ -169,13 +177,18 @@ impl MigrateClient {
             return Err(CONNECTING);
         }
         stream.set_nodelay(true).map_err(|_| CONNECTING)?;
+        let handshake = async { engine.tls.connector(has_tls)?.connect(host, stream).await };
+        let stream = timeout(max_wait, handshake).await.map_err(|_| CONNECTING)?.map_err(|error| {
+            tracing::warn!("MIGRATE cannot connect to {host}:{port}: {error}");
+            CONNECTING
+        })?;
         Ok(TargetConnection { stream: BufReader::new(stream), db: None })
     }
 
     /// Keeps the connection for the next request. Closes it if there is input that was not expected.
     fn keep_idle(&self, address: TargetAddress, connection: TargetConnection) {
-        let has_no_input = connection.stream.buffer().is_empty();
-        if let Ok(stream) = connection.stream.into_inner().into_std()
+        let has_no_input = connection.stream.buffer().is_empty() && !connection.stream.get_ref().has_buffered_input();
+        if let Ok(stream) = connection.stream.into_inner().into_blocking()
             && has_no_input
         {
             let mut idle = self.idle.lock();

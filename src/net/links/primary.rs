@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::base::{clock, supervisor, tcp};
@@ -38,6 +38,7 @@ use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::PrimaryAddress;
 use crate::replication::primary::{has_timed_out, timeout_ms};
 use crate::replication::replica::HandshakeAction;
+use crate::tls::{self, AsyncStream, BlockingStream};
 
 /// Time between two attempts to connect, and between two acknowledgements.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -55,7 +56,7 @@ const LINE_BYTES_MAX: u64 = 4096;
 const RECEIVE_BUFFER_BYTES: i32 = 2 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 
-type PrimarySocket = tokio::io::BufReader<TcpStream>;
+type PrimarySocket = tokio::io::BufReader<AsyncStream>;
 
 /// Starts the thread. It runs until the process ends.
 pub fn start(acceptor: Arc<Acceptor>, service: Arc<PersistenceService>) -> io::Result<()> {
@@ -194,12 +195,12 @@ impl ConnectAttempt<'_> {
             HandshakeAction::Send(_) | HandshakeAction::Diverged(_) => unreachable!("the handshake has ended"),
         }
         let first_bytes = socket.buffer().to_vec();
-        let socket = socket.into_inner().into_std().map_err(LinkError::Socket)?;
+        let socket = socket.into_inner().into_blocking().map_err(LinkError::Socket)?;
         self.hand_to_worker(socket, first_bytes)
     }
 
     /// Gives the connection to a worker. `first_bytes` is the part of the replication stream that was read already.
-    fn hand_to_worker(&self, socket: std::net::TcpStream, first_bytes: Vec<u8>) -> Result<(), LinkError> {
+    fn hand_to_worker(&self, socket: BlockingStream, first_bytes: Vec<u8>) -> Result<(), LinkError> {
         self.link.acceptor.admit_primary(self.generation, socket, first_bytes).map_err(LinkError::Socket)
     }
 
@@ -224,6 +225,11 @@ impl ConnectAttempt<'_> {
         if let Err(error) = tcp::grow_receive_buffer(stream.as_raw_fd(), RECEIVE_BUFFER_BYTES) {
             tracing::warn!("The receive buffer of the link to the primary stays small: {error}");
         }
+        let handshake = async { self.link.engine.tls.connector(config.tls_replication)?.connect(host, stream).await };
+        let stream = timeout(self.timeout(), handshake)
+            .await
+            .map_err(|_| LinkError::ConnectTimeout)?
+            .map_err(LinkError::Connect)?;
         Ok(tokio::io::BufReader::with_capacity(BUFFER_BYTES, stream))
     }
 
@@ -269,6 +275,9 @@ impl ConnectAttempt<'_> {
         let mut limited = socket.take(LINE_BYTES_MAX);
         let outcome = timeout(self.timeout(), limited.read_until(b'\n', &mut line)).await;
         outcome.map_err(|_| LinkError::ReplyTimeout)?.map_err(LinkError::Read)?;
+        if tls::is_alert(&line) {
+            return Err(LinkError::Connect(io::Error::other("the primary expects TLS. Set tls-replication to yes")));
+        }
         let line = line.strip_suffix(b"\n").ok_or(LinkError::BrokenLine)?;
         Ok(line.strip_suffix(b"\r").unwrap_or(line).to_vec())
     }

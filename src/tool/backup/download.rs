@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use crate::rdb::RdbFault;
 use crate::rdb::filter::{CopyError, copy_keys};
 use crate::replication::psync::PsyncReply;
 use crate::replication::replica::VALKEY_VERSION;
+use crate::tls::BlockingStream;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, REPLY_TIMEOUT};
 use crate::tool::cluster::view::is_valkey;
@@ -53,7 +53,7 @@ pub(super) struct Downloader<'a> {
 pub(super) struct Download<'a> {
     address: String,
     directory: &'a Path,
-    input: BufReader<TcpStream>,
+    input: BufReader<BlockingStream>,
     /// The position of these keys in the replication stream.
     pub replication_id: String,
     pub offset: u64,
@@ -129,7 +129,7 @@ impl Download<'_> {
 }
 
 /// Returns the next line that is not empty. A server sends empty lines while it prepares its data set.
-fn read_line(input: &mut BufReader<TcpStream>, address: &str) -> Result<String, String> {
+fn read_line(input: &mut BufReader<BlockingStream>, address: &str) -> Result<String, String> {
     loop {
         let mut line = Vec::new();
         match input.take(LINE_BYTES_MAX).read_until(b'\n', &mut line).map_err(|error| format!("{address}: {error}"))? {

@@ -12,6 +12,7 @@ use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::{Credentials, NodeArguments};
 use crate::resp::write_command;
+use crate::tls::{self, BlockingStream};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync)
 
 pub struct Client {
     address: String,
-    stream: TcpStream,
+    stream: BlockingStream,
     received: Vec<u8>,
     /// Number of the bytes at the start of `received` that are decoded.
     decoded_bytes: usize,
@@ -67,9 +68,11 @@ impl Client {
     /// Like [`Client::connect`], with another time limit for each reply.
     pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
         let failed = |error: std::io::Error| format!("{address}: {error}");
+        let tls = credentials.connector()?;
         let stream = open_stream(address).map_err(failed)?;
         stream.set_read_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
+        let stream = tls.connect_blocking(split_address(address).0, stream).map_err(failed)?;
         let mut client = Client { address: address.to_owned(), stream, received: Vec::new(), decoded_bytes: 0 };
         match (&credentials.user, &credentials.password) {
             (Some(user), Some(password)) => client.run(&["AUTH", user, password])?,
@@ -85,7 +88,7 @@ impl Client {
 
     /// Returns the IP address and the port of the server.
     pub fn peer(&self) -> Result<SocketAddr, String> {
-        self.stream.peer_addr().map_err(|error| format!("{}: {error}", self.address))
+        self.stream.socket.peer_addr().map_err(|error| format!("{}: {error}", self.address))
     }
 
     pub fn to_node(node: &NodeArguments) -> Result<Client, String> {
@@ -105,7 +108,7 @@ impl Client {
     }
 
     /// Sends a command whose reply the caller reads from the returned socket.
-    pub fn send_last(mut self, command: &[&str]) -> Result<TcpStream, String> {
+    pub fn send_last(mut self, command: &[&str]) -> Result<BlockingStream, String> {
         self.send_command(command).map(|()| self.stream)
     }
 
@@ -119,6 +122,9 @@ impl Client {
         let address = &self.address;
         loop {
             let rest = &self.received[self.decoded_bytes..];
+            if tls::is_alert(rest) {
+                return Err(format!("{address} expects TLS. See the option --tls"));
+            }
             if let Some((reply, length)) = decode(rest).map_err(|error| format!("{address}: {error}"))? {
                 self.decoded_bytes += length;
                 return match reply {

@@ -15,8 +15,7 @@ use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 use super::client::Client;
 use super::interrupt::Interrupt;
 use super::members::wait;
-use super::view;
-use super::{NO_CREDENTIALS, UpArguments};
+use super::{Credentials, UpArguments, local_tls, view};
 use crate::base::directory;
 use crate::base::key_slot::SLOT_COUNT;
 use crate::base::open_files::{self, Reserve};
@@ -115,16 +114,26 @@ fn server_path() -> Result<PathBuf, String> {
     if server.exists() { Ok(server) } else { Err(format!("{} is missing", server.display())) }
 }
 
-/// Connects to the node with this port and data directory. Returns `None` if nothing uses the port. Fails if another
+fn is_in_use(port: u16) -> bool {
+    Client::connect(&address(port), &Credentials::default()).is_ok()
+}
+
+/// Connects to the node with this port of the cluster in `dir`. Returns `None` if nothing uses the port. Fails if another
 /// program uses it.
-fn connect(port: u16, node_dir: &Path) -> Result<Option<Client>, String> {
-    let Ok(mut client) = Client::connect(&address(port), NO_CREDENTIALS) else { return Ok(None) };
-    let used_dir = match client.run(&["CONFIG", "GET", "dir"]) {
-        Ok(OwnedFrame::Array(reply)) => reply.get(1).and_then(|dir| dir.to_string()).map(PathBuf::from),
+fn connect(port: u16, dir: &Path) -> Result<Option<Client>, String> {
+    let credentials = local_tls::credentials(dir);
+    credentials.connector()?;
+    let mut client = match Client::connect(&address(port), &credentials) {
+        Err(_) if !is_in_use(port) => return Ok(None),
+        // A node that was starting may have opened its port just now.
+        first => first.or_else(|_| Client::connect(&address(port), &credentials)).ok(),
+    };
+    let used_dir = match client.as_mut().map(|client| client.run(&["CONFIG", "GET", "dir"])) {
+        Some(Ok(OwnedFrame::Array(reply))) => reply.get(1).and_then(|dir| dir.to_string()).map(PathBuf::from),
         _ => None,
     };
-    if used_dir.is_some() && used_dir == fs::canonicalize(node_dir).ok() {
-        return Ok(Some(client));
+    if used_dir.is_some() && used_dir == fs::canonicalize(dir.join(port.to_string())).ok() {
+        return Ok(client);
     }
     Err(format!("another program uses the port {port}. Choose other ports with --port, and another --dir"))
 }
@@ -142,7 +151,7 @@ fn set_replica_acks(dir: &Path, ports: &[u16], count: u16) -> Result<(), String>
         writeln!(file, "{separator}{line}").map_err(failed)?;
     }
     for port in ports {
-        if let Some(mut node) = connect(*port, &dir.join(port.to_string()))? {
+        if let Some(mut node) = connect(*port, dir)? {
             node.run(&["CONFIG", "SET", NAME, &count.to_string()])?;
         }
     }
@@ -153,7 +162,23 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
     let node_dir = &dir.join(port.to_string());
     directory::create(node_dir).map_err(|error| format!("{}: {error}", node_dir.display()))?;
     let mut command = Command::new(server);
-    command.args(["--port", &port.to_string(), "--bind", HOST, "--cluster-enabled", "yes", "--daemonize", "yes"]);
+    if local_tls::files(dir).is_some() {
+        let [certificate, key] = [local_tls::CERTIFICATE_FILE, local_tls::KEY_FILE].map(|name| format!("../{name}"));
+        command.args(["--tls-cert-file", &certificate, "--tls-key-file", &key, "--tls-ca-cert-file", &certificate]);
+        command.args([
+            "--tls-cluster",
+            "yes",
+            "--tls-replication",
+            "yes",
+            "--port",
+            "0",
+            "--tls-port",
+            &port.to_string(),
+        ]);
+    } else {
+        command.args(["--port", &port.to_string()]);
+    }
+    command.args(["--bind", HOST, "--cluster-enabled", "yes", "--daemonize", "yes"]);
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
     // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
@@ -169,7 +194,7 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
         return Err(format!("the node on port {port} does not start. See {}", log.display()));
     }
     wait(&format!("the start of the node on port {port} (see {})", log.display()), || {
-        Ok(connect(port, node_dir)?.is_some_and(|mut client| client.run(&["PING"]).is_ok()))
+        Ok(connect(port, dir)?.is_some_and(|mut client| client.run(&["PING"]).is_ok()))
     })
 }
 
@@ -177,6 +202,9 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
 pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     let (server, dir) = (server_path()?, &arguments.dir);
     let known = known_ports(dir);
+    if arguments.tls && !known.is_empty() && local_tls::files(dir).is_none() {
+        return Err(format!("{} has a cluster without TLS. Choose another --dir", dir.display()));
+    }
     let plan = match known.is_empty() {
         true => {
             if let Some(acks) = arguments.replica_acks.filter(|acks| *acks > arguments.replicas) {
@@ -192,7 +220,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     // Check all ports before the first start. Otherwise a port in use would leave an incomplete cluster.
     let mut missing = Vec::new();
     for port in ports {
-        if connect(*port, &dir.join(port.to_string()))?.is_none() {
+        if connect(*port, dir)?.is_none() {
             missing.push(*port);
         }
     }
@@ -211,10 +239,14 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
     let failed = |error: std::io::Error| format!("{}: {error}", dir.join(PLAN_FILE).display());
     if known.is_empty() {
         plan.write(dir).map_err(failed)?;
+        if arguments.tls {
+            local_tls::create(dir)
+                .map_err(|error| format!("can't write a certificate to {}: {error}", dir.display()))?;
+        }
     }
     configure()?;
     let started = missing.iter().try_for_each(|port| interrupt.check().and_then(|()| start(port)));
-    started.and_then(|()| create(plan, &interrupt)).map_err(|reason| {
+    started.and_then(|()| create(plan, dir, &interrupt)).map_err(|reason| {
         stop_all(dir, ports);
         let (up, dir) = (hint("up", dir), dir.display());
         format!("{reason}\nThe nodes were stopped. `{up}` continues. To begin again, remove {dir}.")
@@ -228,7 +260,7 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
     let (tool, down) = (tool(), hint("down", dir));
     let mut members = Vec::new();
     for port in ports {
-        let mut node = Client::connect(&address(*port), NO_CREDENTIALS)?;
+        let mut node = Client::connect(&address(*port), &local_tls::credentials(dir))?;
         if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
             println!("The node on port {port} is not part of the cluster. `{tool} add` adds it.");
             continue;
@@ -246,12 +278,16 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
             )
         })?;
     }
+    let tls = local_tls::files(dir).map_or(String::new(), |files| {
+        let [certificate, key] = files.map(|path| shell_word(&path));
+        format!(" --tls --cacert {certificate} --cert {certificate} --key {key}")
+    });
     let dir = dir.display();
     let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
-         Use it:          redis-cli -c -p {first}\n\
-         Show the nodes:  {tool} status 127.0.0.1:{first}\n\
+         Use it:          redis-cli -c -p {first}{tls}\n\
+         Show the nodes:  {tool} status 127.0.0.1:{first}{tls}\n\
          Stop it:         {down}",
         members.len(),
         members[members.len() - 1],
@@ -268,10 +304,12 @@ fn accepts_commands(node: &mut Client) -> bool {
 }
 
 /// Connects the running nodes of a plan to a cluster. Skips the steps that an earlier attempt has done.
-fn create(plan: &Plan, interrupt: &Interrupt) -> Result<(), String> {
+fn create(plan: &Plan, dir: &Path, interrupt: &Interrupt) -> Result<(), String> {
     let (ports, primaries) = (&plan.ports, plan.primaries);
-    let mut clients =
-        ports.iter().map(|port| Client::connect(&address(*port), NO_CREDENTIALS)).collect::<Result<Vec<_>, _>>()?;
+    let mut clients = ports
+        .iter()
+        .map(|port| Client::connect(&address(*port), &local_tls::credentials(dir)))
+        .collect::<Result<Vec<_>, _>>()?;
     for (at, client) in clients.iter_mut().enumerate() {
         // The nodes meet only after all of them have their slots and epochs.
         let [alone] = &view::read(client)?[..] else { continue };
@@ -322,7 +360,7 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
     }
     let count = stop_all(dir, &ports);
     println!("{count} nodes were stopped. `{}` starts them again.", hint("up", dir));
-    match ports.iter().find(|port| Client::connect(&address(**port), NO_CREDENTIALS).is_ok()) {
+    match ports.iter().find(|port| is_in_use(**port)) {
         Some(port) => Err(format!("the port {port} is still in use: by another program, or by a node with a password")),
         None => Ok(ToolStatus::Intact),
     }
@@ -331,7 +369,7 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
 /// Stops the nodes that have their data in this directory. Returns how many were running.
 fn stop_all(dir: &Path, ports: &[u16]) -> usize {
     // Connect to all nodes first, so that they stop at nearly the same time.
-    let clients = ports.iter().filter_map(|port| connect(*port, &dir.join(port.to_string())).ok().flatten());
+    let clients = ports.iter().filter_map(|port| connect(*port, dir).ok().flatten());
     let mut clients: Vec<Client> = clients.collect();
     for client in &mut clients {
         // With NOW, a primary does not hand over its slots to a replica. There is no reply: the server closes the

@@ -3,8 +3,10 @@
 
 mod check;
 pub(super) mod client;
+mod credentials;
 mod interrupt;
 mod local;
+mod local_tls;
 mod members;
 mod moves;
 mod plan;
@@ -17,6 +19,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+pub use self::credentials::Credentials;
 use super::ToolStatus;
 
 /// Start, show, check and change clusters
@@ -35,18 +38,6 @@ pub struct NodeArguments {
     #[command(flatten)]
     credentials: Credentials,
 }
-
-#[derive(Args)]
-pub struct Credentials {
-    /// ACL user, if it is not the default user
-    #[arg(long, requires = "password")]
-    user: Option<String>,
-    /// Password of the nodes. The environment variable REDISCLI_AUTH also sets it
-    #[arg(long, env = "REDISCLI_AUTH", hide_env_values = true)]
-    password: Option<String>,
-}
-
-const NO_CREDENTIALS: &Credentials = &Credentials { user: None, password: None };
 
 #[derive(Subcommand)]
 enum ClusterCommand {
@@ -127,6 +118,9 @@ pub struct UpArguments {
     /// Let each reply wait for this many replicas. The nodes keep the value for their next starts
     #[arg(long, value_name = "N")]
     replica_acks: Option<u16>,
+    /// Let a new cluster use only TLS, with a self-signed certificate in its directory
+    #[arg(long)]
+    tls: bool,
     /// Port of the first node. The others have the ports after it
     #[arg(long, default_value_t = 7001)]
     port: u16,

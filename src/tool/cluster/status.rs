@@ -19,6 +19,7 @@ const ADDRESS_WIDTH_MIN: usize = 22;
 
 pub fn run(node: &NodeArguments, watch: bool) -> Result<ToolStatus, String> {
     let (mut addresses, credentials) = (vec![node.node.clone()], &node.credentials);
+    credentials.connector()?;
     loop {
         let (info, nodes) = read_from_any(&addresses, credentials)
             .map_err(|error| format!("{error}\nName a working node as HOST:PORT."))?;

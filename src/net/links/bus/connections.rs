@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use super::link_state::LinkState;
 use super::reader::Reader;
 use super::send_queue::WRITE_BYTES;
-use crate::base::open_files;
+use crate::base::{clock, open_files};
 use crate::cluster::message::Message;
 use crate::cluster::node::NodeAddress;
 use crate::cluster::published::Receiver;
@@ -33,12 +33,14 @@ use crate::cluster::{Input, LinkId, wire};
 use crate::engine::Engine;
 use crate::engine::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
 use crate::net::socket::connect_from;
+use crate::tls::{AsyncStream, Stream};
 
 /// Timeout of a connection attempt: half of the node timeout, limited to this range.
 const CONNECT_MS: std::ops::RangeInclusive<u64> = 250..=5000;
 /// A connection is closed if more heartbeats and other control messages wait for it.
 const CONTROL_BYTES_MAX: usize = 4 << 20;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// Requests of other threads to the thread "cluster-bus".
 #[derive(Debug)]
@@ -76,6 +78,7 @@ pub struct Links {
     /// The tasks that are opening connections.
     connecting: Rc<RefCell<HashMap<LinkId, AbortHandle>>>,
     accepted_count: Rc<Cell<u64>>,
+    next_warning_ms: Rc<Cell<u64>>,
     /// The last message of the cluster state. Published messages with a full header repeat its header.
     latest: Rc<RefCell<Option<Arc<Message>>>>,
 }
@@ -87,6 +90,7 @@ impl Links {
             open: Rc::default(),
             connecting: Rc::default(),
             accepted_count: Rc::default(),
+            next_warning_ms: Rc::default(),
             latest: Rc::default(),
         }
     }
@@ -208,16 +212,38 @@ impl Links {
                 Ok((stream, _)) if open_files::is_protected(stream.as_raw_fd()) => {
                     tracing::debug!("A connection of the cluster bus is closed, because too many files are open.");
                 }
-                Ok((stream, _)) => {
-                    self.accepted_count.set(self.accepted_count.get() + 1);
-                    self.add(LinkId { number: self.accepted_count.get(), is_inbound: true }, stream);
+                Ok((stream, peer)) if self.engine.config.load().tls_cluster => {
+                    spawn_local(self.clone().add_after_handshake(stream, peer));
                 }
+                Ok((stream, _)) => self.add_inbound(Stream::plain(stream)),
                 Err(error) => {
                     tracing::warn!("Accepting a connection of the cluster bus: {error}");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }
         }
+    }
+
+    async fn add_after_handshake(self, socket: TcpStream, peer: SocketAddr) {
+        let _ = socket.set_nodelay(true);
+        let handshake = async { self.engine.tls.bus_acceptor()?.accept(socket).await };
+        match handshake.await {
+            Ok(stream) => self.add_inbound(stream),
+            Err(error) => self.log_handshake_error(&peer.to_string(), &error),
+        }
+    }
+
+    /// Nodes connect again ten times a second. So this warns only from time to time.
+    fn log_handshake_error(&self, peer: &str, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData && clock::steady_ms() >= self.next_warning_ms.get() {
+            self.next_warning_ms.set(clock::steady_ms() + WARNING_INTERVAL_MS);
+            tracing::warn!("A connection of the cluster bus with {peer} has failed: {error}");
+        }
+    }
+
+    fn add_inbound(&self, stream: AsyncStream) {
+        self.accepted_count.set(self.accepted_count.get() + 1);
+        self.add(LinkId { number: self.accepted_count.get(), is_inbound: true }, stream);
     }
 
     async fn connect(self, link: LinkId, address: NodeAddress, hostname: String) {
@@ -236,7 +262,7 @@ impl Links {
     }
 
     /// Connects to the address of a node. Without an address, looks up its hostname.
-    async fn open_stream(&self, address: &NodeAddress, hostname: &str) -> io::Result<TcpStream> {
+    async fn open_stream(&self, address: &NodeAddress, hostname: &str) -> io::Result<AsyncStream> {
         let host = if address.ip.is_empty() { hostname } else { &address.ip };
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for candidate in lookup_host((host, address.bus_port)).await? {
@@ -248,19 +274,24 @@ impl Links {
         Err(last)
     }
 
-    async fn connect_to(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        connect_from(&self.engine.config.load().bind_source_addr, address).await
+    async fn connect_to(&self, address: SocketAddr) -> io::Result<AsyncStream> {
+        let config = self.engine.config.load();
+        let socket = connect_from(&config.bind_source_addr, address).await?;
+        let _ = socket.set_nodelay(true);
+        let stream = self.engine.tls.connector(config.tls_cluster)?.connect("", socket).await;
+        stream.inspect_err(|error| self.log_handshake_error(&address.to_string(), error))
     }
 
-    fn add(&self, id: LinkId, stream: TcpStream) {
+    fn add(&self, id: LinkId, stream: AsyncStream) {
         let text = |address: io::Result<SocketAddr>| {
             address.map_or(String::new(), |address| address.ip().to_canonical().to_string())
         };
-        let peer = PeerAddress { remote_ip: text(stream.peer_addr()), local_ip: text(stream.local_addr()) };
+        let peer =
+            PeerAddress { remote_ip: text(stream.socket.peer_addr()), local_ip: text(stream.socket.local_addr()) };
         // Ignore errors: the connection also works without these options. With the second one, the kernel queues only a
         // few unsent bytes, so heartbeats can pass a backlog of published messages.
-        let _ = stream.set_nodelay(true);
-        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(2 * WRITE_BYTES as u32);
+        let _ = stream.socket.set_nodelay(true);
+        let _ = SockRef::from(&stream.socket).set_tcp_notsent_lowat(2 * WRITE_BYTES as u32);
         let (input, output) = stream.into_split();
         let state = Rc::<RefCell<LinkState>>::default();
         let reader = Reader { engine: self.engine.clone(), id, state: state.clone(), peer, sender: None };
@@ -278,7 +309,12 @@ impl Links {
 
     /// Writes the messages of one connection. After an error, the task that reads notices that the connection is
     /// closed.
-    async fn write(self, id: LinkId, mut socket: OwnedWriteHalf, state: Rc<RefCell<LinkState>>) -> io::Result<()> {
+    async fn write(
+        self,
+        id: LinkId,
+        mut socket: Stream<OwnedWriteHalf>,
+        state: Rc<RefCell<LinkState>>,
+    ) -> io::Result<()> {
         loop {
             let output = poll_fn(|cx| {
                 state.borrow_mut().poll_output(cx, self.latest.borrow().as_ref().map(|latest| &latest.header))

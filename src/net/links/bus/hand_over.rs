@@ -52,7 +52,9 @@ async fn request_failover(engine: &Engine, replica: &NodeAddress) -> Result<(), 
     }
     write_command(&mut commands, &["CLUSTER", "FAILOVER"]);
     let failed = |error: std::io::Error| error.to_string();
-    let mut stream = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
+    let socket = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
+    let tls = engine.tls.connector(config.tls_replication).map_err(failed)?;
+    let mut stream = tls.connect(&replica.ip, socket).await.map_err(failed)?;
     stream.write_all(&commands).await.map_err(failed)?;
     // The reply of each command is one line.
     let mut replies = BufReader::new(stream).lines();

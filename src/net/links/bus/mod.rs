@@ -34,7 +34,7 @@ use crate::cluster::step::Origin;
 use crate::cluster::{ClusterState, Input};
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings};
+use crate::engine::cluster::{BUS_PORT_OFFSET, bus_port, cluster_settings, main_port};
 use crate::net::links::moves::Mover;
 use crate::net::listener::bind_address;
 use crate::persistence::cluster_config::ClusterConfigFile;
@@ -54,10 +54,10 @@ pub struct PreparedBus {
 
 /// Reads nodes.conf and turns cluster mode on. The node does not talk to others before [`start`].
 pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, String> {
-    if config.cluster_port == 0 && config.port > u16::MAX - BUS_PORT_OFFSET {
+    if config.cluster_port == 0 && main_port(config) > u16::MAX - BUS_PORT_OFFSET {
         return Err(format!(
             "The port {} is too high for a cluster: the bus needs this port plus {BUS_PORT_OFFSET}. Set cluster-port.",
-            config.port
+            main_port(config)
         ));
     }
     let (file, text) = ClusterConfigFile::open(Path::new(&config.cluster_config_file))?;
@@ -71,7 +71,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
     // Only checks that the port is free. It stays closed while the data set is loaded, so that a replica can take over.
     listen(config)?;
     let id = state.myself().id;
-    let primary = state.my_primary().map(|key| state.node(key).address.clone());
+    let primary = state.my_primary().map(|key| state.replication_address(state.node(key)));
     let (tasks, received) = mpsc::unbounded_channel();
     let mover = Arc::new(Mover::new(engine.clone()));
     engine.cluster.start(state, Box::new(BusDriver::start(engine, file, tasks, mover.clone())?));

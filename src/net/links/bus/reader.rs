@@ -17,6 +17,7 @@ use crate::cluster::wire::{self, HEADER_BYTES, InvalidMessage};
 use crate::cluster::{ClusterState, Input, LinkId, NodeId};
 use crate::engine::Engine;
 use crate::engine::mailbox::PendingWakes;
+use crate::tls::Stream;
 
 /// Size of the buffer of an idle connection.
 const IDLE_BUFFER_BYTES: usize = 2 * HEADER_BYTES;
@@ -36,7 +37,7 @@ pub struct Reader {
 
 impl Reader {
     /// Reads until the connection ends, or until the peer sends something that is no message.
-    pub async fn run(mut self, mut socket: OwnedReadHalf) -> io::Result<()> {
+    pub async fn run(mut self, mut socket: Stream<OwnedReadHalf>) -> io::Result<()> {
         let (mut buffer, mut gauge) = (Vec::with_capacity(IDLE_BUFFER_BYTES), Gauge::default());
         while socket.read_buf(&mut buffer).await? > 0 {
             let (received, capacity) = (buffer.len(), buffer.capacity());

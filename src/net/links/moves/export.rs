@@ -4,7 +4,7 @@
 //! the pause that follows is short, even if the keys took long.
 
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::Shutdown;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -21,6 +21,7 @@ use crate::execution::slot_filter::{FilterError, SlotFilter};
 use crate::persistence::service::PersistenceService;
 use crate::replication::replica_progress::output_limit;
 use crate::resp::parser::{self, Parsed, RequestLimits};
+use crate::tls::BlockingStream;
 
 /// Commands are collected up to this size before they are sent.
 const SEND_BYTES: usize = 64 << 10;
@@ -95,21 +96,17 @@ impl SlotExport {
     /// Runs until the handle is dropped or an error occurs.
     pub fn run(self) -> io::Result<()> {
         let (engine, name) = (&self.engine, self.establish.name);
-        let input = peer::connect(
-            &engine.config.load(),
-            &self.address,
-            &SyncCommand::Establish(self.establish.clone()).encode(),
-        )?;
-        let socket = input.get_ref().try_clone()?;
-        socket.set_write_timeout(Some(CLOSE_POLL))?;
+        let input = peer::connect(engine, &self.address, &SyncCommand::Establish(self.establish.clone()).encode())?;
+        let stream = input.get_ref().try_clone()?;
+        stream.socket.set_write_timeout(Some(CLOSE_POLL))?;
         self.report_done(ExportPhase::Connecting);
         let had_stream = engine.feeds.replication_stream.accepts_effects();
         let outcome = std::thread::scope(|scope| {
             let read =
                 || engine.report_move_event(name, MoveEvent::Broken(read_signals(engine, &self.establish, input)));
             std::thread::Builder::new().name("slot-signals".into()).spawn_scoped(scope, read)?;
-            let _end = SocketEnd(&socket);
-            match memory::run_job(|| self.send_slots(&socket)) {
+            let _end = SocketEnd(&stream);
+            match memory::run_job(|| self.send_slots(&stream)) {
                 // The reader reports the reason of the target.
                 Err(error) if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {}
                 Err(error) => engine.report_move_event(name, MoveEvent::Broken(error.to_string())),
@@ -127,11 +124,11 @@ impl SlotExport {
         self.engine.report_move_event(self.establish.name, MoveEvent::Done(Phase::Export(phase)));
     }
 
-    fn send_slots(&self, socket: &TcpStream) -> io::Result<()> {
+    fn send_slots(&self, stream: &BlockingStream) -> io::Result<()> {
         let (slots, mut out) = (&self.establish.slots, SyncCommand::Signal(Signal::Ack).encode());
         let cursor = self.service.export_slots(slots, |commands, cursor| {
             out.extend_from_slice(commands);
-            if out.len() >= SEND_BYTES { self.send(socket, &mut out, cursor) } else { Ok(()) }
+            if out.len() >= SEND_BYTES { self.send(stream, &mut out, cursor) } else { Ok(()) }
         })?;
         let mut filter = SlotFilter::new(slots.clone(), offset_of(&cursor)?);
         let (mut input, mut is_caught_up, mut drain, mut ack_ms) = (Vec::new(), false, Drain::NotOrdered, 0);
@@ -146,7 +143,7 @@ impl SlotExport {
                 out.extend(SyncCommand::Signal(Signal::Ack).encode());
             }
             if is_idle || out.len() >= SEND_BYTES {
-                self.send(socket, &mut out, &cursor)?;
+                self.send(stream, &mut out, &cursor)?;
             }
             let offset = offset_of(&cursor)?;
             if !is_caught_up && self.stream_end() - offset <= CAUGHT_UP_BYTES_MAX {
@@ -166,7 +163,7 @@ impl SlotExport {
                 Ok(Order::Send(signal)) => {
                     out.extend(SyncCommand::Signal(signal).encode());
                     filter.forget_database();
-                    self.send(socket, &mut out, &cursor)?;
+                    self.send(stream, &mut out, &cursor)?;
                 }
                 Ok(Order::Drain) => drain = Drain::WaitingForWrites,
                 Err(RecvTimeoutError::Timeout) => {}
@@ -188,7 +185,7 @@ impl SlotExport {
     }
 
     /// Sends and clears `out`. Fails if the export has ended, or if too many changes wait behind `cursor`.
-    fn send(&self, mut socket: &TcpStream, out: &mut Vec<u8>, cursor: &ReplicationCursor) -> io::Result<()> {
+    fn send(&self, mut stream: &BlockingStream, out: &mut Vec<u8>, cursor: &ReplicationCursor) -> io::Result<()> {
         let mut rest = &out[..];
         while !rest.is_empty() {
             let config = self.engine.config.load();
@@ -198,7 +195,7 @@ impl SlotExport {
             } else if limit_bytes > 0 && cursor.lag() > limit_bytes {
                 return Err(io::Error::other("The waiting changes exceed client-output-buffer-limit for replicas"));
             }
-            match socket.write(rest) {
+            match stream.write(rest) {
                 Ok(count) => rest = &rest[count..],
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {}
                 Err(error) => return Err(error),
@@ -210,12 +207,12 @@ impl SlotExport {
 }
 
 /// Ends the reader when the writer ends, also after a panic. The reader still gets the bytes that have arrived.
-struct SocketEnd<'s>(&'s TcpStream);
+struct SocketEnd<'s>(&'s BlockingStream);
 
 impl Drop for SocketEnd<'_> {
     fn drop(&mut self) {
         // An error means that the connection is closed already.
-        let _ = self.0.shutdown(Shutdown::Both);
+        let _ = self.0.socket.shutdown(Shutdown::Both);
     }
 }
 
@@ -235,7 +232,7 @@ fn filter_error(error: FilterError) -> io::Error {
 }
 
 /// Reports the signals of the target. Returns why the connection has ended.
-fn read_signals(engine: &Engine, establish: &Establish, mut socket: BufReader<TcpStream>) -> String {
+fn read_signals(engine: &Engine, establish: &Establish, mut socket: BufReader<BlockingStream>) -> String {
     let (mut input, limits) =
         (Vec::new(), RequestLimits { bulk_bytes_max: SIGNAL_BYTES_MAX as i64, authenticated: false });
     loop {

@@ -108,7 +108,7 @@ fn spawn(
 fn request(engine: &Engine, address: &NodeAddress, slots: &SlotSet, target: NodeId) -> io::Result<()> {
     let mut command = Vec::new();
     write_command(&mut command, &migrate_words(slots, target.as_str()));
-    peer::connect(&engine.config.load(), address, &command).map(drop)
+    peer::connect(engine, address, &command).map(drop)
 }
 
 struct ThreadWaker(Thread);

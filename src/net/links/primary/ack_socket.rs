@@ -46,7 +46,7 @@ impl ConnectAttempt<'_> {
                 Some(refusal) => return Ok(refusal),
             }
         }
-        let socket = socket.into_inner().into_std().map_err(LinkError::Socket)?;
+        let socket = socket.into_inner().into_blocking().map_err(LinkError::Socket)?;
         link.send_request(|requests| requests.ack_socket = Some(socket));
         Ok(OfferResult::Accepted)
     }

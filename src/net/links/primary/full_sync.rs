@@ -4,7 +4,6 @@
 //! keeps the link open while the data set is loaded.
 
 use std::io::{self, ErrorKind, Read};
-use std::net::TcpStream;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use crate::replication::incoming_sync::IncomingSync;
 use crate::replication::link_error::LinkError;
 use crate::replication::link_to_primary::IncomingSyncProgress;
 use crate::replication::psync::Exactness;
+use crate::tls::BlockingStream;
 
 /// Time between two checks for a cancellation, while the primary sends nothing.
 const CANCEL_POLL: Duration = Duration::from_millis(50);
@@ -29,7 +29,7 @@ impl ConnectAttempt<'_> {
         id: &str,
         offset: u64,
         exactness: Exactness,
-    ) -> Result<(TcpStream, Vec<u8>), LinkError> {
+    ) -> Result<(BlockingStream, Vec<u8>), LinkError> {
         let incoming = loop {
             if let Some(incoming) = IncomingSync::parse_header(&self.read_line(&mut socket).await?)? {
                 break incoming;
@@ -37,12 +37,13 @@ impl ConnectAttempt<'_> {
         };
         let failed = LinkError::Socket;
         let buffered = socket.buffer().to_vec();
-        let socket = socket.into_inner().into_std().map_err(failed)?;
+        let stream = socket.into_inner().into_blocking().map_err(failed)?;
+        let socket = &stream.socket;
         socket.set_nonblocking(false).map_err(failed)?;
         socket.set_read_timeout(Some(CANCEL_POLL)).and(socket.set_write_timeout(Some(CANCEL_POLL))).map_err(failed)?;
         let offer = SyncOffer { generation: self.generation, replication_id: id, total_bytes: incoming.total_bytes };
-        let mut source = SyncSource { attempt: self, buffered: &buffered, socket: &socket, incoming, failure: None };
-        let keepalive = Keepalive::start(&socket, b"\n".to_vec()).map_err(failed)?;
+        let mut source = SyncSource { attempt: self, buffered: &buffered, stream: &stream, incoming, failure: None };
+        let keepalive = Keepalive::start(&stream, b"\n".to_vec()).map_err(failed)?;
         let loaded = self.link.service.load_full_sync(&offer, &mut source);
         drop(keepalive);
         let selected_db = loaded.map_err(|error| source.failure.take().unwrap_or(LinkError::Load(error)))?;
@@ -53,7 +54,7 @@ impl ConnectAttempt<'_> {
         }
         let first_bytes = source.buffered.to_vec();
         socket.set_nonblocking(true).map_err(failed)?;
-        Ok((socket, first_bytes))
+        Ok((stream, first_bytes))
     }
 }
 
@@ -62,7 +63,7 @@ struct SyncSource<'a> {
     attempt: &'a ConnectAttempt<'a>,
     /// Bytes that were read together with the handshake.
     buffered: &'a [u8],
-    socket: &'a TcpStream,
+    stream: &'a BlockingStream,
     incoming: IncomingSync,
     /// The reason why the link has failed. Such a failure does not mean that the data of the full sync is invalid.
     failure: Option<LinkError>,
@@ -78,7 +79,7 @@ impl SyncSource<'_> {
             if self.attempt.link.service.is_shutting_down() {
                 return Err(LinkError::ShuttingDown);
             }
-            match self.socket.read(into) {
+            match self.stream.read(into) {
                 Ok(0) => return Err(LinkError::SyncClosed),
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 outcome => return outcome.map_err(LinkError::Socket),

@@ -1,11 +1,13 @@
 //! Shows the primary that this replica is alive, while a full sync or a rewind blocks the thread of the link.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::TcpStream;
 use std::os::fd::AsFd;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use crate::tls::Stream;
 
 /// Time between two messages.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -15,12 +17,13 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct Keepalive(Option<(Sender<()>, JoinHandle<()>)>);
 
 impl Keepalive {
-    pub fn start(socket: &impl AsFd, message: Vec<u8>) -> io::Result<Keepalive> {
-        let (mut socket, (running, ended)) = (TcpStream::from(socket.as_fd().try_clone_to_owned()?), mpsc::channel());
+    pub fn start(stream: &Stream<impl AsFd>, message: Vec<u8>) -> io::Result<Keepalive> {
+        let stream = stream.with_socket(TcpStream::from(stream.socket.as_fd().try_clone_to_owned()?));
+        let (running, ended) = mpsc::channel();
         let thread = std::thread::Builder::new().name("sync-keepalive".into()).spawn(move || {
             while ended.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 // Ignore errors. If the socket buffer is full, earlier messages are still waiting in it.
-                let _ = socket.write(&message);
+                let _ = stream.write_once(&message);
             }
         })?;
         Ok(Keepalive(Some((running, thread))))

@@ -1,0 +1,70 @@
+//! The options with which the tool connects to servers. They have the names of redis-cli.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use clap::Args;
+
+use crate::tls::{IdentityFiles, TlsConnector, TrustFiles};
+
+#[derive(Args, Default)]
+pub struct Credentials {
+    /// ACL user, if it is not the default user
+    #[arg(long, requires = "password")]
+    pub(super) user: Option<String>,
+    /// Password of the nodes. The environment variable REDISCLI_AUTH also sets it
+    #[arg(long, env = "REDISCLI_AUTH", hide_env_values = true)]
+    pub(super) password: Option<String>,
+    /// Connect with TLS. This needs --cacert or --cacertdir
+    #[arg(long)]
+    tls: bool,
+    /// File with the trusted certificates
+    #[arg(long, value_name = "FILE", requires = "tls")]
+    cacert: Option<PathBuf>,
+    /// Directory with the trusted certificates
+    #[arg(long, value_name = "DIR", requires = "tls")]
+    cacertdir: Option<PathBuf>,
+    /// File with the certificate of this client
+    #[arg(long, value_name = "FILE", requires = "tls")]
+    cert: Option<PathBuf>,
+    /// File with the private key, if it is not in the file of --cert
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Passphrase of the private key. The environment variable CAIRN_KEY_PASS also sets it
+    #[arg(long, value_name = "TEXT", env = "CAIRN_KEY_PASS", hide_env_values = true)]
+    key_pass: Option<String>,
+    #[arg(skip)]
+    connector: OnceLock<Result<TlsConnector, String>>,
+}
+
+impl Credentials {
+    /// Returns credentials for TLS with a self-signed certificate. Its key is in `key`.
+    pub(super) fn self_signed(certificate: &Path, key: &Path) -> Credentials {
+        let (cert, key) = (Some(certificate.to_owned()), Some(key.to_owned()));
+        Credentials { tls: true, cacert: cert.clone(), cert, key, ..Credentials::default() }
+    }
+
+    /// Reads the files at the first call.
+    pub(super) fn connector(&self) -> Result<TlsConnector, String> {
+        self.connector.get_or_init(|| self.load()).clone()
+    }
+
+    fn load(&self) -> Result<TlsConnector, String> {
+        if !self.tls {
+            return Ok(TlsConnector::default());
+        }
+        // Host names are not checked. So the authorities of the system would accept any public certificate.
+        if self.cacert.is_none() && self.cacertdir.is_none() {
+            return Err("--tls needs --cacert or --cacertdir".into());
+        }
+        let identity = self.cert.as_ref().map(|certificate| IdentityFiles {
+            certificate: certificate.clone(),
+            key: self.key.as_ref().unwrap_or(certificate).clone(),
+            passphrase: self.key_pass.clone().unwrap_or_default(),
+        });
+        TlsConnector::load(
+            &TrustFiles { file: self.cacert.clone(), directory: self.cacertdir.clone() },
+            identity.as_ref(),
+        )
+    }
+}

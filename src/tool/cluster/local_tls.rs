@@ -1,0 +1,36 @@
+//! The certificate of a cluster on this machine. It is self-signed, and all nodes and clients use it.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use rcgen::{CertificateParams, DnType, KeyPair};
+
+use super::Credentials;
+
+pub(super) const CERTIFICATE_FILE: &str = "tls.crt";
+pub(super) const KEY_FILE: &str = "tls.key";
+
+/// Returns the paths of the certificate and its key, if the cluster in `dir` uses TLS.
+pub(super) fn files(dir: &Path) -> Option<[PathBuf; 2]> {
+    Some([CERTIFICATE_FILE, KEY_FILE].map(|name| dir.join(name))).filter(|[certificate, _]| certificate.exists())
+}
+
+pub(super) fn credentials(dir: &Path) -> Credentials {
+    files(dir).map_or_else(Credentials::default, |[certificate, key]| Credentials::self_signed(&certificate, &key))
+}
+
+/// Writes a new certificate and its key, unless `dir` has a certificate.
+pub(super) fn create(dir: &Path) -> io::Result<()> {
+    if files(dir).is_some() {
+        return Ok(());
+    }
+    let key = KeyPair::generate().map_err(io::Error::other)?;
+    let mut parameters = CertificateParams::new(["localhost".into(), "127.0.0.1".into()]).map_err(io::Error::other)?;
+    parameters.distinguished_name.push(DnType::CommonName, "localhost");
+    let certificate = parameters.self_signed(&key).map_err(io::Error::other)?;
+    let mut key_file = File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(KEY_FILE))?;
+    key_file.write_all(key.serialize_pem().as_bytes())?;
+    fs::write(dir.join(CERTIFICATE_FILE), certificate.pem())
+}
