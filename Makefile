@@ -73,7 +73,7 @@ cluster-suite: quick setup-test ## Run the cluster tests of Redis's suite, which
 	$(STAGE) "The cluster tests of Redis's suite"
 	redis-tests/run --server $(QUICK_SERVER) --cluster
 
-tls-suite: quick setup-test ## Run the test suite of Redis with TLS on all connections, which takes about 10 minutes
+tls-suite: quick setup-test ## Run the test suite of Redis with TLS on all connections
 	@tests/setup.sh tls
 	$(STAGE) 'The test suite of Redis with TLS'
 	redis-tests/run --server $(QUICK_SERVER) --tls

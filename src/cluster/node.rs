@@ -47,7 +47,7 @@ pub struct NodeAddress {
     pub ip: String,
     /// Port for clients. If the cluster bus uses TLS, this is the TLS port.
     pub port: u16,
-    /// The port for the other kind of clients, or 0.
+    /// The plain port if the bus uses TLS, otherwise the TLS port. 0 if there is none.
     pub other_port: u16,
     pub bus_port: u16,
 }

@@ -19,7 +19,7 @@ impl ClientPorts {
         if has_tls && self.tls > 0 || self.tcp == 0 { self.tls } else { self.tcp }
     }
 
-    /// Returns the values of [`NodeAddress::port`] and [`NodeAddress::other_port`].
+    /// Returns both ports in the order of a bus message: [`NodeAddress::port`], then [`NodeAddress::other_port`].
     pub fn for_bus(self, bus_has_tls: bool) -> (u16, u16) {
         if bus_has_tls { (self.tls, self.tcp) } else { (self.tcp, self.tls) }
     }

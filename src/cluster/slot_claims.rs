@@ -63,10 +63,11 @@ impl ClusterState {
             // The successor continues these moves. This node follows it in the same step.
             self.key_moves.open.extend(targets.into_iter().map(|(slot, target)| (slot, KeyMove::Migrating { target })));
         }
-        // A node discards its keys when it becomes a replica. So after a move, it first checks that no keys are left.
+        // A primary with an import stays a primary. So its replicas must stay, too.
         let is_from_my_shard =
             self.promoted_sibling == Some(claimant) || self.node(claimant).shard_id == self.myself().shard_id;
         let stays_with_primary = self.myself().is_replica() && self.is_primary_importing() && !is_from_my_shard;
+        // A node discards its keys when it becomes a replica. So after a move, it first checks that no keys are left.
         let may_have_keys = !exported.is_empty() || self.has_slots_or_imports() || stays_with_primary;
         let may_have_only_copy = successor.is_none() && lost.is_empty() && may_have_keys;
         if taken_from_my_shard > 0 && shard_is_empty && may_follow && !may_have_only_copy {

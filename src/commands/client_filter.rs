@@ -157,7 +157,7 @@ impl<'a> ClientFilter<'a> {
             let conditions = vec![("ADDR".to_owned(), Condition::Address(address))];
             return Ok(ClientFilter { conditions, skips_self: false });
         }
-        // In Redis, CLIENT LIST has one filter. Each other form gets the error that it gets there.
+        // Redis allows only one filter in CLIENT LIST. So invalid arguments get the error that Redis returns for them.
         ClientFilter::parse_conditions(cx, args, purpose).map_err(|error| match (args, purpose) {
             (_, Purpose::Kill) => error,
             ([name, _], Purpose::List) if name.eq_ignore_ascii_case(b"TYPE") => error,

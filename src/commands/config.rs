@@ -38,7 +38,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let context =
         ConfigSetContext { is_local: cx.session.handle.peer.is_local(), is_loading: engine.persistence.is_loading() };
     let changed = engine.config.set(&pairs, context, |old, new| {
-        // An unchanged value also reloads the files, because they may have a new content.
+        // Read the files even if no value changes, because their content may have changed.
         let tls_name = pairs
             .iter()
             .map(|(name, _)| String::from_utf8_lossy(name).to_lowercase())

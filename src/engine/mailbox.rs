@@ -158,7 +158,7 @@ impl MessageBuffer {
     }
 }
 
-/// A client's socket for writing. Writes do not block. The next write must begin with the bytes that a write has left.
+/// A client's socket for writing. Writes do not block. The next write must begin with the same unwritten bytes.
 pub trait SocketWriter: Send + Sync {
     fn try_write(&self, bytes: &[u8]) -> std::io::Result<usize>;
 }

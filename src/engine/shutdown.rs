@@ -84,7 +84,7 @@ enum Attempt {
 
 #[derive(Default)]
 struct ShutdownState {
-    /// The requests of clients that have no attempt yet. The oldest is first.
+    /// The SHUTDOWN commands that the main thread has not begun yet. The oldest is first.
     requests: VecDeque<ShutdownRequest>,
     attempt: Attempt,
 }

@@ -248,7 +248,7 @@ impl Acceptor {
         self.engine.clients.release();
         match stream {
             Ok(stream) => self.admit(AcceptedSocket::Tcp(stream), peer),
-            // Health checks connect and close. So only a peer that has sent something is worth a warning.
+            // Health checks connect and close. So warn only if the peer has sent invalid data.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!("Error accepting a client connection from {}: {error}", peer.address());
             }

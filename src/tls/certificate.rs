@@ -62,7 +62,7 @@ impl Certificate {
             && signed.is_some_and(|(message, signature)| self.has_signed(&message, signature, algorithms))
     }
 
-    /// Returns true if this certificate may sign others, with `depth` more authorities between it and the last one.
+    /// Returns true if this certificate may sign others, with `depth` more authorities between it and the peer.
     pub fn is_authority(&self, depth: usize) -> bool {
         let (constraints, usage) =
             (self.fields().get_extension::<BasicConstraints>(), self.fields().get_extension::<KeyUsage>());

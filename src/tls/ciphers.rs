@@ -26,7 +26,7 @@ fn tls12_suites() -> [(SupportedCipherSuite, &'static str); 6] {
     ]
 }
 
-/// Returns the versions of `tls-protocols`. Cairn has no version before 1.2.
+/// Returns the TLS versions that `tls-protocols` allows. Cairn supports only TLS 1.2 and 1.3.
 pub(super) fn versions(list: &str) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
     let mut versions = if list.is_empty() { vec![&TLS13, &TLS12] } else { Vec::new() };
     for name in list.split_whitespace() {
@@ -59,7 +59,7 @@ pub(super) fn for_tls13(list: &str) -> Result<Vec<SupportedCipherSuite>, String>
 
 /// Returns the suites of `tls-ciphers`, in their order.
 ///
-/// A rule adds the suites that match it. With `-` it removes them, with `!` it removes them for good, and with `+` it moves them
+/// A rule adds the suites that match it. With `-` it removes them, with `!` it removes them permanently, and with `+` it moves them
 /// to the end. A suite matches `A+B` if it matches both words.
 pub fn for_tls12(list: &str) -> Result<Vec<SupportedCipherSuite>, String> {
     let known = tls12_suites();

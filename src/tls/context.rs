@@ -134,7 +134,7 @@ fn identity(
     })
 }
 
-/// The current context of a server. It changes only during a change of the configuration.
+/// The current context of a server. Only a holder of the lock for configuration changes replaces it.
 #[derive(Default)]
 pub struct LiveTls(RwLock<Option<TlsContext>>);
 

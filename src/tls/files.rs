@@ -62,7 +62,7 @@ pub(super) fn require_current(path: &Path, certificate: &Certificate) -> Result<
 /// The certificate that this process shows, and its key.
 #[derive(Clone, Debug)]
 pub struct IdentityFiles {
-    /// The own certificate is first. Those of its issuers may follow.
+    /// The certificate of this process is first in the file. The certificates of its issuers may follow.
     pub certificate: PathBuf,
     pub key: PathBuf,
     /// Empty if the key is not encrypted.

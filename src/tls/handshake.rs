@@ -91,7 +91,7 @@ async fn shake_hands(mut connection: Connection, socket: TcpStream) -> io::Resul
             _ => {}
         }
         if let Err(error) = connection.process_new_packets() {
-            // The alert tells the peer the reason. The connection also ends without it.
+            // The alert tells the peer the reason. Ignore errors, because the connection ends anyway.
             if socket.writable().await.is_ok() {
                 let _ = flush(&mut connection, &mut output);
             }

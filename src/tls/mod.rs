@@ -22,7 +22,7 @@ pub use self::handshake::{TlsAcceptor, TlsConnector};
 pub use self::stream::{AsyncStream, BlockingStream, Stream};
 pub use self::trust::TrustFiles;
 
-/// Returns true if a reply begins with the error with which a TLS port answers plain text.
+/// Returns true if a reply begins with a TLS alert. A TLS port sends one when it receives plain text.
 pub fn is_alert(reply: &[u8]) -> bool {
     reply.starts_with(&[21, 3])
 }

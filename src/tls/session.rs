@@ -1,7 +1,7 @@
 //! The state of TLS on one connection after its handshake. The reader and the writer of a socket share it.
 //!
-//! A write reports bytes as written only after the socket has taken their records, as a write without TLS does. So no
-//! caller must flush, and the kernel has each reported byte if the process is killed.
+//! A write reports bytes as written only after the socket has taken their records, as a write without TLS does. So callers
+//! need no flush, and the kernel has each reported byte if the process is killed.
 
 use std::io::{self, BufRead, ErrorKind, Read, Write};
 
@@ -41,7 +41,7 @@ impl Session {
                     count += length;
                     continue;
                 }
-                // Many clients close without an alert. Requests and messages show their own ends.
+                // Many clients close without an alert. This is safe, because the parsers notice an incomplete message.
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
                 Err(_) => match state.receive(socket) {
                     Ok(()) => continue,
@@ -57,7 +57,7 @@ impl Session {
         Ok(count)
     }
 
-    /// Returns true if a read has a result without new bytes from the socket.
+    /// Returns true if decrypted bytes, an error or the end of the input wait for the next read.
     pub fn has_input(&self) -> bool {
         let mut state = self.0.lock();
         state.read_error.is_some()
@@ -78,7 +78,7 @@ impl Session {
         Ok(count)
     }
 
-    /// Sends a short message that the caller does not repeat. If it is encrypted, the next write sends its rest.
+    /// Sends a short message that the caller does not repeat. If the socket takes only a part, the next write sends the rest.
     pub fn write_once(&self, socket: &mut dyn Write, message: &[u8]) -> io::Result<()> {
         let mut state = self.0.lock();
         assert_eq!(state.unreported_bytes, 0, "the last write is complete");

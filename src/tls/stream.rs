@@ -14,9 +14,9 @@ use super::certificate::Certificate;
 use super::session::Session;
 use crate::config::choices::CertificateUser;
 
-/// After a write has failed or was partial, the next write must begin with the bytes that it has left.
+/// If a write fails or is partial, the next write must begin with the same unwritten bytes.
 pub struct Stream<S> {
-    /// For options and addresses. Bytes must go through the stream.
+    /// Use it only for options and addresses. Read and write through the stream.
     pub socket: S,
     session: Option<Arc<Session>>,
 }
@@ -43,7 +43,7 @@ impl<S> Stream<S> {
         self.session.is_some()
     }
 
-    /// Returns true if a read has a result although the socket may have no bytes.
+    /// Returns true if decrypted bytes, an error or the end of the input wait in the session. The socket does not show these.
     pub fn has_buffered_input(&self) -> bool {
         self.session.as_ref().is_some_and(|session| session.has_input())
     }
@@ -58,7 +58,7 @@ impl<S> Stream<S> {
         self.session.as_ref()?.peer_certificate()
     }
 
-    /// Reads from `input`, which stands for the socket and must not block.
+    /// Reads and decrypts. `input` must read from the socket, and must not block.
     pub fn read_from(&self, mut input: impl Read, mut into: &mut [u8]) -> io::Result<usize> {
         let Some(session) = &self.session else { return input.read(into) };
         session.read(&mut input, into.len(), |chunk| into.write_all(chunk).expect("the chunk is within the limit"))

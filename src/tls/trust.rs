@@ -18,10 +18,10 @@ use webpki::{EndEntityCert, KeyUsage};
 use super::certificate::Certificate;
 use super::files::{self, in_file};
 
-/// Limits the signatures that a peer can make this process check.
+/// Maximum number of issuers in a simple chain. It limits the CPU time that a peer can cause.
 const CHAIN_LENGTH_MAX: usize = 6;
 
-/// The places of the trusted certificates.
+/// The file and the directory that contain the trusted certificates.
 #[derive(Clone, Debug, Default)]
 pub struct TrustFiles {
     pub file: Option<PathBuf>,
@@ -33,7 +33,7 @@ impl TrustFiles {
         self.file.is_none() && self.directory.is_none()
     }
 
-    /// Fails if a place has no current certificate. Old certificates beside current ones are normal during a renewal.
+    /// Fails if the file or the directory has no current certificate. Old certificates beside current ones are normal during a renewal.
     pub(super) fn load(&self, algorithms: WebPkiSupportedAlgorithms) -> Result<Trust, String> {
         let from_file = self.file.iter().map(|path| (path, files::read_certificates(path)));
         let mut trusted = Vec::new();
@@ -106,7 +106,7 @@ impl Trust {
         }
     }
 
-    /// Accepts only a chain in its order, in which no certificate limits names or purposes.
+    /// Accepts a chain only if each certificate is followed by its issuer, and none limits names or purposes.
     fn check_simple_chain(
         &self,
         mut last: Certificate,

@@ -65,7 +65,7 @@ impl Connection {
             return;
         }
         self.input.extend_from_slice(&buffer[..count]);
-        // Another thread may have written the start of a message. Its rest must come before the replies.
+        // Another thread may have written the start of a message. Send the rest of this message before the replies.
         let mut messages = MessageBuffer::default();
         self.handle.receive_messages(&mut messages);
         messages.chunks().for_each(|chunk| self.queue_output(chunk));

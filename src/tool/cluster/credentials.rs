@@ -44,7 +44,7 @@ impl Credentials {
         Credentials { tls: true, cacert: cert.clone(), cert, key, ..Credentials::default() }
     }
 
-    /// Reads the files at the first call.
+    /// Returns the connector. Only the first call reads the certificate files.
     pub(super) fn connector(&self) -> Result<TlsConnector, String> {
         self.connector.get_or_init(|| self.load()).clone()
     }
