@@ -1,6 +1,6 @@
 //! `cairn cluster check`: finds the problems of a cluster, and prints the commands that solve them.
 
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+use redis_protocol::resp2::types::OwnedFrame;
 
 use super::NodeArguments;
 use super::client::Client;
@@ -41,7 +41,7 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
 
 /// Returns a problem if the source of this move has waited in its handover for so long that clients get errors.
 fn stuck_handover(source: &NodeView, report: &NodeReport, one: &OwnedFrame) -> Option<Problem> {
-    let text = |name| Client::entry(one, name).and_then(Resp2Frame::to_string).unwrap_or_default();
+    let text = |name| Client::entry_text(one, name);
     let OwnedFrame::Integer(since_seconds) = Client::entry(one, "last_update_time")? else { return None };
     let now_us: i64 = Client::field(&report.info, "server_time_usec").parse().ok()?;
     let is_waiting =

@@ -167,6 +167,11 @@ impl Client {
         Client::items(map).chunks_exact(2).find(|entry| entry[0].as_str() == Some(name)).map(|entry| &entry[1])
     }
 
+    /// Like [`Client::entry`], for a text. Returns an empty text if there is none.
+    pub fn entry_text(map: &OwnedFrame, name: &str) -> String {
+        Client::entry(map, name).and_then(Resp2Frame::to_string).unwrap_or_default()
+    }
+
     /// Returns the value of a field in a reply of lines `name:value`, for example of INFO.
     pub fn field(text: &str, name: &str) -> String {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use clap::Args;
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
@@ -144,14 +143,14 @@ fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interr
             }
             moves => moves?,
         };
-        let text =
-            |one: &OwnedFrame, name| Client::entry(one, name).and_then(Resp2Frame::to_string).unwrap_or_default();
         // The newest move is first.
-        let own = Client::items(&moves).iter().find(|one| text(one, "slot_ranges") == ranges);
+        let own = Client::items(&moves).iter().find(|one| Client::entry_text(one, "slot_ranges") == ranges);
         let own = own.ok_or("the source has forgotten the move")?;
-        match text(own, "state").as_str() {
+        match Client::entry_text(own, "state").as_str() {
             "success" => return Ok(()),
-            "failed" => return Err(format!("the move has failed: {}", text(own, "message").escape_debug())),
+            "failed" => {
+                return Err(format!("the move has failed: {}", Client::entry_text(own, "message").escape_debug()));
+            }
             "cancelled" => return interrupt.check().and(Err("the move was cancelled".into())),
             _ => std::thread::sleep(POLL),
         }
