@@ -10,7 +10,8 @@ use crate::cluster::node::{NodeKey, flag};
 use crate::cluster::{ClusterState, NodeId};
 
 /// Longest wait for a replica outside the in-sync set to store the record. A replica that is silent for so long cannot
-/// take over before the node timeout. By then it knows the new owner.
+/// take over before the node timeout. By then it knows the new owner. An in-sync replica has the same time to answer
+/// the ping before the grant.
 const KEEPER_MS_MAX: u64 = 1200;
 
 impl ClusterState {
@@ -114,17 +115,33 @@ impl ClusterState {
                 self.decide(at, Outcome::Failed("Slots are no longer owned by myself".into()));
             }
             _ if is_peer_lost => self.decide(at, Outcome::Failed("The target is no longer a primary".into())),
-            // The grant would wait for this replica, and the slots would not be served meanwhile.
-            _ if self.has_absent_in_sync_replica() => {
-                self.decide(at, Outcome::Failed("A replica that the source needs for replica-acks is down".into()));
+            _ if let Some(id) = self.absent_in_sync_replica(at) => {
+                self.decide(at, Outcome::Failed(format!("The source needs its replica {id} for replica-acks")));
             }
             ExportPhase::Announcing => self.connect_if_announced(at, self.peer_of(at).expect("the peer is not lost")),
-            ExportPhase::Asked if self.speaks_for_shard() => {
+            ExportPhase::Asked if self.speaks_for_shard() && self.awaited_replicas(at).is_empty() => {
                 self.moves.running[at].epoch = self.myself().config_epoch;
                 self.begin_granting(at);
             }
             _ => {}
         }
+    }
+
+    /// The grant needs each in-sync replica, and cannot be given up once it has begun. So each must first answer a new
+    /// ping. Returns those that have not.
+    pub(super) fn awaited_replicas(&self, at: usize) -> Vec<NodeId> {
+        let one = &self.moves.running[at];
+        let is_awaited = |id: &NodeId| self.find(id).is_some_and(|key| self.node(key).answered_ping_ms < one.since_ms);
+        match one.phase {
+            Phase::Export(ExportPhase::Asked) => self.in_sync_replicas().into_iter().filter(is_awaited).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn absent_in_sync_replica(&self, at: usize) -> Option<NodeId> {
+        let is_late = self.environment.now_ms > self.moves.running[at].since_ms + KEEPER_MS_MAX;
+        let silent = is_late.then(|| self.awaited_replicas(at).pop()).flatten();
+        self.failed_in_sync_replica().or(silent)
     }
 
     pub(super) fn begin_granting(&mut self, at: usize) {

@@ -150,8 +150,8 @@ impl ClusterState {
             return self.fail_import(at, "Slots are no longer owned by source node");
         }
         // After a failover, a replica with the record would claim the slots. So it must have all of their keys.
-        if one.keepers.iter().any(|keeper| !working.contains(&keeper.id)) {
-            return self.fail_import(at, "A replica of the target has failed");
+        if let Some(keeper) = one.keepers.iter().find(|keeper| !working.contains(&keeper.id)) {
+            return self.fail_import(at, &format!("The replica {} of the target has failed", keeper.id));
         }
         if let Err(reason) = self.require_working_shard() {
             return self.fail_import(at, &reason);

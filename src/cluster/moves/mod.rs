@@ -250,7 +250,8 @@ impl ClusterState {
             _ if signal == Signal::Ack || !one.has_link => {}
             (Signal::RequestPause, Phase::Export(ExportPhase::Replicating)) => self.pause_export(at),
             (Signal::RequestFailover, Phase::Export(ExportPhase::Paused)) => {
-                self.enter(at, Phase::Export(ExportPhase::Asked))
+                self.enter(at, Phase::Export(ExportPhase::Asked));
+                self.ask_about_move(at);
             }
             (Signal::SnapshotEof, Phase::Import(ImportPhase::Receiving)) => {
                 self.enter(at, Phase::Import(ImportPhase::Storing))

@@ -42,8 +42,10 @@ impl ClusterState {
         if !matches!(one.phase, Phase::Export(_) | Phase::Import(_)) {
             return;
         }
+        let awaited = self.awaited_replicas(at);
         let is_asked = |id| {
             id == one.peer && (one.phase.has_question() || one.phase == Phase::Export(ExportPhase::Announcing))
+                || awaited.contains(&id)
                 || one.keepers.iter().any(|keeper| keeper.id == id) && !self.has_stored_record(at, &id)
         };
         // Several pings may be under way, because the first ones can be older than the question.

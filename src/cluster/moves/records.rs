@@ -179,8 +179,8 @@ impl ClusterState {
         members.filter(|id| *id != self.myself().id && self.find(id).is_some()).collect()
     }
 
-    pub(super) fn has_absent_in_sync_replica(&self) -> bool {
-        self.in_sync_replicas().iter().filter_map(|id| self.find(id)).any(|key| !works(self.node(key)))
+    pub(super) fn failed_in_sync_replica(&self) -> Option<NodeId> {
+        self.in_sync_replicas().into_iter().find(|id| self.find(id).is_some_and(|key| !works(self.node(key))))
     }
 
     /// Returns the other nodes of this shard that could replace this primary soon.

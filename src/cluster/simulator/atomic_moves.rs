@@ -212,8 +212,12 @@ fn the_source_serves_no_granted_slot_until_an_operator_removes_a_lost_target() {
 }
 
 fn run_until_granted(world: &mut World) {
+    run_until_phase(world, ExportPhase::Granted);
+}
+
+fn run_until_phase(world: &mut World, phase: ExportPhase) {
     let end_ms = world.now_ms + HEALING_MS;
-    while !phases(world).contains(&Phase::Export(ExportPhase::Granted)) {
+    while !phases(world).contains(&Phase::Export(phase)) {
         assert!(world.now_ms < end_ms, "{:?}", phases(world));
         world.run(1);
     }
@@ -339,6 +343,22 @@ fn a_source_without_its_in_sync_replica_holds_no_slot() {
     assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains("replica-acks")));
     world.start(3);
     assert_settled(&mut world);
+}
+
+#[test]
+fn a_source_whose_in_sync_replica_falls_silent_before_the_grant_holds_no_slot() {
+    for phase in [ExportPhase::Connecting, ExportPhase::Replicating, ExportPhase::Paused] {
+        let mut world = cluster(1, 1, 0, &settings_of(1));
+        begin(&mut world, 0, 1, slots(100)).unwrap();
+        run_until_phase(&mut world, phase);
+        world.machines[3].is_paused = true;
+        world.run_until(2 * TIMEOUT_MS, |world| outcome(world, 0).is_some());
+        let replica = world.id_of(3).to_string();
+        assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains(&replica)));
+        assert!(!world.machines[0].state.as_ref().unwrap().holds_slot(SlotId::new(0).unwrap()));
+        world.resume(3);
+        assert_settled(&mut world);
+    }
 }
 
 #[test]
