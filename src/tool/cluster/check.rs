@@ -1,13 +1,13 @@
 //! `cairn cluster check`: finds the problems of a cluster, and prints the commands that solve them.
 
-use redis_protocol::resp2::types::OwnedFrame;
-
 use super::NodeArguments;
 use super::client::Client;
+use super::handovers::{self, StuckHandover};
 use super::view::{self, NodeReport, NodeView};
 use crate::base::key_slot::SLOT_COUNT;
-use crate::cluster::moves::HANDOVER_MS_MAX;
 use crate::tool::ToolStatus;
+
+const WAIT_FOR_THE_BUS: &str = "Wait some seconds. If it stays so, check the connections between the bus ports.";
 
 /// A problem, and the command or advice that solves it.
 struct Problem {
@@ -20,15 +20,7 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     let nodes = view::read(&mut client)?;
     let reports = view::read_reports(&nodes, &node.credentials);
     let mut problems = find_problems(&nodes, &reports, &node.node);
-    for (source, report) in nodes.iter().zip(&reports).filter(|(node, _)| node.slot_count() > 0) {
-        // Nodes without atomic moves reply with an error.
-        let read = || Client::connect(&source.address, &node.credentials)?.run(&["CLUSTER", "GETSLOTMIGRATIONS"]);
-        if let Ok(report) = report
-            && let Ok(moves) = read()
-        {
-            problems.extend(Client::items(&moves).iter().filter_map(|one| stuck_handover(source, report, one)));
-        }
-    }
+    problems.extend(handovers::find_stuck(&nodes, &reports, &node.credentials).into_iter().map(handover_problem));
     for problem in &problems {
         println!("{}\n    {}", problem.what, problem.remedy);
     }
@@ -39,20 +31,13 @@ pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     Ok(ToolStatus::Damaged)
 }
 
-/// Returns a problem if the source of this move has waited in its handover for so long that clients get errors.
-fn stuck_handover(source: &NodeView, report: &NodeReport, one: &OwnedFrame) -> Option<Problem> {
-    let text = |name| Client::entry_text(one, name);
-    let OwnedFrame::Integer(since_seconds) = Client::entry(one, "last_update_time")? else { return None };
-    let now_us: i64 = Client::field(&report.info, "server_time_usec").parse().ok()?;
-    let is_waiting =
-        text("operation") == "EXPORT" && ["failover-paused", "failover-granted"].contains(&text("state").as_str());
-    (is_waiting && now_us / 1000 - since_seconds * 1000 > HANDOVER_MS_MAX as i64).then(|| Problem {
-        what: format!("The slots {} are not served: {} waits in their handover.", text("slot_ranges"), source.address),
+fn handover_problem(StuckHandover { source_address, target_id, slot_ranges }: StuckHandover) -> Problem {
+    Problem {
+        what: format!("The slots {slot_ranges} are not served: {source_address} waits in their handover."),
         remedy: format!(
-            "Start the missing nodes of its shard, and of the shard of {}. The move then ends by itself.",
-            text("target_node")
+            "Start the missing nodes of its shard, and of the shard of {target_id}. The move then ends by itself."
         ),
-    })
+    }
 }
 
 /// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
@@ -128,6 +113,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address),
             );
         }
+        for replica in replicas_of(nodes, node) {
+            let works = |seen: &NodeView| seen.id == replica.id && seen.primary == replica.primary && !seen.is_silent();
+            if own.as_ref().is_ok_and(|own| !own.view.iter().any(works)) {
+                report(
+                    format!("{name} does not reach its replica {}, and may refuse moves of slots.", replica.address),
+                    WAIT_FOR_THE_BUS.into(),
+                );
+            }
+        }
         let is_unknown = |other: &&NodeView| !other.has("handshake") && nodes.iter().all(|known| known.id != other.id);
         for NodeView { id, .. } in own.iter().flat_map(|own| &own.view).filter(is_unknown) {
             report(
@@ -145,10 +139,9 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         };
         match own {
             Err(error) => report(error.clone(), "Check that this node runs, and its port and password.".into()),
-            Ok(own) if owners(&own.view) != owners(nodes) => report(
-                format!("{name} sees other owners of slots than {any_node}."),
-                "Wait some seconds. If it stays so, check the connections between the bus ports.".into(),
-            ),
+            Ok(own) if !node.has("myself") && owners(&own.view) != owners(nodes) => {
+                report(format!("{name} sees other owners of slots than {any_node}."), WAIT_FOR_THE_BUS.into())
+            }
             Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
                 format!("{name} cannot write to its disk."),
                 "Check its free disk space and its server log.".into(),
@@ -216,19 +209,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_handover_that_has_waited_for_long_is_a_problem() {
-        let report = NodeReport { view: Vec::new(), info: "server_time_usec:100000000".into() };
-        let find = |state: &str, since_seconds| {
-            let words = ["operation", "EXPORT", "state", state, "slot_ranges", "0-99", "last_update_time"];
-            let words = words.into_iter().map(|word| OwnedFrame::BulkString(word.into()));
-            let one = OwnedFrame::Array(words.chain([OwnedFrame::Integer(since_seconds)]).collect());
-            stuck_handover(&node("a", "master", None, &[]), &report, &one).map(|problem| problem.what)
-        };
-        assert_eq!(
-            find("failover-granted", 90).unwrap(),
-            "The slots 0-99 are not served: a:1 waits in their handover."
-        );
-        assert_eq!((find("failover-granted", 99), find("snapshotting", 90)), (None, None));
+    fn a_replica_that_only_its_primary_misses_is_found() {
+        let nodes = [node("a", "master", None, &[(0, 16_383)]), node("b", "myself,slave", Some("a"), &[])];
+        let report = |view: &[NodeView]| Ok(NodeReport { view: view.to_vec(), info: String::new() });
+        let view_of_primary = [nodes[0].clone(), node("b", "slave,fail?", Some("a"), &[])];
+        // The second reply of the first node can be newer than its first reply.
+        let later_view = [node("a", "master", None, &[(0, 100)]), nodes[1].clone()];
+        let problems = find_problems(&nodes, &[report(&view_of_primary), report(&later_view)], "b:1");
+        let found: Vec<&str> = problems.iter().map(|problem| problem.what.as_str()).collect();
+        assert_eq!(found, ["a:1 does not reach its replica b:1, and may refuse moves of slots."]);
     }
 
     #[test]

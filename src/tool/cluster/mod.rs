@@ -4,6 +4,7 @@
 mod check;
 pub(super) mod client;
 mod credentials;
+mod handovers;
 mod interrupt;
 mod local;
 mod local_tls;

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use super::client::Client;
+use super::handovers;
 use super::view::{self, NodeReport, NodeView};
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
@@ -61,7 +62,8 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
     let reports = view::read_reports(&nodes, credentials);
     let working = nodes.iter().zip(&reports).filter(|(node, report)| !node.has("fail") && report.is_ok());
     let served: usize = working.map(|(node, _)| node.slot_count()).sum();
-    let state = if served < SLOT_COUNT { "incomplete".into() } else { Client::field(info, "cluster_state") };
+    let is_complete = served >= SLOT_COUNT && handovers::find_stuck(&nodes, &reports, credentials).is_empty();
+    let state = if is_complete { Client::field(info, "cluster_state") } else { "incomplete".into() };
     let width = nodes.iter().map(|node| INDENT.len() + node.address.len()).fold(ADDRESS_WIDTH_MIN, usize::max);
     let mut text = format!(
         "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<width$} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",

@@ -17,7 +17,7 @@ use crate::tls::{self, BlockingStream, TlsConnector};
 /// Maximum length of a reply.
 const LINE_BYTES_MAX: u64 = 4096;
 
-/// Connects, logs in and sends `command`. Fails unless the reply is OK. Reads from the returned socket
+/// Connects, logs in and sends `command`. Fails if the reply is an error. Reads from the returned socket
 /// time out after `repl-timeout`.
 pub(super) fn connect(engine: &Engine, address: &NodeAddress, command: &[u8]) -> io::Result<BufReader<BlockingStream>> {
     let failed = |error| io::Error::other(format!("Unable to connect to {}:{}: {error}", address.ip, address.port));
@@ -48,12 +48,15 @@ fn open(config: &Config, connector: &TlsConnector, address: &NodeAddress) -> io:
 
 fn call(socket: &mut BufReader<BlockingStream>, command: &[u8]) -> io::Result<()> {
     socket.get_mut().write_all(command)?;
+    if socket.fill_buf()?.starts_with(b"*") {
+        // A target that ends a move before its reply sends the reason as a command. The caller reads that.
+        return Ok(());
+    }
     let mut line = Vec::new();
     socket.take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
     match line.trim_ascii_end() {
         b"+OK" => Ok(()),
         b"" => Err(io::Error::other("The other node has closed the connection")),
-        [b'*', ..] => Err(io::Error::other("The other node has ended the move. Its log has the reason")),
         reply if tls::is_alert(reply) => {
             Err(io::Error::other("The other node expects TLS. Set tls-replication to yes"))
         }
