@@ -46,11 +46,13 @@ impl ClusterState {
                 taken_from_my_shard += usize::from(owner.is_some() && owner == my_shard);
                 if self.key_moves.end_export(slot) {
                     exported.insert(slot);
+                } else if accepted.contains(slot) {
+                    // The atomic move removes the keys.
                 } else if self.undoes_import(slot, claimant) {
                     // The source still sends clients here with ASK.
                     self.key_moves.open.insert(slot, KeyMove::importing_from(claimant));
                     exported.insert(slot);
-                } else if owner == Some(self.myself) && !accepted.contains(slot) {
+                } else if owner == Some(self.myself) {
                     lost.insert(slot);
                 }
                 self.set_owner(slot, Some(claimant));

@@ -182,6 +182,33 @@ fn slots_move_there_and_back() {
 }
 
 #[test]
+fn a_slot_that_came_key_by_key_leaves_as_one_piece() {
+    for step in 0..=STEPS {
+        let mut world = cluster(step, 1, 0, &settings_of(step));
+        // The clients have no keys in this slot, because the simulated MIGRATE moves none.
+        let is_unused = |slot: &SlotId| world.clients.keys_in(&[*slot].into_iter().collect()).next().is_none();
+        let slot = SlotId::all().skip(6000).find(is_unused).unwrap();
+        let (source, target) = (world.id_of(1), world.id_of(0));
+        let changes = [
+            (0, SlotChange::ImportingFrom(source)),
+            (1, SlotChange::MigratingTo(target)),
+            (0, SlotChange::OwnedBy(target)),
+            (1, SlotChange::OwnedBy(target)),
+        ];
+        for (id, change) in changes {
+            world.administer(id, |state| state.set_slot(slot, change, false)).unwrap();
+        }
+        world.run(1000);
+        begin(&mut world, 0, 1, slots(30).iter().chain([slot]).collect()).unwrap();
+        run_steps(&mut world, step);
+        if step < STEPS {
+            cause_fault(&mut world, 1, step % 2);
+        }
+        assert_settled(&mut world);
+    }
+}
+
+#[test]
 fn a_primary_gives_all_slots_to_a_new_one() {
     for step in 0..=STEPS {
         let mut world = cluster(step, 1, 1, &settings(TIMEOUT_MS));
@@ -342,6 +369,20 @@ fn a_source_without_its_in_sync_replica_holds_no_slot() {
     world.run_until(TIMEOUT_MS, |world| phases(world).is_empty());
     assert!(matches!(outcome(&world, 0), Some(Outcome::Failed(reason)) if reason.contains("replica-acks")));
     world.start(3);
+    assert_settled(&mut world);
+}
+
+#[test]
+fn a_target_whose_in_sync_replica_has_failed_ends_the_move_and_names_it() {
+    let mut world = cluster(1, 1, 0, &settings_of(1));
+    begin(&mut world, 0, 1, slots(100)).unwrap();
+    run_until_phase(&mut world, ExportPhase::Connecting);
+    let replica = world.id_of(4).to_string();
+    world.kill(4);
+    world.run_until(TIMEOUT_MS, |world| outcome(world, 0).is_some());
+    let names_it = |id| matches!(outcome(&world, id), Some(Outcome::Failed(reason)) if reason.contains(&replica));
+    assert!(names_it(0) || names_it(1));
+    world.start(4);
     assert_settled(&mut world);
 }
 
