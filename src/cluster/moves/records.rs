@@ -183,6 +183,11 @@ impl ClusterState {
         self.in_sync_replicas().into_iter().find(|id| self.find(id).is_some_and(|key| !works(self.node(key))))
     }
 
+    pub(super) fn advice_for_absent(&self, id: &NodeId) -> String {
+        let address = &self.node(self.find(id).expect("the node is known")).address;
+        format!("Start it at {}:{}, or remove it from the cluster", address.ip, address.port)
+    }
+
     /// Returns the other nodes of this shard that could replace this primary soon.
     pub(super) fn working_replicas(&self) -> Vec<NodeId> {
         let in_sync = self.in_sync_replicas();

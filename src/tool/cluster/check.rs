@@ -1,12 +1,15 @@
 //! `cairn cluster check`: finds the problems of a cluster, and prints the commands that solve them.
 
-use super::NodeArguments;
-use super::client::Client;
+use std::time::Duration;
+
+use super::client::{Client, in_parallel};
 use super::handovers::{self, StuckHandover};
 use super::view::{self, NodeReport, NodeView};
+use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
+const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
 const WAIT_FOR_THE_BUS: &str = "Wait some seconds. If it stays so, check the connections between the bus ports.";
 
 /// A problem, and the command or advice that solves it.
@@ -16,28 +19,58 @@ struct Problem {
 }
 
 pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
-    let mut client = Client::to_node(node)?;
-    let nodes = view::read(&mut client)?;
-    let reports = view::read_reports(&nodes, &node.credentials);
-    let mut problems = find_problems(&nodes, &reports, &node.node);
-    problems.extend(handovers::find_stuck(&nodes, &reports, &node.credentials).into_iter().map(handover_problem));
+    let (mut node_count, mut problems) = examine(node)?;
+    // The nodes answer at different times, so their views can differ during a healthy move.
+    if !problems.is_empty() && problems.iter().all(|problem| problem.remedy == WAIT_FOR_THE_BUS) {
+        std::thread::sleep(SECOND_LOOK_DELAY);
+        (node_count, problems) = examine(node)?;
+    }
     for problem in &problems {
         println!("{}\n    {}", problem.what, problem.remedy);
     }
     if problems.is_empty() {
-        println!("The cluster has {} nodes, and all {SLOT_COUNT} slots are served.", nodes.len());
+        println!("The cluster has {node_count} nodes, and all {SLOT_COUNT} slots are served.");
         return Ok(ToolStatus::Intact);
     }
     Ok(ToolStatus::Damaged)
 }
 
-fn handover_problem(StuckHandover { source_address, target_id, slot_ranges }: StuckHandover) -> Problem {
+/// Returns the number of nodes and the problems.
+fn examine(node: &NodeArguments) -> Result<(usize, Vec<Problem>), String> {
+    let nodes = view::read(&mut Client::to_node(node)?)?;
+    let reports = view::read_reports(&nodes, &node.credentials);
+    let mut problems = find_problems(&nodes, &reports, &node.node);
+    let stuck = handovers::find_stuck(&nodes, &reports, &node.credentials);
+    problems.extend(stuck.iter().map(|handover| handover_problem(handover, &nodes)));
+    if problems.is_empty() {
+        problems = find_refusing_nodes(&nodes, &node.credentials);
+    }
+    Ok((nodes.len(), problems))
+}
+
+fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {
+    let target =
+        nodes.iter().find(|node| node.id == handover.target_id).map_or(&handover.target_id, |node| &node.address);
     Problem {
-        what: format!("The slots {slot_ranges} are not served: {source_address} waits in their handover."),
+        what: handover.describe(),
         remedy: format!(
-            "Start the missing nodes of its shard, and of the shard of {target_id}. The move then ends by itself."
+            "Start the missing nodes of its shard, and of the shard of {target}. The move then ends by itself."
         ),
     }
+}
+
+/// A node replies CLUSTERDOWN for some seconds after its start, or after it has lost the majority.
+fn find_refusing_nodes(nodes: &[NodeView], credentials: &Credentials) -> Vec<Problem> {
+    let check = |node: &NodeView| {
+        let is_up = Client::connect(&node.address, credentials).and_then(|mut client| view::is_cluster_up(&mut client));
+        let what = match is_up {
+            Ok(true) => return None,
+            Ok(false) => format!("{} replies CLUSTERDOWN.", node.address),
+            Err(error) => error,
+        };
+        Some(Problem { what, remedy: WAIT_FOR_THE_BUS.into() })
+    };
+    in_parallel(nodes, check).into_iter().flatten().collect()
 }
 
 /// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
@@ -154,7 +187,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
-                "Wait for the end of its full sync. If there is none, check its masterauth and its server log.".into(),
+                "Wait for the end of its full sync. If there is none, check its masterauth, and the server logs of both.".into(),
             ),
             Ok(_) => {}
         }

@@ -15,6 +15,20 @@ pub(super) struct StuckHandover {
     pub slot_ranges: String,
 }
 
+impl StuckHandover {
+    pub fn contains(&self, slot: u16) -> bool {
+        let parse = |range: &str| {
+            let (first, last) = range.split_once('-')?;
+            Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
+        };
+        self.slot_ranges.split(' ').filter_map(parse).any(|range| range.contains(&slot))
+    }
+
+    pub fn describe(&self) -> String {
+        format!("The slots {} are not served: {} waits in their handover.", self.slot_ranges, self.source_address)
+    }
+}
+
 /// `reports` has an entry for each of `nodes`.
 pub(super) fn find_stuck(
     nodes: &[NodeView],
@@ -57,7 +71,8 @@ mod tests {
             let one = OwnedFrame::Array(words.chain([OwnedFrame::Integer(since_seconds)]).collect());
             as_stuck("a:1", "server_time_usec:100000000", &one)
         };
-        assert_eq!(find("failover-granted", 90).unwrap().slot_ranges, "0-99");
+        let stuck = find("failover-granted", 90).unwrap();
+        assert!(stuck.slot_ranges == "0-99" && stuck.contains(99) && !stuck.contains(100));
         assert_eq!((find("failover-granted", 99), find("snapshotting", 90)), (None, None));
     }
 }

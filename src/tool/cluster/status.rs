@@ -61,9 +61,10 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
     });
     let reports = view::read_reports(&nodes, credentials);
     let working = nodes.iter().zip(&reports).filter(|(node, report)| !node.has("fail") && report.is_ok());
-    let served: usize = working.map(|(node, _)| node.slot_count()).sum();
-    let is_complete = served >= SLOT_COUNT && handovers::find_stuck(&nodes, &reports, credentials).is_empty();
-    let state = if is_complete { Client::field(info, "cluster_state") } else { "incomplete".into() };
+    let stuck = handovers::find_stuck(&nodes, &reports, credentials);
+    let is_held = |slot: &u16| stuck.iter().any(|handover| handover.contains(*slot));
+    let served = working.flat_map(|(node, _)| node.slots()).filter(|slot| !is_held(slot)).count();
+    let state = if served >= SLOT_COUNT { Client::field(info, "cluster_state") } else { "incomplete".into() };
     let width = nodes.iter().map(|node| INDENT.len() + node.address.len()).fold(ADDRESS_WIDTH_MIN, usize::max);
     let mut text = format!(
         "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<width$} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
@@ -96,6 +97,9 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
         let slots = if node.primary.is_some() { "-".to_owned() } else { node.slot_count().to_string() };
         let address = if node.primary.is_some() { format!("{INDENT}{}", node.address) } else { node.address.clone() };
         let _ = writeln!(text, "{address:<width$} {role:<8} {slots:>6} {keys:>10} {memory:>9} {lag:>10}  {}", node.id);
+    }
+    for handover in &stuck {
+        let _ = writeln!(text, "\n{}", handover.describe());
     }
     (text, if state == "ok" { ToolStatus::Intact } else { ToolStatus::Damaged })
 }

@@ -81,7 +81,7 @@ impl Run<'_> {
         for batch in slots.chunks(batch_slots) {
             require_working_replicas(&mut to, target)?;
             let slots = batch.iter().copied().collect();
-            self.run_batch(batch.len(), |interrupt| move_atomically(&mut from, &target.id, &slots, interrupt))?;
+            self.run_batch(batch.len(), |interrupt| move_atomically(&mut from, target, &slots, interrupt))?;
         }
         Ok(())
     }
@@ -130,8 +130,13 @@ fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
 }
 
 /// Starts a move on its source, and waits for its end. Cancels it after an interrupt.
-fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interrupt: &Interrupt) -> Result<(), String> {
-    source.run(&migrate_words(slots, target_id))?;
+fn move_atomically(
+    source: &mut Client,
+    target: &NodeView,
+    slots: &SlotSet,
+    interrupt: &Interrupt,
+) -> Result<(), String> {
+    source.run(&migrate_words(slots, &target.id))?;
     let (ranges, mut is_cancelled) = (slots.range_text(), false);
     loop {
         let moves = match source.run(&["CLUSTER", "GETSLOTMIGRATIONS"]) {
@@ -149,7 +154,8 @@ fn move_atomically(source: &mut Client, target_id: &str, slots: &SlotSet, interr
         match Client::entry_text(own, "state").as_str() {
             "success" => return Ok(()),
             "failed" => {
-                return Err(format!("the move has failed: {}", Client::entry_text(own, "message").escape_debug()));
+                let reason = Client::entry_text(own, "message");
+                return Err(format!("the move to {} has failed: {}", target.address, reason.escape_debug()));
             }
             "cancelled" => return interrupt.check().and(Err("the move was cancelled".into())),
             _ => std::thread::sleep(POLL),

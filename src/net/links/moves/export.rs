@@ -262,7 +262,8 @@ fn read_signals(engine: &Engine, establish: &Establish, mut socket: BufReader<Bl
                     return "The target has sent nothing for repl-timeout seconds".into();
                 }
                 Ok(_) | Err(_) => {
-                    return "Connection lost to target. CLUSTER GETSLOTMIGRATIONS there may tell more.".into();
+                    return "Connection lost to target. If it still runs, its server log may name a command that it has refused."
+                        .into();
                 }
             },
             _ => return "The target has sent invalid bytes".into(),
