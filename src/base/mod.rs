@@ -6,6 +6,7 @@ pub mod crc64;
 pub mod digest;
 pub mod directory;
 pub mod double;
+pub(crate) mod file_lock;
 pub mod glob;
 pub mod hash;
 #[cfg(test)]

@@ -8,12 +8,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use crate::base::file_lock::FileLock;
+
 pub const FILE_NAME: &str = "lock";
 
 /// The right to use a directory. Dropping it releases the lock.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    file: Option<File>,
+    lock: Option<FileLock>,
 }
 
 #[derive(Debug)]
@@ -41,20 +43,21 @@ impl DirectoryLock {
         let path = directory.join(FILE_NAME);
         // The file is not truncated before it is locked, because it may contain the id of another process.
         let options = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
-        let mut file = options.map_err(LockError::Io)?;
-        file.try_lock().map_err(|error| lock_error(&path, error))?;
+        let lock =
+            FileLock::try_exclusive(options.map_err(LockError::Io)?).map_err(|error| lock_error(&path, error))?;
+        let mut file = lock.file();
         // An error only causes a warning, because the process id is only for error messages. The disk may be full.
         if let Err(error) = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
             tracing::warn!("cannot write the process id to {}: {error}", path.display());
         }
-        Ok(DirectoryLock { file: Some(file) })
+        Ok(DirectoryLock { lock: Some(lock) })
     }
 
     /// Returns true if the locked file is still the `lock` file of `directory`. If not, another process can lock the
     /// directory.
     pub fn is_at(&self, directory: &Path) -> bool {
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-        let held = self.file.as_ref().and_then(|file| file.metadata().ok()).map(identity);
+        let held = self.lock.as_ref().and_then(|lock| lock.file().metadata().ok()).map(identity);
         held.is_some() && held == fs::metadata(directory.join(FILE_NAME)).ok().map(identity)
     }
 
@@ -64,11 +67,11 @@ impl DirectoryLock {
         let path = directory.join(FILE_NAME);
         let file = match File::open(&path) {
             Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirectoryLock { file: None }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(DirectoryLock { lock: None }),
             Err(error) => return Err(LockError::Io(error)),
         };
-        file.try_lock_shared().map_err(|error| lock_error(&path, error))?;
-        Ok(DirectoryLock { file: Some(file) })
+        let lock = FileLock::try_shared(file).map_err(|error| lock_error(&path, error))?;
+        Ok(DirectoryLock { lock: Some(lock) })
     }
 }
 

@@ -18,6 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::directory;
+use crate::base::file_lock::FileLock;
 
 const CHECKSUM_DIGITS: usize = 8;
 /// Minimum size of `nodes.conf.recent`. With this space, a node can still vote for some time if its disk is full.
@@ -31,7 +32,7 @@ pub struct ClusterConfigFile {
     /// Position of the next record in `recent`.
     recent_end: usize,
     /// Holds the lock until the process ends.
-    _lock: File,
+    _lock: FileLock,
 }
 
 fn checksum(base_text: &str, text: &str) -> String {
@@ -57,8 +58,7 @@ impl ClusterConfigFile {
         let open = |suffix| {
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(with_suffix(path, suffix))
         };
-        let lock = open(".lock").map_err(failed)?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = FileLock::try_exclusive(open(".lock").map_err(failed)?).map_err(|error| match error {
             TryLockError::WouldBlock => format!("{} is in use by another node of the cluster", path.display()),
             TryLockError::Error(error) => failed(error),
         })?;
