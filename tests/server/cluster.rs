@@ -336,14 +336,19 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
     let mut nodes = start_cluster("ccc", 2);
     check(&mut nodes[0].server.client(), "SET bar 1\nSET hello 1\nWAIT 1 5000 => :1");
     check(&mut nodes[2].server.client(), "CONFIG SET masterauth wrong\nCLIENT KILL TYPE master => :1");
+    let replica_knows_open_slot = || {
+        assert_eq!(nodes[2].run("CLUSTER SAVECONFIG"), Reply::ok());
+        std::fs::read_to_string(nodes[2].server.path("nodes.conf")).unwrap().contains("5061>")
+    };
     move_key(&nodes[0], &nodes[1], "bar");
+    wait_until("the replica knows the move", replica_knows_open_slot);
     for node in [&nodes[1], &nodes[0]] {
         assert_eq!(node.run(&format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id())), Reply::ok());
     }
     // The source first checks in the background that no keys are left. The next step then tells the replica.
     wait_until("the replica knows the new owner", || {
         assert_eq!(nodes[0].run(&format!("CLUSTER SETSLOT 0 MIGRATING {}", nodes[1].id())), Reply::ok());
-        nodes[2].run("GET bar").error().ends_with(&nodes[1].address())
+        nodes[2].run("GET bar").error().ends_with(&nodes[1].address()) && !replica_knows_open_slot()
     });
     nodes[0].server.kill();
     let mut successor = nodes[2].server.client();
