@@ -116,9 +116,8 @@ impl ClusterState {
             }
             _ if is_peer_lost => self.decide(at, Outcome::Failed("The target is no longer a primary".into())),
             _ if let Some(id) = self.absent_in_sync_replica(at) => {
-                let advice = self.advice_for_absent(&id);
-                let reason = format!("The source needs its replica {id} for replica-acks, but has no answer. {advice}");
-                self.decide(at, Outcome::Failed(reason));
+                let problem = format!("The source needs its replica {id} for replica-acks, but has no answer");
+                self.decide(at, Outcome::Failed(self.with_advice_for_absent(&id, problem)));
             }
             ExportPhase::Announcing => self.connect_if_announced(at, self.peer_of(at).expect("the peer is not lost")),
             ExportPhase::Asked if self.speaks_for_shard() && self.awaited_replicas(at).is_empty() => {

@@ -60,10 +60,10 @@ impl ClusterState {
             is_member && *key != self.myself && !working.contains(&node.id) && self.is_electable(&node.id)
         };
         match self.nodes().find(is_absent).map(|(_, node)| node.id).or_else(|| self.failed_in_sync_replica()) {
-            Some(id) => Err(format!(
-                "The node {id} of the target shard is not a working replica. {}",
-                self.advice_for_absent(&id)
-            )),
+            Some(id) => {
+                Err(self
+                    .with_advice_for_absent(&id, format!("The node {id} of the target shard is not a working replica")))
+            }
             None => Ok(()),
         }
     }
@@ -151,9 +151,8 @@ impl ClusterState {
         }
         // After a failover, a replica with the record would claim the slots. So it must have all of their keys.
         if let Some(keeper) = one.keepers.iter().find(|keeper| !working.contains(&keeper.id)) {
-            let advice = self.find(&keeper.id).map(|_| format!(". {}", self.advice_for_absent(&keeper.id)));
-            let reason = format!("The replica {} of the target has failed{}", keeper.id, advice.unwrap_or_default());
-            return self.fail_import(at, &reason);
+            let problem = format!("The replica {} of the target has failed", keeper.id);
+            return self.fail_import(at, &self.with_advice_for_absent(&keeper.id, problem));
         }
         if let Err(reason) = self.require_working_shard() {
             return self.fail_import(at, &reason);

@@ -183,9 +183,11 @@ impl ClusterState {
         self.in_sync_replicas().into_iter().find(|id| self.find(id).is_some_and(|key| !works(self.node(key))))
     }
 
-    pub(super) fn advice_for_absent(&self, id: &NodeId) -> String {
-        let address = &self.node(self.find(id).expect("the node is known")).address;
-        format!("Start it at {}:{}, or remove it from the cluster", address.ip, address.port)
+    /// Appends the remedy to `problem`, unless the absent node was removed from the cluster.
+    pub(super) fn with_advice_for_absent(&self, id: &NodeId, problem: String) -> String {
+        let Some(key) = self.find(id) else { return problem };
+        let address = &self.node(key).address;
+        format!("{problem}. Start it at {}:{}, or remove it from the cluster", address.ip, address.port)
     }
 
     /// Returns the other nodes of this shard that could replace this primary soon.

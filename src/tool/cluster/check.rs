@@ -1,27 +1,49 @@
 //! `cairn cluster check`: finds the problems of a cluster, and prints the commands that solve them.
 
+use std::fmt;
 use std::time::Duration;
 
-use super::client::{Client, in_parallel};
+use super::NodeArguments;
+use super::client::Client;
 use super::handovers::{self, StuckHandover};
 use super::view::{self, NodeReport, NodeView};
-use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
-const WAIT_FOR_THE_BUS: &str = "Wait some seconds. If it stays so, check the connections between the bus ports.";
 
-/// A problem, and the command or advice that solves it.
 struct Problem {
     what: String,
-    remedy: String,
+    remedy: Remedy,
+}
+
+#[derive(PartialEq, Eq)]
+enum Remedy {
+    /// A healthy cluster has this problem for a moment too.
+    Wait,
+    /// A command or an advice.
+    Act(String),
+}
+
+impl<T: Into<String>> From<T> for Remedy {
+    fn from(text: T) -> Remedy {
+        Remedy::Act(text.into())
+    }
+}
+
+impl fmt::Display for Remedy {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Remedy::Wait => "Wait some seconds. If it stays so, check the connections between the bus ports.",
+            Remedy::Act(text) => text,
+        })
+    }
 }
 
 pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
     let (mut node_count, mut problems) = examine(node)?;
     // The nodes answer at different times, so their views can differ during a healthy move.
-    if !problems.is_empty() && problems.iter().all(|problem| problem.remedy == WAIT_FOR_THE_BUS) {
+    if !problems.is_empty() && problems.iter().all(|problem| problem.remedy == Remedy::Wait) {
         std::thread::sleep(SECOND_LOOK_DELAY);
         (node_count, problems) = examine(node)?;
     }
@@ -43,7 +65,10 @@ fn examine(node: &NodeArguments) -> Result<(usize, Vec<Problem>), String> {
     let stuck = handovers::find_stuck(&nodes, &reports, &node.credentials);
     problems.extend(stuck.iter().map(|handover| handover_problem(handover, &nodes)));
     if problems.is_empty() {
-        problems = find_refusing_nodes(&nodes, &node.credentials);
+        let refusing = nodes.iter().zip(&reports).filter(|(_, own)| own.as_ref().is_ok_and(|own| !own.is_cluster_up));
+        let problem =
+            |node: &NodeView| Problem { what: format!("{} replies CLUSTERDOWN.", node.address), remedy: Remedy::Wait };
+        problems.extend(refusing.map(|(node, _)| problem(node)));
     }
     Ok((nodes.len(), problems))
 }
@@ -53,30 +78,16 @@ fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {
         nodes.iter().find(|node| node.id == handover.target_id).map_or(&handover.target_id, |node| &node.address);
     Problem {
         what: handover.describe(),
-        remedy: format!(
+        remedy: Remedy::Act(format!(
             "Start the missing nodes of its shard, and of the shard of {target}. The move then ends by itself."
-        ),
+        )),
     }
-}
-
-/// A node replies CLUSTERDOWN for some seconds after its start, or after it has lost the majority.
-fn find_refusing_nodes(nodes: &[NodeView], credentials: &Credentials) -> Vec<Problem> {
-    let check = |node: &NodeView| {
-        let is_up = Client::connect(&node.address, credentials).and_then(|mut client| view::is_cluster_up(&mut client));
-        let what = match is_up {
-            Ok(true) => return None,
-            Ok(false) => format!("{} replies CLUSTERDOWN.", node.address),
-            Err(error) => error,
-        };
-        Some(Problem { what, remedy: WAIT_FOR_THE_BUS.into() })
-    };
-    in_parallel(nodes, check).into_iter().flatten().collect()
 }
 
 /// Returns the problems of the cluster. `reports` has an entry for each of `nodes`.
 fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any_node: &str) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let mut report = |what: String, remedy: String| problems.push(Problem { what, remedy });
+    let mut report = |what: String, remedy: Remedy| problems.push(Problem { what, remedy });
     let voters = || nodes.iter().filter(|node| node.slot_count() > 0);
     let (voter_count, silent_count) = (voters().count(), voters().filter(|node| node.is_silent()).count());
     let has_majority = silent_count == 0 || 2 * silent_count < voter_count;
@@ -96,13 +107,16 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             }
             false => format!("redis-cli --cluster fix {any_node}"),
         };
-        report(format!("{lost} slots are not served."), remedy);
+        report(format!("{lost} slots are not served."), Remedy::Act(remedy));
     }
     let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
         let (name, id) = (&node.address, &node.id);
         if node.has("noaddr") && node.slot_count() == 0 {
-            report(format!("Another node has the address of {id}."), format!("cairn cluster remove {id} {any_node}"));
+            report(
+                format!("Another node has the address of {id}."),
+                format!("cairn cluster remove {id} {any_node}").into(),
+            );
             continue;
         }
         if node.is_silent() {
@@ -121,12 +135,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 ),
                 _ => "Start it again. If that is impossible, start one of its replicas and check again.".into(),
             };
-            report(format!("{name} does not answer the other nodes."), remedy);
+            report(format!("{name} does not answer the other nodes."), Remedy::Act(remedy));
             continue;
         }
         // Use the node's own report, because other nodes do not list its migrating and importing slots.
         for slot in own.iter().filter_map(NodeReport::myself).flat_map(|myself| &myself.moving) {
-            report(format!("{name} has an unfinished move: {slot}."), format!("cairn cluster finish-moves {any_node}"));
+            report(
+                format!("{name} has an unfinished move: {slot}."),
+                format!("cairn cluster finish-moves {any_node}").into(),
+            );
         }
         if node.slot_count() > 0 && replicas_of(nodes, node).next().is_none() {
             let result = match own.as_ref().is_ok_and(NodeReport::needs_acks) {
@@ -135,7 +152,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             };
             report(
                 format!("{name} has no replica. {result}"),
-                format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}"),
+                format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}").into(),
             );
         }
         if let Some(replica) = replicas_of(nodes, node).next()
@@ -143,7 +160,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         {
             report(
                 format!("No replica of {name} may take over."),
-                format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address),
+                format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address).into(),
             );
         }
         for replica in replicas_of(nodes, node) {
@@ -151,7 +168,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             if own.as_ref().is_ok_and(|own| !own.view.iter().any(works)) {
                 report(
                     format!("{name} does not reach its replica {}, and may refuse moves of slots.", replica.address),
-                    WAIT_FOR_THE_BUS.into(),
+                    Remedy::Wait,
                 );
             }
         }
@@ -159,7 +176,8 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         for NodeView { id, .. } in own.iter().flat_map(|own| &own.view).filter(is_unknown) {
             report(
                 format!("{name} knows the node {id}, but {any_node} does not."),
-                format!("If that node is new, wait some seconds. If it was removed: cairn cluster remove {id} {name}"),
+                format!("If that node is new, wait some seconds. If it was removed: cairn cluster remove {id} {name}")
+                    .into(),
             );
         }
         let has_silent_primary =
@@ -173,7 +191,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         match own {
             Err(error) => report(error.clone(), "Check that this node runs, and its port and password.".into()),
             Ok(own) if !node.has("myself") && owners(&own.view) != owners(nodes) => {
-                report(format!("{name} sees other owners of slots than {any_node}."), WAIT_FOR_THE_BUS.into())
+                report(format!("{name} sees other owners of slots than {any_node}."), Remedy::Wait)
             }
             Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
                 format!("{name} cannot write to its disk."),
@@ -226,7 +244,11 @@ mod tests {
         let report = |at: usize| {
             let mut view = nodes.to_vec();
             view[at].flags.push("myself".into());
-            Ok(NodeReport { view, info: if nodes[at].has("slave") { info.into() } else { String::new() } })
+            Ok(NodeReport {
+                view,
+                is_cluster_up: true,
+                info: if nodes[at].has("slave") { info.into() } else { String::new() },
+            })
         };
         let reports: Vec<_> = (0..nodes.len()).map(report).collect();
         find_problems(nodes, &reports, "a:1").into_iter().map(|problem| problem.what).collect()
@@ -235,16 +257,17 @@ mod tests {
     #[test]
     fn only_a_takeover_helps_without_a_majority() {
         let nodes = [node("b", "master,fail?", None, &[(0, 16_383)]), node("a", "slave", Some("b"), &[])];
-        let report = NodeReport { view: nodes.to_vec(), info: "master_link_status:down".into() };
+        let report = NodeReport { view: nodes.to_vec(), is_cluster_up: true, info: "master_link_status:down".into() };
         let problems = find_problems(&nodes, &[Err("refused".into()), Ok(report)], "a:1");
         assert_eq!(problems[0].what, "The cluster is down: 1 of 1 primaries do not answer a:1.");
-        assert!(problems[1].remedy.contains("FAILOVER TAKEOVER") && problems.len() == 2);
+        assert!(problems[1].remedy.to_string().contains("FAILOVER TAKEOVER") && problems.len() == 2);
     }
 
     #[test]
     fn a_replica_that_only_its_primary_misses_is_found() {
         let nodes = [node("a", "master", None, &[(0, 16_383)]), node("b", "myself,slave", Some("a"), &[])];
-        let report = |view: &[NodeView]| Ok(NodeReport { view: view.to_vec(), info: String::new() });
+        let report =
+            |view: &[NodeView]| Ok(NodeReport { view: view.to_vec(), is_cluster_up: true, info: String::new() });
         let view_of_primary = [nodes[0].clone(), node("b", "slave,fail?", Some("a"), &[])];
         // The second reply of the first node can be newer than its first reply.
         let later_view = [node("a", "master", None, &[(0, 100)]), nodes[1].clone()];

@@ -4,28 +4,29 @@ use redis_protocol::resp2::types::OwnedFrame;
 
 use super::Credentials;
 use super::client::{Client, in_parallel};
-use super::view::{NodeReport, NodeView};
+use super::view::{self, NodeReport, NodeView};
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::HANDOVER_MS_MAX;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StuckHandover {
     pub source_address: String,
     pub target_id: String,
-    /// As in `0-99 200-200`.
-    pub slot_ranges: String,
+    pub slots: SlotSet,
 }
 
 impl StuckHandover {
     pub fn contains(&self, slot: u16) -> bool {
-        let parse = |range: &str| {
-            let (first, last) = range.split_once('-')?;
-            Some(first.parse::<u16>().ok()?..=last.parse().ok()?)
-        };
-        self.slot_ranges.split(' ').filter_map(parse).any(|range| range.contains(&slot))
+        SlotId::new(slot).is_some_and(|slot| self.slots.contains(slot))
     }
 
     pub fn describe(&self) -> String {
-        format!("The slots {} are not served: {} waits in their handover.", self.slot_ranges, self.source_address)
+        format!(
+            "The slots {} are not served: {} waits in their handover.",
+            self.slots.range_text(),
+            self.source_address
+        )
     }
 }
 
@@ -55,7 +56,12 @@ fn as_stuck(source_address: &str, info: &str, one: &OwnedFrame) -> Option<StuckH
     (is_waiting && now_us / 1000 - since_seconds * 1000 > HANDOVER_MS_MAX as i64).then(|| StuckHandover {
         source_address: source_address.into(),
         target_id: text("target_node"),
-        slot_ranges: text("slot_ranges"),
+        slots: text("slot_ranges")
+            .split(' ')
+            .filter_map(view::parse_range)
+            .flat_map(|(first, last)| first..=last)
+            .filter_map(SlotId::new)
+            .collect(),
     })
 }
 
@@ -72,7 +78,7 @@ mod tests {
             as_stuck("a:1", "server_time_usec:100000000", &one)
         };
         let stuck = find("failover-granted", 90).unwrap();
-        assert!(stuck.slot_ranges == "0-99" && stuck.contains(99) && !stuck.contains(100));
+        assert!(stuck.slots.range_text() == "0-99" && stuck.contains(99) && !stuck.contains(100));
         assert_eq!((find("failover-granted", 99), find("snapshotting", 90)), (None, None));
     }
 }

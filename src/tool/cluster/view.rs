@@ -34,10 +34,7 @@ impl NodeView {
         for slot in slots {
             match slot.strip_prefix('[').and_then(|slot| slot.strip_suffix(']')) {
                 Some(slot) => moving.push(slot.to_owned()),
-                None => {
-                    let (first, last) = slot.split_once('-').unwrap_or((slot, slot));
-                    ranges.push((first.parse().ok()?, last.parse().ok()?));
-                }
+                None => ranges.push(parse_range(slot)?),
             }
         }
         Some(NodeView {
@@ -83,6 +80,12 @@ impl NodeView {
     }
 }
 
+/// Returns the first and the last slot of a range such as `0-99` or `200`.
+pub(super) fn parse_range(text: &str) -> Option<(u16, u16)> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    Some((first.parse().ok()?, last.parse().ok()?))
+}
+
 /// Asks a node for its view of the cluster.
 pub fn read(client: &mut Client) -> Result<Vec<NodeView>, String> {
     let text = client.text(&["CLUSTER", "NODES"])?;
@@ -120,17 +123,19 @@ pub fn key_count(info: &str) -> u64 {
     info.lines().filter_map(count).sum()
 }
 
-/// The replies of one node to CLUSTER NODES and INFO.
+/// The replies of one node to CLUSTER NODES, CLUSTER INFO and INFO.
 #[derive(Clone)]
 pub struct NodeReport {
     pub view: Vec<NodeView>,
+    /// False for some seconds after the start of the node, and after it has lost the majority.
+    pub is_cluster_up: bool,
     /// The reply to INFO.
     pub info: String,
 }
 
 impl NodeReport {
     pub fn read(client: &mut Client) -> Result<NodeReport, String> {
-        Ok(NodeReport { view: read(client)?, info: client.text(&["INFO"])? })
+        Ok(NodeReport { view: read(client)?, is_cluster_up: is_cluster_up(client)?, info: client.text(&["INFO"])? })
     }
 
     /// Returns true if `replica-acks` is above 0 on the node. Only then does its INFO have this field.
