@@ -1,6 +1,6 @@
 """Tests of the suite of Redis 7.0 that `run` adapts in its copies of the suite. docs/compatibility.md lists them.
 
-Cairn behaves like Redis 7.2, so most of them get the expected result that they have in the suite of 7.2. If the suite
+Cairn behaves like later versions, so most of them get the expected result that they have in the suite of 7.2. If the suite
 does not have one of the texts to change, the run fails.
 """
 import re

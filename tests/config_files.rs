@@ -184,7 +184,8 @@ fn config_set_replies_like_redis_server() {
         &["notify-keyspace-events", "KEA"],
         &["notify-keyspace-events", "Exge$"],
         &["notify-keyspace-events", "q"],
-        &["notify-keyspace-events", "g$lshzxetdm"],
+        // With `d` too, Redis 7 replies `A`. In Redis 8.8, `A` also has the events of arrays.
+        &["notify-keyspace-events", "g$lshzxetm"],
         &["notify-keyspace-events", ""],
         &["oom-score-adj-values", "1 2"],
         &["oom-score-adj-values", "1 2 3000"],
@@ -231,6 +232,8 @@ fn config_set_replies_like_redis_server() {
         let ours = live.set(&pairs, ConfigSetContext::default(), |_, _| Ok(()));
         let ours = ours.map(|_| ()).map_err(|error| format!("ERR {error}"));
         let theirs = oracle.call(&[&["CONFIG", "SET"], *change].concat()).map(|_| ());
+        // Cairn lists the event classes of Redis 8.8.
+        let theirs = theirs.map_err(|error| error.replace("KEtmdn'", "KEtmdnocaSTIV'"));
         assert_eq!(ours, theirs, "CONFIG SET {change:?}");
         if ours.is_ok() {
             for pair in change.chunks(2) {

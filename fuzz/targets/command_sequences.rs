@@ -136,6 +136,22 @@ const WORDS: &[&str] = &[
     "NOT",
     "BIT",
     "BYTE",
+    "array",
+    "18446744073709551614",
+    "RE",
+    "GLOB",
+    "[^]a[:digit:]]+\\w{2}",
+    "NOCASE",
+    "XOR",
+    "IDS",
+    "FAIL",
+    "SILENT",
+    "CLAIM",
+    "IDMP",
+    "IDMPAUTO",
+    "IDMP-MAXSIZE",
+    "DELREF",
+    "ACKED",
 ];
 
 /// A server, and an engine on which its effects are replayed. All inputs use the same two, because creating them takes

@@ -13,6 +13,7 @@ use super::databases::Databases;
 use super::rule::{RuleContext, RuleError, has_spaces};
 use crate::base::glob;
 use crate::base::quoting::{quote, split_arguments};
+use crate::config::modules;
 
 /// Kinds of access to a key, as bits: the access that a command needs, or that a key pattern allows.
 pub type KeyAccess = u8;
@@ -166,6 +167,9 @@ impl Selector {
             _ => match rule {
                 [b'~' | b'%', ..] => self.add_key_pattern(rule)?,
                 [b'&', pattern @ ..] => self.add_channel_pattern(pattern)?,
+                [sign @ (b'+' | b'-'), name @ ..] if modules::is_acl_name(name) => {
+                    self.add_command_rule(*sign == b'+', name)
+                }
                 [sign @ (b'+' | b'-'), b'@', category @ ..] => self.set_category(*sign == b'+', category, context)?,
                 [b'+', name @ ..] if name.contains(&b'|') => self.allow_subcommand(name, context)?,
                 [sign @ (b'+' | b'-'), name @ ..] => {
@@ -405,6 +409,8 @@ mod tests {
             ("(-@slow)", "resetchannels -@all -@slow"),
             ("(+@string +@slow +@STRING)", "resetchannels -@all +@slow +@string"),
             ("(+config +config|get -config|set +config)", "resetchannels -@all +config"),
+            ("(+get -VADD +json.get -@search)", "resetchannels -@all +get -vadd +json.get -@search"),
+            ("(+ft._list +FT.CONFIG|GET)", "resetchannels -@all +ft._list +ft.config|get"),
             ("(+get -get)", "resetchannels -@all -get"),
             ("(+select|0 +select|0 +SELECT|1)", "resetchannels -@all +select|0 +select|1"),
             ("(+select|0 -select)", "resetchannels -@all -select"),

@@ -7,6 +7,8 @@
 
 use std::cmp::Ordering;
 
+use smallvec::SmallVec;
+
 /// Longest text that Redis parses, in bytes.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 /// The smallest and the largest exponent of a finite number.
@@ -14,6 +16,7 @@ const EXPONENT_MIN: i32 = -16445;
 const EXPONENT_MAX: i32 = 16320;
 /// Maximum number of digits after the point in formatted numbers.
 const FRACTION_DIGITS: usize = 17;
+const SIGNIFICANT_DIGITS: i32 = 17;
 /// Limit for the decimal exponent. Numbers above about 10^5000 or below about 10^-5000 are always out of range.
 const DECIMAL_EXPONENT_MAX: i64 = 5000;
 
@@ -51,9 +54,23 @@ impl LongDouble {
         let magnitude = match rest {
             [b'0', b'x' | b'X', digits @ ..] => parse_hexadecimal(digits)?,
             _ if rest.eq_ignore_ascii_case(b"inf") || rest.eq_ignore_ascii_case(b"infinity") => Magnitude::Infinite,
-            _ => parse_decimal(rest)?,
+            _ => parse_short_decimal(rest).or_else(|| parse_decimal(rest))?,
         };
         Some(LongDouble { negative, magnitude })
+    }
+
+    pub fn from_i64(integer: i64) -> LongDouble {
+        match integer.unsigned_abs() {
+            0 => LongDouble::ZERO,
+            value => LongDouble { negative: integer < 0, magnitude: round_to_nearest(value.into(), 0, false) },
+        }
+    }
+
+    /// Rounds towards zero. Returns `None` if the result does not fit into an `i64`.
+    pub fn truncated(self) -> Option<i64> {
+        let Magnitude::Finite { mantissa, exponent: exponent @ ..=0 } = self.magnitude else { return None };
+        let whole = i128::from(mantissa.checked_shr(exponent.unsigned_abs()).unwrap_or(0));
+        i64::try_from(if self.negative { -whole } else { whole }).ok()
     }
 
     pub fn is_finite(self) -> bool {
@@ -123,6 +140,41 @@ impl LongDouble {
         };
         if self.negative && digits != "0" { format!("-{digits}") } else { digits }
     }
+
+    /// Formats the number with at most 17 significant digits, like `%.17Lg` in C.
+    pub fn to_significant_text(self) -> String {
+        let sign = if self.negative { "-" } else { "" };
+        let Magnitude::Finite { mantissa: mantissa @ 1.., exponent } = self.magnitude else {
+            return format!("{sign}{}", if self.is_finite() { "0" } else { "inf" });
+        };
+        let (digits, power) = significant_digits(mantissa, exponent);
+        let with_point = |whole: usize| match digits.split_at_checked(whole) {
+            Some((whole, fraction)) if !fraction.is_empty() => format!("{whole}.{fraction}"),
+            _ => format!("{digits:0<whole$}"),
+        };
+        match power {
+            -4..0 => format!("{sign}0.{}{digits}", "0".repeat((-power - 1) as usize)),
+            0..SIGNIFICANT_DIGITS => format!("{sign}{}", with_point(power as usize + 1)),
+            _ => format!("{sign}{}e{power:+03}", with_point(1)),
+        }
+    }
+}
+
+/// Returns the rounded digits of a number without trailing zeros, and the power of ten of the first digit.
+fn significant_digits(mantissa: u64, exponent: i32) -> (String, i32) {
+    // Dividing by 2 is multiplying by 5 and moving the point.
+    let zeros = mantissa.trailing_zeros();
+    let (mut exact, exponent) = (BigUint::from(mantissa >> zeros), exponent + zeros as i32);
+    (exponent..0).for_each(|_| exact.multiply_add(5, 0));
+    let all = exact.shifted_left(exponent.max(0) as usize).to_text();
+    let (kept, rest) = all.split_at(all.len().min(SIGNIFICANT_DIGITS as usize));
+    let number: u64 = kept.parse().expect("17 digits fit");
+    let rounds_up = match rest.trim_end_matches('0') {
+        "5" => number % 2 == 1,
+        rest => rest > "5",
+    };
+    let digits = (number + u64::from(rounds_up)).to_string();
+    (digits.trim_end_matches('0').into(), (digits.len() + rest.len()) as i32 - 1 + exponent.min(0))
 }
 
 /// Adds two numbers. Requires `abs(first) >= abs(second)`.
@@ -201,7 +253,7 @@ fn finite_nonzero(magnitude: Magnitude) -> Option<Magnitude> {
 /// The parts of a number in text form.
 struct Digits {
     /// Values of all digits, without leading zeros.
-    digits: Vec<u8>,
+    digits: SmallVec<[u8; 24]>,
     /// Number of digits after the point.
     after_point: i64,
     exponent: i64,
@@ -209,7 +261,7 @@ struct Digits {
 
 /// Splits `digits[.digits][mark[sign]digits]`. At least one digit must be before `mark`.
 fn split_digits(text: &[u8], base: u32, mark: u8) -> Option<Digits> {
-    let mut found = Digits { digits: Vec::new(), after_point: 0, exponent: 0 };
+    let mut found = Digits { digits: SmallVec::new(), after_point: 0, exponent: 0 };
     let (mut seen_point, mut seen_digit) = (false, false);
     for (at, &byte) in text.iter().enumerate() {
         if let Some(digit) = char::from(byte).to_digit(base) {
@@ -258,6 +310,28 @@ fn parse_hexadecimal(text: &[u8]) -> Option<Magnitude> {
     finite_nonzero(round_to_nearest(bits, exponent, tail.iter().any(|&digit| digit != 0)))
 }
 
+/// Rounds `integer * 10^exponent`. The exponent must be between -18 and 18.
+fn scale_by_power_of_ten(integer: u64, exponent: i32) -> Magnitude {
+    let (integer, power) = (u128::from(integer), u128::from(10u64.pow(exponent.unsigned_abs())));
+    if exponent >= 0 || integer == 0 {
+        return round_to_nearest(integer * power, 0, false);
+    }
+    let shift = integer.leading_zeros();
+    let dividend = integer << shift;
+    // The divisor has at most 60 bits, so the quotient has at least 68.
+    let quotient = dividend / power;
+    round_to_nearest(quotient, -(shift as i32), quotient * power != dividend)
+}
+
+/// Parses the usual form, which has up to 19 digits with a point between them. Returns `None` for other forms.
+fn parse_short_decimal(text: &[u8]) -> Option<Magnitude> {
+    let point = text.iter().position(|&byte| byte == b'.').filter(|&at| at > 0 && text.len() <= 20)?;
+    let (whole, fraction) = (&text[..point], &text[point + 1..]);
+    let append = |integer: u64, byte: &u8| byte.is_ascii_digit().then(|| integer * 10 + u64::from(byte - b'0'));
+    let integer = fraction.iter().try_fold(whole.iter().try_fold(0, append)?, append)?;
+    Some(scale_by_power_of_ten(integer, -(fraction.len() as i32)))
+}
+
 fn parse_decimal(text: &[u8]) -> Option<Magnitude> {
     let Digits { mut digits, after_point, exponent } = split_digits(text, 10, b'e')?;
     let mut exponent = exponent - after_point;
@@ -273,15 +347,8 @@ fn parse_decimal(text: &[u8]) -> Option<Magnitude> {
     }
     let power = exponent.unsigned_abs() as u32;
     if digits.len() <= 19 && power <= 18 {
-        let integer = digits.iter().fold(0, |integer: u128, &digit| integer * 10 + u128::from(digit));
-        let power = 10u128.pow(power);
-        if exponent >= 0 {
-            return finite_nonzero(round_to_nearest(integer * power, 0, false));
-        }
-        let shift = integer.leading_zeros();
-        let dividend = integer << shift;
-        // The divisor has at most 60 bits, so the quotient has at least 68.
-        return finite_nonzero(round_to_nearest(dividend / power, -(shift as i32), dividend % power != 0));
+        let integer = digits.iter().fold(0, |integer: u64, &digit| integer * 10 + u64::from(digit));
+        return Some(scale_by_power_of_ten(integer, exponent as i32));
     }
     let mut numerator = BigUint::from_digits(&digits);
     let (bits, exponent, inexact) = if exponent >= 0 {
@@ -459,6 +526,26 @@ impl BigUint {
 mod tests {
     use super::*;
 
+    #[test]
+    fn significant_digits_are_those_of_c() {
+        for (number, text, whole) in [
+            ("0.1", "0.1", Some(0)),
+            ("-12.50", "-12.5", Some(-12)),
+            ("1200", "1200", Some(1200)),
+            ("0.00012", "0.00012", Some(0)),
+            ("0.00001", "1e-05", Some(0)),
+            ("99999999999999999.5", "1e+17", Some(99_999_999_999_999_999)),
+            ("100000000000000005", "1e+17", Some(100_000_000_000_000_005)),
+            ("-9223372036854775808", "-9.2233720368547758e+18", Some(i64::MIN)),
+            ("9223372036854775808", "9.2233720368547758e+18", None),
+            ("1e300", "1e+300", None),
+            ("-inf", "-inf", None),
+        ] {
+            let number = LongDouble::parse(number.as_bytes()).unwrap();
+            assert_eq!((number.to_significant_text().as_str(), number.truncated()), (text, whole));
+        }
+    }
+
     fn sum(a: &str, b: &str) -> String {
         let read = |text: &str| LongDouble::parse(text.as_bytes()).unwrap_or_else(|| panic!("{text}"));
         read(a).checked_add(read(b)).unwrap().to_text()
@@ -577,6 +664,17 @@ mod tests {
         assert!(!infinity.is_finite());
         assert_eq!(infinity.checked_add(parse("inf").unwrap()), None);
         assert_eq!(infinity.checked_add(largest), Some(infinity));
+    }
+
+    #[test]
+    fn short_decimals_have_the_values_of_the_general_parser() {
+        let mut random = crate::base::random::Rng::from_seed(7);
+        for _ in 0..20_000 {
+            let length = 1 + random.below(19) as usize;
+            let mut text: Vec<u8> = (0..length).map(|_| b"0001234567899"[random.below(13) as usize]).collect();
+            text.insert(1 + random.below(length as u64) as usize, b'.');
+            assert_eq!(parse_short_decimal(&text), Some(parse_decimal(&text).unwrap()), "{}", text.escape_ascii());
+        }
     }
 
     #[test]

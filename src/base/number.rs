@@ -30,10 +30,10 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
 
 /// Parses an unsigned decimal integer. Leading zeros are allowed; signs and spaces are not.
 pub fn parse_u64(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
+    if text.is_empty() {
         return None;
     }
-    std::str::from_utf8(text).ok()?.parse().ok()
+    text.iter().try_fold(0u64, |value, byte| value.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into()))
 }
 
 /// The numbers 0 to 99 as text, with two digits each.

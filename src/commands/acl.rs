@@ -218,7 +218,7 @@ fn check_acl_file(cx: &Cx<'_>) -> CommandResult {
 /// ACL LOAD. Closes the connections of all users except the default user, because the file replaces these users.
 pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     check_acl_file(cx)?;
-    acl_check::load_file(cx.engine(), cx.config())
+    acl_check::load_file(&cx.engine().users, cx.config())
         .map_err(|reason| ReplyError::Bytes(format!("ERR {reason}").into_bytes()))?;
     close_clients(cx, |client| client.names.lock().user != DEFAULT_NAME);
     cx.reply.ok();

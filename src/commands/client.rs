@@ -229,6 +229,15 @@ pub fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+/// CLIENT IMPORT-SOURCE ON | OFF. ON needs the directive `import-mode`, which Cairn refuses.
+pub fn import_source(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if parse_on_off(args[2])? {
+        return Err(ReplyError::new("ERR Server is not in import mode"));
+    }
+    cx.reply.ok();
+    Ok(())
+}
+
 /// CLIENT HELP
 pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     write_help(

@@ -4,7 +4,6 @@ use super::client::set_name;
 use crate::acl::log::{DenialContext, DenialReason};
 use crate::acl::user::DEFAULT_NAME;
 use crate::base::number::parse_i64;
-use crate::base::version::REDIS_VERSION;
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::clients::flag;
 use crate::engine::session::{CloseMode, ReplyMode};
@@ -156,9 +155,10 @@ fn reply_hello(cx: &mut Cx<'_>) {
     let id = cx.session.handle.id;
     let proto = cx.session.protocol.number();
     let role = if cx.engine().is_replica() { "replica" } else { "master" };
+    let version = cx.config().redis_version.as_str();
     let (zone, reply) = (cx.config().availability_zone.clone(), &mut cx.reply);
     reply.map(7 + usize::from(!zone.is_empty()));
-    for (name, text) in [("server", "redis"), ("version", REDIS_VERSION)] {
+    for (name, text) in [("server", "redis"), ("version", version)] {
         reply.bulk_text(name);
         reply.bulk_text(text);
     }
@@ -195,6 +195,7 @@ fn log_in(cx: &mut Cx<'_>, name: &[u8], password: &[u8], args: &[&[u8]]) -> Comm
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::version::REDIS_VERSION;
     use crate::execution::testing::TestServer;
 
     #[test]

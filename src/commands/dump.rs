@@ -5,10 +5,12 @@ use std::sync::atomic::Ordering;
 use super::arguments::ArgumentReader;
 use super::object::is_lfu;
 use crate::base::number::DecimalText;
+use crate::config::choices::SnapshotDialect;
 use crate::engine::notify::GENERIC;
 use crate::engine::rdb_convert::{from_rdb_value, to_rdb_value};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
+use crate::rdb::RdbDialect;
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
 use crate::resp::ReplyError;
 use crate::store::encoding_limits::EncodingLimits;
@@ -22,8 +24,12 @@ const UNPACKED_BYTES_MAX: u64 = 1 << 30;
 /// DUMP key
 pub fn dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let compressing = cx.config().rdbcompression;
+    let dialect = match cx.config().rdb_dialect {
+        SnapshotDialect::Valkey => RdbDialect::Valkey,
+        SnapshotDialect::Auto | SnapshotDialect::Redis => RdbDialect::Redis,
+    };
     match cx.keyspace.read(args[1]) {
-        Some(entry) => cx.reply.bulk(&payload::encode(to_rdb_value(entry), compressing)),
+        Some(entry) => cx.reply.bulk(&payload::encode_for(dialect, to_rdb_value(entry), compressing)),
         None => cx.reply.null(),
     }
     Ok(())
@@ -140,6 +146,10 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             let mut rebuild_effect = None;
             if !payload::is_portable(payload) {
                 rebuild_effect = Some(prepare_rebuild_effect(cx, args, entry.view(), cx.keyspace.db, key)?);
+            }
+            if entry.view().needs_redis_8() {
+                cx.engine().replication.replicas.older.check_newer_write(cx.session)?;
+                cx.engine().replication.replicas.older.on_newer_write();
             }
             lazyfree::free_entry(cx.keyspace.put(entry));
             cx.keyspace.notify(GENERIC, "restore", key);

@@ -5,10 +5,11 @@
 
 use std::cell::Cell;
 
+use smallvec::SmallVec;
+
 use super::arguments::parse_integer;
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
-use crate::engine::notify::HASH;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
@@ -202,7 +203,7 @@ fn set_fields(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<u64, ReplyError> {
         let added = added_on_create.get().unwrap_or_else(|| HashMut::new(entry, limits).set_all(pairs));
         (pairs.len() as u64 / 2, added)
     })?;
-    cx.keyspace.notify(HASH, "hset", key);
+    cx.keyspace.notify_fields("hset", key, pairs.iter().step_by(2));
     Ok(added)
 }
 
@@ -216,23 +217,35 @@ pub fn hsetnx(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.keyspace.edit_or_create(key, ValueType::Hash, |entry| {
             (1, HashMut::new(entry, limits).set(name, args[3], FieldExpiry::Clear))
         })?;
-        cx.keyspace.notify(HASH, "hset", key);
+        cx.keyspace.notify_fields("hset", key, [name]);
     }
     cx.reply.integer(i64::from(absent));
     Ok(())
 }
 
+/// Returns the names of the fields that existed.
+#[inline]
+pub(super) fn remove_fields<'a>(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    names: &[&'a [u8]],
+) -> Result<SmallVec<[&'a [u8]; 8]>, ReplyError> {
+    let mut removed = SmallVec::new();
+    cx.keyspace.edit(key, ValueType::Hash, |entry| {
+        let mut hash = HashMut::for_removal(entry);
+        removed.extend(names.iter().filter(|name| hash.remove(name)).copied());
+        (removed.len() as u64, ())
+    })?;
+    Ok(removed)
+}
+
 /// HDEL key field [field ...]
 pub fn hdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let removed = cx.keyspace.edit(args[1], ValueType::Hash, |entry| {
-        let removed = HashMut::for_removal(entry).remove_all(&args[2..]);
-        (removed, removed)
-    })?;
-    let removed = removed.unwrap_or(0);
-    if removed > 0 {
-        cx.keyspace.notify_edit(HASH, "hdel", args[1]);
+    let removed = remove_fields(cx, args[1], &args[2..])?;
+    if !removed.is_empty() {
+        cx.keyspace.notify_removed_fields(args[1], &removed);
     }
-    cx.reply.integer(removed as i64);
+    cx.reply.integer(removed.len() as i64);
     Ok(())
 }
 
@@ -269,7 +282,7 @@ pub fn hincrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         sum = value.checked_add(increment).ok_or(ReplyError::new("ERR increment or decrement would overflow"))?;
         Ok(DecimalText::new(sum))
     })?;
-    cx.keyspace.notify(HASH, "hincrby", args[1]);
+    cx.keyspace.notify_fields("hincrby", args[1], [args[2]]);
     cx.reply.integer(sum);
     Ok(())
 }
@@ -292,7 +305,7 @@ pub fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         true => cx.keyspace.effect.set(db, &[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", name, sum.as_bytes()]),
         false => cx.keyspace.effect.set(db, &[b"HSET", key, name, sum.as_bytes()]),
     }
-    cx.keyspace.notify(HASH, "hincrbyfloat", key);
+    cx.keyspace.notify_fields("hincrbyfloat", key, [args[2]]);
     cx.reply.bulk_text(&sum);
     Ok(())
 }

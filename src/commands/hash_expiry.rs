@@ -6,10 +6,9 @@
 use smallvec::SmallVec;
 
 use super::arguments::{ArgumentReader, parse_integer};
-use super::hash::{limits, remove_expired_named, reply_fields};
+use super::hash::{limits, remove_expired_named, remove_fields, reply_fields};
 use super::hash_options::FieldList;
 use crate::base::number::DecimalText;
-use crate::engine::notify::HASH;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;
@@ -229,7 +228,7 @@ fn set_field_expiry(
         let expiry = DecimalText::new(expiry_ms as i64);
         set_fields_effect(cx, &[b"HPEXPIREAT", key, expiry.as_bytes()], &changed);
         cx.keyspace.track_field_expiry(key, expiry_ms);
-        cx.keyspace.notify(HASH, "hexpire", key);
+        cx.keyspace.notify_fields("hexpire", key, &changed);
     }
     Ok(codes)
 }
@@ -238,7 +237,7 @@ fn set_field_expiry(
 fn set_hdel_effect(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) {
     let effect: SmallVec<[&[u8]; 8]> = [b"HDEL", key].into_iter().chain(names.iter().copied()).collect();
     cx.keyspace.effect.set(cx.keyspace.db, &effect);
-    cx.keyspace.notify_edit(HASH, "hdel", key);
+    cx.keyspace.notify_removed_fields(key, names);
 }
 
 pub fn hexpire(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -289,7 +288,7 @@ fn persist_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<Vec<i6
     codes.resize(names.len(), NO_FIELD);
     if !changed.is_empty() {
         set_fields_effect(cx, &[b"HPERSIST", key], &changed);
-        cx.keyspace.notify(HASH, "hpersist", key);
+        cx.keyspace.notify_fields("hpersist", key, &changed);
     }
     Ok(codes)
 }
@@ -340,12 +339,7 @@ pub fn hgetdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     hash_exists(cx, key)?;
     let names = parse_field_names(args)?;
     reply_fields(cx, key, names)?;
-    let mut removed: SmallVec<[&[u8]; 8]> = SmallVec::new();
-    cx.keyspace.edit(key, ValueType::Hash, |entry| {
-        let mut hash = HashMut::for_removal(entry);
-        removed.extend(names.iter().filter(|name| hash.remove(name)).copied());
-        (removed.len() as u64, ())
-    })?;
+    let removed = remove_fields(cx, key, names)?;
     if !removed.is_empty() {
         set_hdel_effect(cx, key, &removed);
     }
@@ -417,8 +411,13 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let is_present = |name: &&[u8]| hash.is_some_and(|hash| hash.get(name).is_some());
     let allowed = request.key_must_exist.is_none_or(|must_exist| hash.is_some() == must_exist)
         && request.must_exist.is_none_or(|present| names.iter().all(|name| is_present(name) == present));
+    let expires = |name: &&[u8]| hash.and_then(|hash| hash.get(name)).is_some_and(|field| field.expiry_ms.is_some());
     if allowed {
         match request.expiry {
+            // Then the effect is an HSET, which Redis 7 knows.
+            FieldExpiry::Keep if !names.iter().any(expires) => {
+                set_with_expiry(cx, key, request.pairs, FieldExpiry::Clear)?
+            }
             FieldExpiry::At(expiry_ms) if expiry_ms <= cx.keyspace.now_ms => remove_instead_of_set(cx, key, &names)?,
             expiry => set_with_expiry(cx, key, request.pairs, expiry)?,
         }
@@ -448,7 +447,7 @@ fn set_with_expiry(cx: &mut Cx<'_>, key: &[u8], pairs: &[&[u8]], expiry: FieldEx
         }
         (pairs.len() as u64 / 2, ())
     })?;
-    cx.keyspace.notify(HASH, "hset", key);
+    cx.keyspace.notify_fields("hset", key, pairs.iter().step_by(2));
     let count = DecimalText::new(pairs.len() as i64 / 2);
     let mut effect: Vec<&[u8]> = vec![b"HSETEX", key];
     let time;
@@ -459,7 +458,7 @@ fn set_with_expiry(cx: &mut Cx<'_>, key: &[u8], pairs: &[&[u8]], expiry: FieldEx
             time = DecimalText::new(expiry_ms as i64);
             effect.extend([&b"PXAT"[..], time.as_bytes(), b"FIELDS", count.as_bytes()]);
             cx.keyspace.track_field_expiry(key, expiry_ms);
-            cx.keyspace.notify(HASH, "hexpire", key);
+            cx.keyspace.notify_fields("hexpire", key, pairs.iter().step_by(2));
         }
     }
     effect.extend(pairs);

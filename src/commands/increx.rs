@@ -224,7 +224,7 @@ fn store<N: Number>(cx: &mut Cx<'_>, key: &[u8], value: N, expiry: Expiry, keeps
         return;
     }
     let text = value.text();
-    cx.keyspace.set_string(key, text.as_ref(), expiry, N::ENCODING);
+    cx.keyspace.store_string(key, text.as_ref(), expiry, N::ENCODING);
     cx.keyspace.notify(STRING, N::EVENT, key);
     match expiry {
         Expiry::At(_) => cx.keyspace.notify(GENERIC, "expire", key),

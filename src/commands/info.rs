@@ -7,12 +7,12 @@ use std::borrow::Cow;
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering;
 
-use super::latency;
 use super::memory::MemoryStats;
+use super::{info_extras, latency};
 use crate::base::key_slot::SlotId;
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
-use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
+use crate::base::version::CAIRN_VERSION;
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::engine::clients::flag;
@@ -29,33 +29,47 @@ use crate::store::lazyfree::LAZYFREE_QUEUE;
 /// Maximum number of refused (damaged) slots that INFO lists with their reasons.
 const REFUSED_SLOTS_SHOWN_MAX: usize = 32;
 
-/// Section of INFO. `alias` is a second name. INFO without arguments shows the sections with `by_default`.
+/// The requests that show a section besides its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shown {
+    ByDefault,
+    WithAll,
+    OnlyByName,
+}
+
+/// Section of INFO. `alias` is a second name.
 struct Section {
     name: &'static str,
     alias: Option<&'static str>,
-    by_default: bool,
+    shown: Shown,
     write: fn(&mut Cx<'_>, &mut InfoText),
 }
 
-const fn section(name: &'static str, by_default: bool, write: fn(&mut Cx<'_>, &mut InfoText)) -> Section {
-    Section { name, alias: None, by_default, write }
+const fn section(name: &'static str, shown: Shown, write: fn(&mut Cx<'_>, &mut InfoText)) -> Section {
+    Section { name, alias: None, shown, write }
 }
 
 static SECTIONS: &[Section] = &[
-    section("server", true, server),
-    section("clients", true, clients),
-    section("memory", true, memory),
-    section("persistence", true, persistence),
-    section("stats", true, stats),
-    section("replication", true, replication),
-    section("cpu", true, cpu),
-    Section { name: "modules", alias: Some("module_list"), by_default: true, write: modules },
-    section("commandstats", false, command_stats),
-    section("errorstats", true, error_stats),
-    section("latencystats", false, latency_stats),
-    section("cluster", true, cluster),
-    section("keyspace", true, keyspace),
-    section("debug", false, debug),
+    section("server", Shown::ByDefault, server),
+    section("tls", Shown::WithAll, info_extras::tls),
+    section("clients", Shown::ByDefault, clients),
+    section("memory", Shown::ByDefault, memory),
+    section("persistence", Shown::ByDefault, persistence),
+    section("threads", Shown::ByDefault, info_extras::threads),
+    section("stats", Shown::ByDefault, stats),
+    section("replication", Shown::ByDefault, replication),
+    section("cpu", Shown::ByDefault, cpu),
+    section("hotkeys", Shown::ByDefault, info_extras::hot_keys),
+    Section { name: "modules", alias: Some("module_list"), shown: Shown::ByDefault, write: modules },
+    section("commandstats", Shown::WithAll, command_stats),
+    section("errorstats", Shown::ByDefault, error_stats),
+    section("latencystats", Shown::WithAll, latency_stats),
+    section("cluster", Shown::ByDefault, cluster),
+    section("cluster_info", Shown::WithAll, info_extras::cluster_info),
+    section("scriptingengines", Shown::WithAll, info_extras::scripting_engines),
+    section("keyspace", Shown::ByDefault, keyspace),
+    section("keysizes", Shown::OnlyByName, info_extras::key_sizes),
+    section("debug", Shown::OnlyByName, debug),
 ];
 
 /// INFO [section ...]
@@ -74,13 +88,16 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn is_requested(section: &Section, requested: &[&[u8]]) -> bool {
     let is_named = |name: &str| requested.iter().any(|word| word.eq_ignore_ascii_case(name.as_bytes()));
-    let is_all = (is_named("all") || is_named("everything")) && section.name != "debug";
+    let is_all = (is_named("all") || is_named("everything")) && section.shown != Shown::OnlyByName;
     let is_default = requested.is_empty() || is_named("default");
-    is_all || is_default && section.by_default || is_named(section.name) || section.alias.is_some_and(is_named)
+    is_all
+        || is_default && section.shown == Shown::ByDefault
+        || is_named(section.name)
+        || section.alias.is_some_and(is_named)
 }
 
 /// Text of the reply. Writing to a string cannot fail, so the results of `write!` are ignored.
-struct InfoText {
+pub(super) struct InfoText {
     lines: String,
     /// Statistics of the databases, for several sections. Collected only once, because the collection visits all slots.
     db_counts: Option<Vec<DbStats>>,
@@ -89,12 +106,12 @@ struct InfoText {
 }
 
 impl InfoText {
-    fn heading(&mut self, name: &str) {
+    pub fn heading(&mut self, name: &str) {
         let _ = write!(self.lines, "# {name}\r\n");
     }
 
     /// Writes one line, whatever characters `name` and `value` have.
-    fn field(&mut self, name: &str, value: impl Display) {
+    pub fn field(&mut self, name: &str, value: impl Display) {
         let start = self.lines.len();
         let _ = write!(self.lines, "{name}:{value}");
         if let Cow::Owned(escaped) = one_line(&self.lines[start..]) {
@@ -108,7 +125,7 @@ impl InfoText {
         names.iter().for_each(|name| self.field(name, &value));
     }
 
-    fn zeros(&mut self, names: &[&str]) {
+    pub fn zeros(&mut self, names: &[&str]) {
         names.iter().for_each(|name| self.field(name, 0));
     }
 
@@ -145,7 +162,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     let uptime_seconds = cx.keyspace.now_ms.saturating_sub(engine.statistics.started_ms) / 1000;
     let supervised = if config.supervised == Supervised::No { "no" } else { config.supervised.name() };
     text.heading("Server");
-    text.field("redis_version", REDIS_VERSION);
+    text.field("redis_version", &config.redis_version);
     text.field("cairn_version", CAIRN_VERSION);
     text.field("redis_git_sha1", "00000000");
     text.field("redis_git_dirty", 0);
@@ -505,6 +522,9 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let good = engine.replication.replicas.count_good(now_ms, u64::from(config.min_replicas_max_lag));
         text.field("min_slaves_good_slaves", good);
     }
+    if let count @ 1.. = engine.replication.replicas.older.online_count() {
+        text.field("older_replicas", count);
+    }
     if config.replica_acks > 0 {
         text.field("clients_waiting_for_acks", engine.feeds.replication_stream.acks.waiting_count());
     }
@@ -676,9 +696,10 @@ mod tests {
     #[test]
     fn sections_are_selected_by_name() {
         let mut server = TestServer::new();
-        let usual = "Server Clients Memory Persistence Stats Replication CPU Modules Errorstats Cluster Keyspace";
-        let all = "Server Clients Memory Persistence Stats Replication CPU Modules Commandstats Errorstats Latencystats \
-                   Cluster Keyspace";
+        let usual = "Server Clients Memory Persistence Threads Stats Replication CPU Hotkeys Modules Errorstats Cluster \
+                     Keyspace";
+        let all = "Server TLS Clients Memory Persistence Threads Stats Replication CPU Hotkeys Modules Commandstats \
+                   Errorstats Latencystats Cluster Cluster Info Scripting Engines Keyspace";
         for (line, expected) in [
             ("INFO", usual),
             ("INFO default", usual),
@@ -687,7 +708,7 @@ mod tests {
             ("INFO keyspace server CLIENTS", "Server Clients Keyspace"),
             (
                 "INFO commandstats default",
-                "Server Clients Memory Persistence Stats Replication CPU Modules Commandstats \
+                "Server Clients Memory Persistence Threads Stats Replication CPU Hotkeys Modules Commandstats \
                                            Errorstats Cluster Keyspace",
             ),
             ("INFO module_list", "Modules"),

@@ -2,6 +2,7 @@
 
 mod acl;
 pub mod arguments;
+mod array;
 mod bitfield;
 mod bitmap;
 mod client;
@@ -22,9 +23,11 @@ mod hash_options;
 mod hash_scan;
 #[cfg(test)]
 mod hash_tests;
+mod hot_keys;
 mod hyperloglog;
 mod increx;
 mod info;
+mod info_extras;
 mod latency;
 mod list;
 mod list_move;

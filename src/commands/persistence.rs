@@ -21,9 +21,17 @@ pub fn save(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// BGSAVE [SCHEDULE]
+/// BGSAVE [SCHEDULE | CANCEL]
 pub fn bgsave(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut reader = ArgumentReader::from(args, 1);
+    if reader.accept_word("CANCEL") {
+        reader.finish()?;
+        if !cx.engine().persistence.cancel_save() {
+            return Err(ReplyError::new("ERR Background saving is currently not in progress or scheduled"));
+        }
+        cx.reply.simple("Background saving cancelled");
+        return Ok(());
+    }
     // In Redis, SCHEDULE waits for an AOF rewrite to end. In Cairn, a snapshot can always start.
     reader.accept_word("SCHEDULE");
     reader.finish()?;

@@ -62,6 +62,9 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.session.is_connected_replica() {
         return Ok(());
     }
+    if cx.session.replica.as_ref().is_some_and(|replica| replica.options.lock().rdb_content.is_for_older_server) {
+        cx.engine().replication.replicas.older.check_sync()?;
+    }
     cx.session.blocked_on = Some(BlockedOn::Psync(request));
     Ok(())
 }
@@ -327,7 +330,13 @@ mod tests {
         assert_eq!((wants.listening_port, wants.address.as_deref()), (7001, Some("host")));
         assert_eq!(
             wants.rdb_content,
-            SyncContent { keys: false, functions: true, dialect: RdbDialect::Valkey, moment_ms: None }
+            SyncContent {
+                keys: false,
+                functions: true,
+                dialect: RdbDialect::Valkey,
+                moment_ms: None,
+                is_for_older_server: true
+            }
         );
     }
 

@@ -43,10 +43,43 @@ impl ScanCursor {
 
 /// Returns the only slot whose keys can match `pattern`. Returns `None` if the start of the pattern does not determine
 /// the slot.
-fn slot_of_pattern(pattern: &[u8]) -> Option<SlotId> {
+pub(super) fn slot_of_pattern(pattern: &[u8]) -> Option<SlotId> {
     let (prefix, whole) = glob::literal_prefix(pattern);
     let is_known = whole || hashed_part(&prefix).len() < prefix.len();
     is_known.then(|| SlotId::of_key(&prefix))
+}
+
+/// The keys for one reply of SCAN or CLUSTERSCAN.
+#[derive(Default)]
+pub(super) struct ScanPage {
+    /// Number of visited keys.
+    seen: usize,
+    pub found: usize,
+    /// The matching keys, as replies.
+    pub keys: Vec<u8>,
+}
+
+impl ScanPage {
+    pub fn is_full(&self, options: &ScanOptions<'_>) -> bool {
+        self.seen >= options.count
+    }
+
+    /// Adds some keys of a slot. Returns the next position, or `None` at the end of the slot.
+    pub fn scan_slot(&mut self, cx: &mut Cx<'_>, options: &ScanOptions<'_>, slot: SlotId, from: u32) -> Option<u32> {
+        let (now_ms, mut expired) = (cx.keyspace.now_ms, Vec::new());
+        let mut bulks = ReplyWriter::new(&mut self.keys, cx.reply.protocol);
+        let next = cx.keyspace.scan_slot(slot, from, options.count - self.seen, |entry| {
+            self.seen += 1;
+            if entry.is_expired(now_ms) {
+                expired.push(entry.key().to_vec());
+            } else if options.matches_key(entry) {
+                self.found += 1;
+                bulks.bulk(entry.key());
+            }
+        });
+        cx.keyspace.delete_expired_keys(slot, &expired);
+        next
+    }
 }
 
 /// SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]
@@ -55,27 +88,15 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let options = ScanOptions::parse(&args[2..], ExtraOption::Type)?;
     let only = options.pattern.and_then(slot_of_pattern);
     let (mut number, mut position) = (cursor.slot, Some(cursor.position));
-    let now_ms = cx.keyspace.now_ms;
-    let (mut seen, mut found, mut keys) = (0, 0, Vec::new());
-    let mut bulks = ReplyWriter::new(&mut keys, cx.reply.protocol);
-    while seen < options.count {
+    let mut page = ScanPage::default();
+    while !page.is_full(&options) {
         let Some(id) = SlotId::new(number) else { break };
         let Some(from) = position.filter(|_| only.is_none_or(|only| only == id)) else {
             number += 1;
             position = Some(0);
             continue;
         };
-        let mut expired = Vec::new();
-        position = cx.keyspace.scan_slot(id, from, options.count - seen, |entry| {
-            seen += 1;
-            if entry.is_expired(now_ms) {
-                expired.push(entry.key().to_vec());
-            } else if options.matches_key(entry) {
-                found += 1;
-                bulks.bulk(entry.key());
-            }
-        });
-        cx.keyspace.delete_expired_keys(id, &expired);
+        position = page.scan_slot(cx, &options, id, from);
     }
     if position.is_none() {
         number += 1;
@@ -84,7 +105,7 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(_) => ScanCursor { slot: number, position: position.unwrap_or(0) }.encode(),
         None => 0,
     };
-    reply_scan(&mut cx.reply, next, found, &keys);
+    reply_scan(&mut cx.reply, next, page.found, &page.keys);
     Ok(())
 }
 

@@ -246,7 +246,9 @@ fn read_items(cx: &mut Cx<'_>, key: &[u8], request: &mut SortRequest<'_>) -> Res
             }
             SetRef::new(entry).iter().for_each(|member| push(member.text().as_ref()));
         }
-        ValueType::String | ValueType::Hash | ValueType::Stream => return Err(ReplyError::WrongType),
+        ValueType::String | ValueType::Hash | ValueType::Stream | ValueType::Array => {
+            return Err(ReplyError::WrongType);
+        }
     }
     Ok(items)
 }

@@ -15,11 +15,7 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
         return cluster::setslot(cx, args);
     }
-    let without_timeout = match args {
-        [rest @ .., option, _] if rest.len() >= 4 && option.eq_ignore_ascii_case(b"timeout") => rest,
-        _ => args,
-    };
-    let (slot, change) = cluster::parse_slot_change(without_timeout)?;
+    let (slot, change) = cluster::parse_slot_change(cluster::split_timeout(args).0)?;
     cx.engine().administer_cluster(|state| state.read_slot_change_of_primary(slot, change));
     cx.reply.ok();
     Ok(())

@@ -62,6 +62,8 @@ pub enum TextFormat {
     CpuList,
     Ipv4,
     Ipv6,
+    /// Three numbers with dots between them.
+    Version,
     /// At most 256 bytes, and no zero byte.
     Short,
 }

@@ -206,7 +206,7 @@ impl ConfigLoader {
                     IncludeError::Line(reason) => fault(reason),
                     IncludeError::File(error) => error,
                 })?;
-            } else if name.contains('.') && find_directive(&name).is_none() {
+            } else if super::modules::is_directive(&name) && find_directive(&name).is_none() {
                 if arguments.is_empty() {
                     return Err(fault("Module config specified without value".to_string()));
                 }
@@ -330,7 +330,7 @@ mod tests {
         assert!(!config.replica_read_only);
         assert_eq!(config.replicaof, Some(("10.0.0.1".to_string(), 6379)));
         assert_eq!(config.busy_reply_threshold, 7);
-        assert_eq!(config.requirepass, "a\0b");
+        assert_eq!(config.requirepass.as_bytes(), b"a\0b");
     }
 
     #[test]
@@ -380,10 +380,10 @@ mod tests {
             reason("client-output-buffer-limit master 1 1 1"),
             "Invalid client class specified in buffer limit configuration."
         );
-        assert_eq!(reason("notify-keyspace-events q"), "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
+        assert_eq!(reason("notify-keyspace-events q"), "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.");
         assert_eq!(reason("sentinel monitor x"), "sentinel directive while not in sentinel mode");
         assert!(reason("mod.x 1").starts_with("Module Configuration detected"));
-        assert!(load_text("mod.x 1\nloadmodule /x.so").is_ok());
+        assert!(load_text("mod.x 1\nsearch-workers 4\nloadmodule /x.so").is_ok());
     }
 
     #[test]

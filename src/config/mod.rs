@@ -26,6 +26,8 @@ mod include;
 mod line;
 mod live;
 mod load;
+pub mod modules;
+pub mod password;
 mod render;
 mod rewrite;
 mod rewrite_check;

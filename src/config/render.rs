@@ -120,6 +120,7 @@ fn describe_values(directive: &Directive) -> String {
             TextFormat::CpuList => "list of CPUs",
             TextFormat::Ipv4 => "IPv4 address",
             TextFormat::Ipv6 => "IPv6 address",
+            TextFormat::Version => "three numbers, such as 7.2.6",
             TextFormat::Short => "text of up to 256 bytes",
         }
         .to_string(),
@@ -178,13 +179,13 @@ pub fn render_directives_page() -> String {
          Only Cairn has them. |\n\
          | `replica-acks`, `replica-acks-timeout` | Only Cairn has them: see [replication.md](replication.md). |\n\
          | `cluster-databases`, `cluster-slot-stats-enabled` | As in Valkey. Redis 7.2 does not have them. |\n\
-         | `notify-keyspace-events` | For `A` together with `n`, CONFIG GET shows `An`. Redis shows `A`. |\n\
+         | `notify-keyspace-events` | For `A` together with `n`, `o` or `c`, CONFIG GET also shows these letters. Redis shows `A`. |\n\
          | `sentinel` | Cairn has no Sentinel mode. |\n\
          | `dbfilename` | CONFIG SET refuses a name that no file can have, such as an empty name. |\n\
          | `cluster-announce-ip` | A value that a message of the cluster bus cannot hold is an error. |\n\
          | `cluster-announce-human-nodename` | CONFIG SET refuses spaces, commas and control characters. In a file, \
          such a name is ignored with a warning. |\n\
-         | all | Values must be UTF-8, except for `dir` and `user`. Included files may include other files, up to \
+         | all | Values must be UTF-8, except for `dir`, `user`, `requirepass` and `masterauth`. Included files may include other files, up to \
          16 levels deep. |\n\n\
          CONFIG REWRITE differs in four ways. It quotes names, patterns and addresses where that is needed to read them \
          again. The file keeps its permissions. If the file is a symbolic link, the \

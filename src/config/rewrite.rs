@@ -398,7 +398,7 @@ mod tests {
                    client-output-buffer-limit pubsub 1mb 1mb 1\nreplicaof a 1\nmaxmemory-clients 7%\n";
         let new = rewrite(old, |config| {
             config.save = vec![(10, 10)];
-            config.requirepass = "p \"q\n".to_string();
+            config.requirepass = "p \"q\n".into();
             config.replicaof = None;
             config.bind = load_text("").unwrap().bind;
             config.client_output_buffer_limit.normal.hard_bytes = 1 << 10;

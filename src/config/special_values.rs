@@ -345,7 +345,17 @@ impl KeyspaceEvents {
     pub const KEY_MISS: u32 = 1 << 11;
     pub const MODULE: u32 = 1 << 13;
     pub const NEW_KEY: u32 = 1 << 14;
-    /// The classes that the letter `A` selects. As in Redis, it does not select key misses and new keys.
+    pub const OVERWRITTEN: u32 = 1 << 15;
+    pub const TYPE_CHANGED: u32 = 1 << 16;
+    pub const ARRAY: u32 = 1 << 17;
+    pub const SUBKEYSPACE: u32 = 1 << 18;
+    pub const SUBKEYEVENT: u32 = 1 << 19;
+    pub const SUBKEYSPACE_ITEM: u32 = 1 << 20;
+    pub const SUBKEYSPACE_EVENT: u32 = 1 << 21;
+    /// The kinds of channels that name the changed fields of hashes.
+    pub const SUBKEY_CHANNELS: u32 =
+        Self::SUBKEYSPACE | Self::SUBKEYEVENT | Self::SUBKEYSPACE_ITEM | Self::SUBKEYSPACE_EVENT;
+    /// The classes that the letter `A` selects. As in Redis, it does not select `m`, `n`, `o` and `c`.
     pub const ALL: u32 = Self::GENERIC
         | Self::STRING
         | Self::LIST
@@ -355,10 +365,11 @@ impl KeyspaceEvents {
         | Self::EXPIRED
         | Self::EVICTED
         | Self::STREAM
+        | Self::ARRAY
         | Self::MODULE;
 
     /// The letters in the order in which CONFIG GET shows them.
-    const LETTERS: [(char, u32); 14] = [
+    const LETTERS: [(char, u32); 21] = [
         ('g', Self::GENERIC),
         ('$', Self::STRING),
         ('l', Self::LIST),
@@ -369,10 +380,17 @@ impl KeyspaceEvents {
         ('e', Self::EVICTED),
         ('t', Self::STREAM),
         ('d', Self::MODULE),
+        ('a', Self::ARRAY),
         ('n', Self::NEW_KEY),
+        ('o', Self::OVERWRITTEN),
+        ('c', Self::TYPE_CHANGED),
         ('K', Self::KEYSPACE),
         ('E', Self::KEYEVENT),
         ('m', Self::KEY_MISS),
+        ('S', Self::SUBKEYSPACE),
+        ('T', Self::SUBKEYEVENT),
+        ('I', Self::SUBKEYSPACE_ITEM),
+        ('V', Self::SUBKEYSPACE_EVENT),
     ];
 
     pub fn has(self, class: u32) -> bool {
@@ -392,7 +410,7 @@ impl DirectiveValue for KeyspaceEvents {
                 Some((_, class)) => *class,
                 None if letter == 'A' => Self::ALL,
                 None => {
-                    return Err("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_string());
+                    return Err("Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".to_string());
                 }
             };
         }

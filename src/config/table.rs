@@ -11,9 +11,11 @@ use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
 use super::directive::Support::{NoEffect, Refused, Supported};
 use super::directive::*;
+use super::password::Password;
 use super::slot_metrics::SlotMetrics;
 use super::special_values::*;
 use super::value::DirectiveValue;
+use crate::base::version::REDIS_VERSION;
 
 const INT_MAX: i128 = i32::MAX as i128;
 const UINT_MAX: i128 = u32::MAX as i128;
@@ -33,8 +35,7 @@ const ALWAYS_LAZYFREE: Support = NoEffect("Values of 64 KiB or more are always f
 const TEST_ONLY: Support = NoEffect("Only tests of Redis use it.");
 const NO_RDMA: Support = NoEffect("Cairn does not support RDMA.");
 const NO_MPTCP: Support = NoEffect("Cairn uses TCP with one path.");
-const NO_ARRAYS: Support = NoEffect("Cairn has no arrays yet.");
-const NO_PRODUCERS: Support = NoEffect("Cairn has no idempotent producers yet.");
+const NO_SLICES: Support = NoEffect("Cairn stores arrays in another way.");
 const OWN_THREADS: Support =
     NoEffect("Each worker reads, prefetches, runs and answers the requests of its connections.");
 const ONE_SYNC_CONNECTION: Support =
@@ -230,6 +231,8 @@ section "General" {
     /// Use the name Redis in replies and log messages.
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
         NoEffect("Cairn always gives the replies of Redis.");
+    /// Only in Cairn: the version in the replies of INFO and HELLO, for programs that need a certain one.
+    redis_version: String = string(REDIS_VERSION), "redis-version", Text(TextFormat::Version), [MUTABLE], Supported;
     /// The zone of this server. Clients can prefer replicas in their own zone.
     availability_zone: String = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE EMPTY_IS_UNSET],
         Supported;
@@ -290,7 +293,7 @@ section "Workers" {
 
 section "Security" {
     /// Password of the default user. Clients send it with AUTH. Empty means no password.
-    requirepass: String = unset(), "requirepass", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
+    requirepass: Password = Password::default(), "requirepass", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// A user with ACL rules. Do not use it together with aclfile.
     user: Vec<Vec<Vec<u8>>> = vec![], "user", Repeated(1, UNLIMITED, "name [rule ...]"), [FILE_ONLY SENSITIVE],
         Supported;
@@ -423,6 +426,9 @@ section "Log of changes" {
     /// Only in Cairn: leave out the commands of imported append-only files that fail, and log them. If it is no, the
     /// server does not start.
     aof_load_skip_errors: bool = false, "aof-load-skip-errors", Bool, [MUTABLE], Supported;
+    /// Only in Cairn: leave out the data of modules in snapshots that are imported or come from a primary, and log it. If
+    /// it is no, such a snapshot is refused.
+    rdb_load_skip_modules: bool = false, "rdb-load-skip-modules", Bool, [MUTABLE], Supported;
     /// Start a rewritten append-only file with a snapshot.
     aof_use_rdb_preamble: bool = true, "aof-use-rdb-preamble", Bool, [MUTABLE], NO_REWRITE;
     /// Write timestamps to the append-only file.
@@ -448,8 +454,8 @@ section "Snapshots" {
     rdbchecksum: bool = true, "rdbchecksum", Bool, [], Supported;
     /// File name of snapshots, inside dir.
     dbfilename: String = string("dump.rdb"), "dbfilename", Text(TextFormat::BaseName), [MUTABLE PROTECTED], Supported;
-    /// Only in Cairn: the server that must be able to load snapshots. `redis` also suits Valkey, unless hash fields
-    /// expire. `valkey` needs Valkey 9. `auto` is `valkey` if the snapshot replaces one of Valkey 9, otherwise `redis`.
+    /// Only in Cairn: the server that must be able to load snapshots and DUMP payloads. `redis` also suits Valkey, unless
+    /// hash fields expire. `valkey` needs Valkey 9. `auto` is `redis`, unless a snapshot replaces one of Valkey 9.
     rdb_dialect: SnapshotDialect = SnapshotDialect::Auto, "rdb-dialect", Enum(SnapshotDialect::NAMES), [MUTABLE],
         Supported;
     /// With `relaxed`, try to load snapshots with an unknown version.
@@ -473,7 +479,7 @@ section "Replication" {
     /// Address of the primary. The server is then a replica.
     replicaof: Option<(String, u16)> = None, "replicaof" | "slaveof", Special("host port"), [MULTI_ARG], Supported;
     /// Password for the primary.
-    masterauth: String = unset(), "masterauth" | "primaryauth", Text(TextFormat::Any),
+    masterauth: Password = Password::default(), "masterauth" | "primaryauth", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// User name for the primary.
     masteruser: String = unset(), "masteruser" | "primaryuser", Text(TextFormat::Any),
@@ -717,10 +723,10 @@ section "Monitoring" {
     /// Publish messages when keys change. `K` and `E` select the kind of channel, the other letters select the events.
     /// `A` stands for all events except `m` and `n`. Empty means no messages.
     notify_keyspace_events: KeyspaceEvents = KeyspaceEvents(0), "notify-keyspace-events",
-        Special("letters of Ag$lshzxeKEtmdn"), [MUTABLE], Supported;
+        Special("letters of Ag$lshzxeKEtmdnocaSTIV"), [MUTABLE], Supported;
     /// Show histograms of the memory of keys in INFO.
     key_memory_histograms: bool = false, "key-memory-histograms", Bool, [MUTABLE],
-        NoEffect("INFO has no section Keysizes yet.");
+        NoEffect("INFO keysizes shows only the lengths of values.");
 }
 
 section "Encodings" {
@@ -754,15 +760,15 @@ section "Encodings" {
     /// Maximum number of entries in a stream node. 0 means no limit.
     stream_node_max_entries: i64 = 100, "stream-node-max-entries", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Seconds for which a stream remembers the ids of idempotent producers.
-    stream_idmp_duration: u32 = 100, "stream-idmp-duration", Integer(1, 86400), [MUTABLE], NO_PRODUCERS;
+    stream_idmp_duration: u32 = 100, "stream-idmp-duration", Integer(1, 86400), [MUTABLE], Supported;
     /// Maximum number of ids that a stream remembers for each idempotent producer.
-    stream_idmp_maxsize: u32 = 100, "stream-idmp-maxsize", Integer(1, 10000), [MUTABLE], NO_PRODUCERS;
+    stream_idmp_maxsize: u32 = 100, "stream-idmp-maxsize", Integer(1, 10000), [MUTABLE], Supported;
     /// Number of indexes in each slice of an array.
-    array_slice_size: u32 = 4096, "array-slice-size", Integer(256, 65536), [MUTABLE], NO_ARRAYS;
+    array_slice_size: u32 = 4096, "array-slice-size", Integer(256, 65536), [MUTABLE], NO_SLICES;
     /// Number of elements above which a slice of an array becomes dense.
-    array_sparse_kmax: u32 = 10, "array-sparse-kmax", Integer(0, 256), [MUTABLE], NO_ARRAYS;
+    array_sparse_kmax: u32 = 10, "array-sparse-kmax", Integer(0, 256), [MUTABLE], NO_SLICES;
     /// Number of elements below which a slice of an array becomes sparse.
-    array_sparse_kmin: u32 = 5, "array-sparse-kmin", Integer(0, 256), [MUTABLE], NO_ARRAYS;
+    array_sparse_kmin: u32 = 5, "array-sparse-kmin", Integer(0, 256), [MUTABLE], NO_SLICES;
     /// Search vector sets in the main thread.
     vset_force_single_threaded_execution: bool = false, "vset-force-single-threaded-execution", Bool, [MUTABLE],
         NoEffect("Cairn has no vector sets.");

@@ -50,7 +50,7 @@ pub fn as_bytes<'a>(arguments: &[&'a str]) -> Vec<&'a [u8]> {
     arguments.iter().map(|argument| argument.as_bytes()).collect()
 }
 
-fn single_argument<T: Copy>(arguments: &[T]) -> Result<T, String> {
+pub fn single_argument<T: Copy>(arguments: &[T]) -> Result<T, String> {
     match arguments {
         [only] => Ok(*only),
         _ => Err("wrong number of arguments".to_string()),
@@ -194,6 +194,9 @@ fn check_text_format(form: TextFormat, name: &str, value: &str) -> Result<(), St
         }
         TextFormat::Ipv6 if !value.is_empty() && value.parse::<std::net::Ipv6Addr>().is_err() => {
             Err("Invalid IPv6 address".to_string())
+        }
+        TextFormat::Version if !value.split('.').map(|part| part.parse::<u8>().is_ok()).eq([true; 3]) => {
+            Err(format!("{name} must be three numbers, such as 7.2.6"))
         }
         TextFormat::Short if value.len() > 256 || value.contains('\0') => {
             Err(format!("{name} must have at most 256 bytes, and no zero byte"))

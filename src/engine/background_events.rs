@@ -28,9 +28,15 @@ impl<'a> BackgroundEvents<'a> {
     /// Notifies clients that a key was changed or removed. The caller must hold the lock of the key's slot.
     #[inline]
     pub fn key_changed(&mut self, class: u32, event: &str, db: DbIndex, key: &[u8]) {
+        self.fields_changed(class, event, db, key, &[] as &[&[u8]]);
+    }
+
+    /// Like [`BackgroundEvents::key_changed`], for some fields of a hash.
+    #[inline]
+    pub fn fields_changed(&mut self, class: u32, event: &str, db: DbIndex, key: &[u8], fields: &[impl AsRef<[u8]>]) {
         let engine = self.engine;
         if self.enabled_events & class != 0 {
-            notify::publish(&engine.pubsub, self.enabled_events, db, event, key, &mut self.wakes);
+            notify::publish(&engine.pubsub, self.enabled_events, db, event, key, fields, &mut self.wakes);
         }
         if engine.keyspace.is_tracking_active() {
             let (changed, wakes) = (&mut self.broadcast_keys, &mut self.wakes);

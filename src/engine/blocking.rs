@@ -22,7 +22,7 @@
 //! clients that no longer wait. `start_serving` returns false for them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
 use smallvec::SmallVec;
 
@@ -112,7 +112,13 @@ pub struct BlockedClient {
     pub call: BlockedCall,
     ticket: u64,
     state: AtomicU8,
+    /// When the command runs again even if no key changes: a value of `clock::steady_ms`, or [`NEVER`].
+    retry_ms: AtomicU64,
 }
+
+const NEVER: u64 = u64::MAX;
+/// Time after which a due retry is requested again. Each run of the command replaces this time.
+const RETRY_AGAIN_MS: u64 = 1000;
 
 impl BlockedClient {
     /// Puts a client into the queue of each of its keys. `with_slot` must run the closure on the given slot, which the
@@ -122,7 +128,8 @@ impl BlockedClient {
         ticket: u64,
         mut with_slot: impl FnMut(SlotId, &mut dyn FnMut(&mut SlotData)),
     ) -> Arc<BlockedClient> {
-        let blocked = Arc::new(BlockedClient { call, ticket, state: AtomicU8::new(WAITING) });
+        let blocked =
+            Arc::new(BlockedClient { call, ticket, state: AtomicU8::new(WAITING), retry_ms: AtomicU64::new(NEVER) });
         *blocked.call.client.blocked_on_keys.lock() = Some(blocked.clone());
         for key in &blocked.call.keys {
             let queued =
@@ -183,6 +190,21 @@ impl BlockedClient {
             let leftover = KeyRegistration::Blocked { db: self.call.db, key: key.clone(), ticket: self.ticket };
             engine.registration_cleanup.remove_or_defer(&engine.keyspace, leftover);
         }
+    }
+
+    pub fn retry_at(&self, time_ms: u64) {
+        if time_ms < self.retry_ms.swap(time_ms, Ordering::Relaxed) {
+            self.call.client.wake();
+        }
+    }
+
+    /// Requests a retry if it is due. Returns the time of the next call. Only the client's connection calls this.
+    pub fn poll_retry(&self, now_ms: u64) -> Option<u64> {
+        if self.retry_ms.load(Ordering::Relaxed) <= now_ms {
+            self.retry_ms.store(now_ms + RETRY_AGAIN_MS, Ordering::Relaxed);
+            self.call.client.send_request(|requests| requests.retry_blocked = true);
+        }
+        Some(self.retry_ms.load(Ordering::Relaxed)).filter(|time_ms| *time_ms != NEVER)
     }
 
     fn is_past_deadline(&self, now_ms: u64) -> bool {

@@ -130,7 +130,7 @@ pub struct ClientHandle {
     pub queue_bytes: AtomicUsize,
     pub watched_bytes: AtomicUsize,
     pub output_bytes: AtomicUsize,
-    /// Unused bytes of the output buffer.
+    /// Unused bytes of the output buffer, and the memory of TLS.
     pub output_free_bytes: AtomicUsize,
     /// This client's share of the total [`Clients::memory_bytes`].
     pub(super) counted_bytes: AtomicUsize,

@@ -34,7 +34,6 @@ use crate::metrics::WorkerStats;
 use crate::resp::ReplyError;
 use crate::store::access_clock::AccessClock;
 use crate::store::entry_table::EntryPosition;
-use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::{Db, DbIndex, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
@@ -366,9 +365,24 @@ impl<'a> CommandKeyspace<'a> {
     /// Sets a key to a string. A previous value can have any type.
     #[inline]
     pub fn set_string(&mut self, key: &[u8], value: &[u8], expiry: Expiry, encoding: StringEncoding) {
+        if let Some(old_type) = self.store_string(key, value, expiry, encoding) {
+            self.notify_replaced(key, old_type, ValueType::String);
+        }
+    }
+
+    /// Like [`Self::set_string`], without the events for a replaced value. Returns the type of that value.
+    #[inline(always)]
+    pub fn store_string(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expiry: Expiry,
+        encoding: StringEncoding,
+    ) -> Option<ValueType> {
         let (location, at) = self.find(key);
         let (clock, hasher) = (self.access_clock, self.shared_keyspace.hasher());
         let db = self.db_for_change(location);
+        let old_type = at.map(|at| db.entry(at).value_type());
         match at {
             Some(at) => db.update(at, |entry| {
                 entry.set_value(value, encoding);
@@ -393,6 +407,7 @@ impl<'a> CommandKeyspace<'a> {
             self.track_expiry(key, expiry_ms);
         }
         self.signal_modified_key(location, key);
+        old_type
     }
 
     /// Sets a key to the string that `rewrite` makes from its old value. The key keeps its expiry. If there is an
@@ -491,8 +506,8 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Inserts an entry under its key. Returns the entry that it replaces.
     pub fn put(&mut self, entry: Entry) -> Option<Entry> {
-        let expiries_ms = [entry.view().expiry_ms(), earliest_field_expiry_ms(entry.view())];
-        let key = entry.view().key().to_vec();
+        let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
+        let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
         let (location, at) = self.find(&key);
         let hasher = self.shared_keyspace.hasher();
         let db = self.db_for_change(location);
@@ -501,8 +516,9 @@ impl<'a> CommandKeyspace<'a> {
         for expiry_ms in expiries_ms.into_iter().flatten() {
             self.track_expiry(&key, expiry_ms);
         }
-        if replaced.is_none() {
-            self.notify(notify::NEW, "new", &key);
+        match &replaced {
+            Some(old) => self.notify_replaced(&key, old.view().value_type(), new_type),
+            None => self.notify(notify::NEW, "new", &key),
         }
         self.signal_modified_key(location, &key);
         replaced

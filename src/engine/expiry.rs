@@ -16,7 +16,8 @@ use crate::store::hash::{HashMut, HashRef, earliest_field_expiry_ms};
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::slot::{DbIndex, NO_EXPIRY_MS};
-use crate::store::{EntryRef, SlotGuard, ValueType};
+use crate::store::stream::Stream;
+use crate::store::{Db, EntryRef, SlotGuard, ValueType};
 
 use super::background_events::BackgroundEvents;
 use super::blocking;
@@ -158,7 +159,7 @@ fn expire_slot(
         guards.1.db_mut(index).set_earliest_expiry_ms(NO_EXPIRY_MS);
         let (mut cursor, mut earliest_ms) = (0u64, NO_EXPIRY_MS);
         while cursor < CURSOR_END {
-            let (mut expired, mut with_fields) = (Vec::new(), Vec::new());
+            let (mut expired, mut with_fields, mut with_producers) = (Vec::new(), Vec::new(), Vec::new());
             let mut seen = 0;
             while cursor < CURSOR_END && seen < ENTRIES_PER_LOCK {
                 let Some(db) = guards.1.db(index) else {
@@ -172,9 +173,10 @@ fn expire_slot(
                         expired.push(entry.key().to_vec());
                         return;
                     }
-                    let field_expiry_ms = earliest_field_expiry_ms(entry);
+                    let field_expiry_ms = entry.earliest_part_expiry_ms();
                     if field_expiry_ms.is_some_and(|expiry_ms| expiry_ms < now_ms) {
-                        with_fields.push(entry.key().to_vec());
+                        let is_stream = entry.value_type() == ValueType::Stream;
+                        if is_stream { &mut with_producers } else { &mut with_fields }.push(entry.key().to_vec());
                     }
                     let expiries_ms = [entry.expiry_ms(), field_expiry_ms].into_iter().flatten();
                     earliest_ms = expiries_ms.filter(|expiry_ms| *expiry_ms >= now_ms).fold(earliest_ms, u64::min);
@@ -191,6 +193,10 @@ fn expire_slot(
             for key in &expired {
                 delete_key(engine, propagator, &mut guards.1, id, index, key, now_ms);
                 events.key_changed(notify::EXPIRED, "expired", index, key);
+            }
+            for key in &with_producers {
+                let next_ms = sweep_producers(engine, guards.1.db_mut(index), key, now_ms);
+                earliest_ms = earliest_ms.min(next_ms.unwrap_or(NO_EXPIRY_MS));
             }
             for key in &with_fields {
                 loop {
@@ -221,6 +227,17 @@ fn expire_slot(
     }
     let earliest_ms = guards.1.dbs().map(|(_, db)| db.earliest_expiry_ms()).min();
     earliest_ms.unwrap_or(NO_EXPIRY_MS)
+}
+
+/// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate. Returns the time of
+/// the next sweep.
+fn sweep_producers(engine: &Engine, db: &mut Db, key: &[u8], now_ms: u64) -> Option<u64> {
+    let at = db.find(engine.keyspace.hasher().hash(key), key).expect("the slot was locked since the key was found");
+    db.update(at, |entry| {
+        let producers = entry.downcast_large_mut::<Stream>().producers.as_mut()?;
+        producers.sweep(now_ms);
+        producers.next_sweep_ms()
+    })
 }
 
 /// A hash that has expired fields.
@@ -263,7 +280,7 @@ impl ExpiringHash<'_> {
         }
         // The result only says if clients are blocked on the key. It is ignored, because no command blocks on a hash.
         let _ = slot.touch_watched_key(self.index, key);
-        events.key_changed(notify::HASH, "hexpired", self.index, key);
+        events.fields_changed(notify::HASH, "hexpired", self.index, key, &names);
         if is_empty {
             events.key_changed(notify::GENERIC, "del", self.index, key);
         }

@@ -17,6 +17,7 @@ pub mod feed_write;
 pub mod feeds;
 pub mod foreign_keys;
 pub mod global_lock;
+pub mod hot_keys;
 mod link_attempt;
 pub mod lock_timeout;
 pub mod mailbox;

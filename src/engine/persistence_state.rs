@@ -69,11 +69,20 @@ pub struct JobStatus {
     pub last_duration_s: i64,
     pub success_count: u64,
     pub consecutive_failures: u64,
+    /// True if a client has cancelled the current job.
+    pub is_cancelled: bool,
 }
 
 impl Default for JobStatus {
     fn default() -> JobStatus {
-        JobStatus { started_ms: None, last_ok: true, last_duration_s: -1, success_count: 0, consecutive_failures: 0 }
+        JobStatus {
+            started_ms: None,
+            last_ok: true,
+            last_duration_s: -1,
+            success_count: 0,
+            consecutive_failures: 0,
+            is_cancelled: false,
+        }
     }
 }
 
@@ -278,6 +287,17 @@ impl PersistenceState {
         Ok(())
     }
 
+    /// Asks the current save to stop. Returns false if there is none.
+    pub fn cancel_save(&self) -> bool {
+        let mut status = self.save.status.lock();
+        status.is_cancelled = status.started_ms.is_some();
+        status.is_cancelled
+    }
+
+    pub fn is_save_cancelled(&self) -> bool {
+        self.save.status.lock().is_cancelled
+    }
+
     /// Like [`PersistenceState::request`], and wakes the client at the end of the job. Then the returned value contains
     /// the result of the job.
     pub fn request_for_client(
@@ -318,10 +338,13 @@ impl PersistenceState {
         let waiters = std::mem::take(&mut *self.job(kind).waiters.lock());
         let mut status = self.job(kind).status.lock();
         let took_ms = status.started_ms.take().map_or(0, |started_ms| clock::unix_ms().saturating_sub(started_ms));
-        status.last_ok = ok;
-        status.last_duration_s = (took_ms / 1000) as i64;
-        status.success_count += u64::from(ok);
-        status.consecutive_failures = if ok { 0 } else { status.consecutive_failures + 1 };
+        // A cancelled job is no failure.
+        if !std::mem::take(&mut status.is_cancelled) || ok {
+            status.last_ok = ok;
+            status.last_duration_s = (took_ms / 1000) as i64;
+            status.success_count += u64::from(ok);
+            status.consecutive_failures = if ok { 0 } else { status.consecutive_failures + 1 };
+        }
         drop(status);
         // A task that waited for this job can start now.
         let tasks = self.pending_tasks.lock();

@@ -260,7 +260,12 @@ impl Session {
     /// Returns true if the commands come from a file, from the primary or from the source of an atomic move. Such
     /// commands run without checks, because they were already accepted before.
     pub fn must_obey(&self) -> bool {
-        self.is_loading_file || self.relay_buffer.is_some() || self.slot_import.is_some()
+        self.has_final_writes() || self.slot_import.is_some()
+    }
+
+    /// Returns true if the commands come from a file or from the primary. Unlike a move, these cannot be called off.
+    pub fn has_final_writes(&self) -> bool {
+        self.is_loading_file || self.relay_buffer.is_some()
     }
 
     /// Returns true if the client is a replica that receives the stream or waits for it.

@@ -20,6 +20,8 @@ pub struct SlotChangeWait {
     offset: u64,
     /// A value of [`clock::steady_ms`].
     ack_deadline_ms: u64,
+    /// The end of the option TIMEOUT, on the same clock.
+    pub deadline_ms: Option<u64>,
 }
 
 impl SlotChangeWait {
@@ -27,10 +29,10 @@ impl SlotChangeWait {
     pub const POLL_MS: u64 = 100;
 
     /// Starts the wait. The caller must hold the global lock.
-    pub fn begin(engine: &Engine, pending: PendingSlotChange) -> SlotChangeWait {
+    pub fn begin(engine: &Engine, pending: PendingSlotChange, deadline_ms: Option<u64>) -> SlotChangeWait {
         let offset = engine.feeds.replication_stream.end();
         engine.feeds.replication_stream.request_acks();
-        SlotChangeWait { pending, offset, ack_deadline_ms: clock::steady_ms() + ACK_TIMEOUT_MS }
+        SlotChangeWait { pending, offset, ack_deadline_ms: clock::steady_ms() + ACK_TIMEOUT_MS, deadline_ms }
     }
 
     pub fn poll(&mut self, engine: &Engine) -> Poll<AdminResult> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::Engine;
+use super::hot_keys::HotKeys;
 use crate::base::{clock, random};
 use crate::metrics::latency::LatencyEvents;
 use crate::metrics::rates::{RateMetric, Rates};
@@ -24,6 +25,7 @@ pub struct Statistics {
     pub error_counts: Mutex<BTreeMap<String, u64>>,
     /// Usage of each slot. Only counted if `cluster-slot-stats-enabled` is on.
     pub slots: SlotUsages,
+    pub hot_keys: HotKeys,
     command_logs: [SlowLog; LogKind::ALL.len()],
     pub latency: LatencyEvents,
     pub rates: Rates,
@@ -38,6 +40,7 @@ impl Statistics {
             totals: SharedStats::default(),
             error_counts: Mutex::default(),
             slots: SlotUsages::default(),
+            hot_keys: HotKeys::default(),
             command_logs: Default::default(),
             latency: LatencyEvents::default(),
             rates: Rates::default(),

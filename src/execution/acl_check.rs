@@ -16,7 +16,7 @@ use crate::acl::catalogue::CommandInfo;
 use crate::acl::log::{AclDenial, DenialContext, DenialReason};
 use crate::acl::selector::{KeyAccess, READ, WRITE};
 use crate::acl::user::SetUserError;
-use crate::acl::{CommandCatalogue, RuleContext, Selector, User, file};
+use crate::acl::{CommandCatalogue, RuleContext, Selector, User, Users, file};
 use crate::base::quoting::escape;
 use crate::config::choices::AclPubsubDefault;
 use crate::config::{Config, replace_file};
@@ -271,8 +271,7 @@ pub fn describe_user_line(config: &Config, line: &[Vec<u8>]) -> Option<Vec<u8>> 
 
 /// Loads the users from the ACL file if there is one, otherwise from the configuration. The error text is for the
 /// operator.
-pub fn load_users(engine: &Engine) -> Result<(), String> {
-    let config = engine.config.load();
+pub fn load_users(users: &Users, config: &Config) -> Result<(), String> {
     if !config.aclfile.is_empty() {
         if !config.user.is_empty() {
             return Err(
@@ -281,10 +280,9 @@ pub fn load_users(engine: &Engine) -> Result<(), String> {
                     .to_owned(),
             );
         }
-        return load_file(engine, &config)
-            .map_err(|reason| format!("Aborting startup because of ACL errors: {reason}"));
+        return load_file(users, config).map_err(|reason| format!("Aborting startup because of ACL errors: {reason}"));
     }
-    let rules = rule_context(&config);
+    let rules = rule_context(config);
     let mut names: Vec<&[u8]> = Vec::new();
     for line in &config.user {
         let Some((name, words)) = line.split_first() else { continue };
@@ -301,13 +299,13 @@ pub fn load_users(engine: &Engine) -> Result<(), String> {
         names.push(name);
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         let apply_rules = |before: Option<&User>| {
-            let id = before.map_or_else(|| engine.users.next_id(), |user| user.id);
+            let id = before.map_or_else(|| users.next_id(), |user| user.id);
             User::new(name, id, rules).with_rules(&words, rules)
         };
-        engine.users.update(name, apply_rules).map_err(|error| {
+        users.update(name, apply_rules).map_err(|error| {
             format!("Error in user declaration '{shown}': {}", escape(&set_user_error_text(&error), &[]))
         })?;
-        if !engine.users.get(name).is_some_and(|user| user.is_enabled()) {
+        if !users.get(name).is_some_and(|user| user.is_enabled()) {
             tracing::info!(
                 "The user '{shown}' is disabled (there is no 'on' modifier in the user description). Make sure this is \
                  not a configuration error."
@@ -318,14 +316,14 @@ pub fn load_users(engine: &Engine) -> Result<(), String> {
 }
 
 /// Replaces all users by those in the ACL file. If there is an error, no user changes.
-pub fn load_file(engine: &Engine, config: &Config) -> Result<(), String> {
+pub fn load_file(users: &Users, config: &Config) -> Result<(), String> {
     let name = &config.aclfile;
-    let text = std::fs::read(name).map_err(|error| {
+    let text = std::fs::read(config.dir.join(name)).map_err(|error| {
         let reason = crate::config::text::os_error_text(&error);
         format!("Error loading ACLs, opening file '{name}': {reason}")
     })?;
-    let users = file::parse(&text, name, rule_context(config), || engine.users.next_id())?;
-    engine.users.replace_all(users, User::unrestricted(engine.users.next_id(), registry::count()));
+    let loaded = file::parse(&text, name, rule_context(config), || users.next_id())?;
+    users.replace_all(loaded, User::unrestricted(users.next_id(), registry::count()));
     Ok(())
 }
 

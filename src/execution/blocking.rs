@@ -132,6 +132,14 @@ impl Cx<'_> {
         self.session.blocked_on = Some(BlockedOn::Keys(blocked));
         Ok(())
     }
+
+    /// Lets the command run again after this time, even if no key changes. Call it after each [`Cx::block_on_keys`].
+    pub fn retry_blocked_after(&self, delay_ms: u64) {
+        let blocked = self.session.handle.blocked_on_keys.lock().clone();
+        if let Some(blocked) = blocked {
+            blocked.retry_at(clock::steady_ms().saturating_add(delay_ms));
+        }
+    }
 }
 
 // ---- serving ------------------------------------------------------------------------------------------------------

@@ -32,6 +32,7 @@ use crate::base::clock::{self, RawTicks};
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
+use crate::engine::hot_keys::Usage;
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{CloseMode, DependentReply, ReplyMode};
 use crate::engine::{Engine, Session, Worker};
@@ -202,6 +203,7 @@ impl<'e> BatchRunner<'e> {
         }
         self.engine.check_write_permission();
         let (mut started, mut slice_ns) = (clock::raw_ticks(), 0);
+        let tracks_keys = self.engine.statistics.hot_keys.is_active();
         for (index, resolved) in resolved.iter().enumerate() {
             let args = batch.args(index);
             if args.is_empty() {
@@ -236,6 +238,10 @@ impl<'e> BatchRunner<'e> {
                             input_bytes,
                             output_bytes,
                         );
+                    }
+                    if tracks_keys && let Ok(command) = resolved.command {
+                        let bytes = (resolved.bytes + out.len().saturating_sub(reply_start)) as u64;
+                        statistics::record_key_usage(self.worker, command, args, Usage { nanos: took_ns, bytes });
                     }
                     if let Some(reservation) = session.slot_reservation.take() {
                         reservation.finish(took_ns);

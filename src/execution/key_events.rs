@@ -16,7 +16,7 @@ pub fn publish_events(cx: &mut Cx<'_>) {
     let (wakes, changed_keys) = (&mut *cx.worker.wakes.borrow_mut(), &mut *cx.worker.broadcast_keys.borrow_mut());
     let enabled_events = cx.keyspace.notifications.enabled_events;
     for event in cx.keyspace.notifications.take_events() {
-        notify::publish(&engine.pubsub, enabled_events, event.db, event.name, &event.key, wakes);
+        notify::publish(&engine.pubsub, enabled_events, event.db, event.name, &event.key, &event.fields, wakes);
     }
     let KeyChanges { keys: changed, is_flushed: flushed } = cx.keyspace.notifications.take_key_changes();
     let client = cx.session.handle.id;

@@ -138,6 +138,11 @@ fn prefetch_target(command: &Command) -> PrefetchTarget {
 fn is_collection_command(command: &Command) -> bool {
     matches!(
         command.spec.group,
-        CommandGroup::Hash | CommandGroup::List | CommandGroup::Set | CommandGroup::SortedSet | CommandGroup::Stream
+        CommandGroup::Hash
+            | CommandGroup::List
+            | CommandGroup::Set
+            | CommandGroup::SortedSet
+            | CommandGroup::Stream
+            | CommandGroup::Array
     )
 }

@@ -2,6 +2,7 @@
 //! another slot, for compacted logs and for imported data sets.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use super::context::Cx;
 use super::effects::reserve_log_space;
@@ -10,6 +11,7 @@ use crate::engine::effect::EffectCommand;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::rdb::payload;
 use crate::resp::ReplyError;
+use crate::store::array::{ALL_INDEXES, Array};
 use crate::store::hash::{HashRef, earliest_field_expiry_ms};
 use crate::store::list::ListRef;
 use crate::store::listpack::ElementText;
@@ -41,7 +43,7 @@ pub fn emit_rebuild_commands(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnM
         ValueType::Stream if entry.memory_bytes() > SINGLE_COMMAND_BYTES_MAX => {
             emit_large_stream(entry, key, &mut emit)
         }
-        ValueType::List | ValueType::Set | ValueType::Zset | ValueType::Hash
+        ValueType::List | ValueType::Set | ValueType::Zset | ValueType::Hash | ValueType::Array
             if entry.collection_encoding() == Encoding::Large =>
         {
             emit_collection(entry, key, &mut emit);
@@ -83,7 +85,7 @@ fn emit_in_chunks<'e>(
     }
 }
 
-/// Emits the commands for a large list, set or sorted set, or for a hash with the expiry times of its fields.
+/// Emits the commands for a large list, set or sorted set, for an array, or for a hash with the expiry times of its fields.
 fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
     emit(&[b"DEL", key]);
     match entry.value_type() {
@@ -106,9 +108,26 @@ fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8
             });
             hash.for_each(|field| emit_field_expiry(key, &field.name.text(), field.expiry_ms, emit));
         }
+        ValueType::Array => {
+            let array = entry.downcast_large::<Array>();
+            emit_elements(key, array, ALL_INDEXES, emit);
+            emit_cursor(key, array.cursor, emit);
+        }
         ValueType::String | ValueType::Stream => unreachable!("it is no collection of items"),
     }
     emit_expiry(key, entry.expiry_ms(), emit);
+}
+
+fn emit_elements(key: &[u8], array: &Array, indexes: RangeInclusive<u64>, emit: &mut impl FnMut(&[&[u8]])) {
+    emit_in_chunks(key, b"ARMSET", emit, |push| {
+        array.range(indexes).for_each(|(index, value)| push(&[index.to_string().into_bytes().into(), value.into()]));
+    });
+}
+
+fn emit_cursor(key: &[u8], cursor: u64, emit: &mut impl FnMut(&[&[u8]])) {
+    if cursor > 0 {
+        emit(&[b"ARSEEK", key, cursor.to_string().as_bytes()]);
+    }
 }
 
 /// Members with the score -0 are emitted last, because a sorted set drops the sign while it is still small.
@@ -134,8 +153,16 @@ pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&
     match head {
         // The string gets its whole length first. A string that grows would keep spare capacity.
         ValueHead::String { bytes } => emit(&[b"SETRANGE", key, DecimalText::new(*bytes as i64 - 1).as_bytes(), b"\0"]),
-        ValueHead::Stream { .. } => emit_stream_groups(&Stream::default(), key, None, emit),
-        ValueHead::List { .. } | ValueHead::Set { .. } | ValueHead::Zset { .. } | ValueHead::Hash { .. } => {}
+        ValueHead::Stream { producers, .. } => {
+            let mut stream = Stream::default();
+            stream.producers.clone_from(producers);
+            emit_stream_groups(&stream, key, None, emit);
+        }
+        ValueHead::List { .. }
+        | ValueHead::Set { .. }
+        | ValueHead::Zset { .. }
+        | ValueHead::Hash { .. }
+        | ValueHead::Array { .. } => {}
     }
 }
 
@@ -151,6 +178,7 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
             Item::Page { offset, bytes } => {
                 emit(&[b"SETRANGE", key, DecimalText::new(offset as i64).as_bytes(), bytes])
             }
+            Item::Elements { array, first, last } => emit_elements(key, array, first..=last, emit),
             Item::Block(id, block) => block.entries(id).for_each(|entry| emit_stream_entry(entry, key, emit)),
             Item::Group { name, group, parts } => emit_group_parts(key, name, group, parts, emit),
             Item::ActiveTimes(_) | Item::StreamStart | Item::StreamCounters => unreachable!("only RDB files have them"),
@@ -185,8 +213,10 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
 }
 
 pub fn emit_end(LargeKey { key, head, expiry_ms, .. }: &LargeKey, emit: &mut impl FnMut(&[&[u8]])) {
-    if let ValueHead::Stream { counters, .. } = head {
-        emit_stream_counters(counters, key, emit);
+    match head {
+        ValueHead::Stream { counters, .. } => emit_stream_counters(counters, key, emit),
+        ValueHead::Array { cursor, .. } => emit_cursor(key, *cursor, emit),
+        _ => {}
     }
     emit_expiry(key, *expiry_ms, emit);
 }
@@ -221,7 +251,7 @@ fn emit_group_parts(
         emit(&[b"XGROUP", b"CREATE", key, name, group.last_id.to_text().as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
     }
     let pending = parts.iter().filter_map(|part| match *part {
-        GroupPart::Pending(id, pending) => Some((id, pending)),
+        GroupPart::Pending(id, pending) if !pending.is_released() => Some((id, pending)),
         _ => None,
     });
     emit_pending_entries(key, name, group, &pending.collect::<Vec<_>>(), emit);
@@ -231,6 +261,38 @@ fn emit_group_parts(
             emit_consumer_times(key, name, &consumer.name, consumer.times, emit);
         }
     }
+    let released = parts.iter().filter_map(|part| match *part {
+        GroupPart::Released(_, id) => Some((id, group.pending(id)?.delivery_count)),
+        _ => None,
+    });
+    emit_released_entries(key, name, &released.collect::<Vec<_>>(), emit);
+}
+
+/// Like [`emit_pending_entries`]. `entries` has the id and the number of deliveries of each, in their order.
+fn emit_released_entries(key: &[u8], group: &[u8], entries: &[(StreamId, u64)], emit: &mut impl FnMut(&[&[u8]])) {
+    let mut ids: Vec<StreamId> = entries.iter().map(|(id, _)| *id).collect();
+    ids.sort_unstable();
+    ids.iter().for_each(|id| emit_placeholder(key, *id, emit));
+    for alike in entries.chunk_by(|one, other| one.1 == other.1) {
+        let ids: Vec<StreamIdText> = alike.iter().map(|(id, _)| id.to_text()).collect();
+        let (deliveries, count) = (DecimalText::new(alike[0].1 as i64), DecimalText::new(ids.len() as i64));
+        let mut command = vec![&b"XNACK"[..], key, group, b"FAIL", b"IDS", count.as_bytes()];
+        command.extend(ids.iter().map(StreamIdText::as_bytes));
+        command.extend([&b"RETRYCOUNT"[..], deliveries.as_bytes(), b"FORCE"]);
+        emit(&command);
+    }
+    if !entries.is_empty() {
+        emit_placeholder_removal(key, emit);
+    }
+}
+
+fn emit_placeholder(key: &[u8], id: StreamId, emit: &mut impl FnMut(&[&[u8]])) {
+    emit(&[b"XADD", key, id.to_text().as_bytes(), b"", b""]);
+}
+
+fn emit_placeholder_removal(key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
+    emit(&[b"XTRIM", key, b"MAXLEN", b"0"]);
+    emit(&[b"XSETID", key, b"0-0"]);
 }
 
 /// Emits the commands that add pending entries to a stream that has no entries yet. XCLAIM works only for existing
@@ -244,7 +306,7 @@ fn emit_pending_entries(
 ) {
     // No entry can have the id 0-0, but RESTORE can make this id pending.
     for (id, _) in entries.iter().filter(|(id, _)| !id.is_zero()) {
-        emit(&[b"XADD", key, id.to_text().as_bytes(), b"", b""]);
+        emit_placeholder(key, *id, emit);
     }
     // Consumers take turns, so the entries that can share a command often do not follow each other.
     let mut sorted = entries.to_vec();
@@ -260,8 +322,7 @@ fn emit_pending_entries(
         emit(&command);
     }
     if !entries.is_empty() {
-        emit(&[b"XTRIM", key, b"MAXLEN", b"0"]);
-        emit(&[b"XSETID", key, b"0-0"]);
+        emit_placeholder_removal(key, emit);
     }
 }
 

@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::keys::{self, KeyPositions, KeyRefs, NOT_KEY};
 use super::registry::{self, Command, CommandId};
 use super::scripts;
-use super::spec::{ASKING, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
+use super::spec::{ASKING, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
@@ -94,6 +94,10 @@ impl<'a> RoutedKeys<'a> {
         }
         let specs = command.spec.keys;
         if !specs.is_empty() && specs.iter().all(|spec| spec.flags & NOT_KEY != 0) {
+            if !command.has(PUBSUB) {
+                // The cursor of CLUSTERSCAN is checked by its handler.
+                return;
+            }
             self.are_channels = true;
             let channels = KeyPositions::Range(command.key_range).indexes(args.len()).map(|at| (self.db, args[at]));
             self.keys.extend(channels);
@@ -147,6 +151,17 @@ pub fn check(
     exists: impl FnMut(DbIndex, &[u8]) -> bool,
 ) -> Result<Option<SlotId>, ReplyError> {
     check_request(worker, session, command, args, exists, |_| false)
+}
+
+/// Returns an error if this node may not read a slot for a command without keys.
+pub fn check_read(
+    engine: &Engine,
+    topology: &Topology,
+    session: &Session,
+    command: &Command,
+    slot: SlotId,
+) -> Result<(), ReplyError> {
+    check_slot(engine, topology, session, command, &RoutedKeys::new(engine, session), slot, &mut |_, _| true)
 }
 
 /// Like [`check`]. If `is_in_flight` returns true for the slot, an error about it becomes [`KEYS_IN_FLIGHT`].

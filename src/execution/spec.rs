@@ -117,6 +117,7 @@ pub mod category {
     pub const CONNECTION: Categories = 1 << 18;
     pub const TRANSACTION: Categories = 1 << 19;
     pub const SCRIPTING: Categories = 1 << 20;
+    pub const ARRAY: Categories = 1 << 21;
 
     /// All categories, in the order of ACL CAT.
     pub const NAMES: &[(Categories, &str)] = &[
@@ -128,6 +129,7 @@ pub mod category {
         (LIST, "list"),
         (HASH, "hash"),
         (STRING, "string"),
+        (ARRAY, "array"),
         (BITMAP, "bitmap"),
         (HYPERLOGLOG, "hyperloglog"),
         (GEO, "geo"),
@@ -158,6 +160,7 @@ pub mod category {
 /// The group of a command in the Redis documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandGroup {
+    Array,
     Bitmap,
     Cluster,
     Connection,
@@ -179,6 +182,7 @@ pub enum CommandGroup {
 impl CommandGroup {
     pub const fn name(self) -> &'static str {
         match self {
+            CommandGroup::Array => "array",
             CommandGroup::Bitmap => "bitmap",
             CommandGroup::Cluster => "cluster",
             CommandGroup::Connection => "connection",

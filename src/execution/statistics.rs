@@ -2,12 +2,14 @@
 
 use smallvec::SmallVec;
 
+use super::keys::{self, KeyRefs};
 use super::redirect;
 use super::registry::Command;
 use super::spec::{ADMIN, FAST, RUNS_QUEUE, SKIP_MONITOR, SKIP_SLOWLOG};
 use crate::base::clock;
 use crate::base::quoting::{escape, push_quoted};
 use crate::config::Config;
+use crate::engine::hot_keys::Usage;
 use crate::engine::session::BlockedOn;
 use crate::engine::{Engine, Session, Worker};
 use crate::metrics::slow_log::LogKind;
@@ -107,6 +109,17 @@ pub fn record_slot_usage(
     } else {
         usage.run_time_ns.add(nanos);
     }
+}
+
+/// Adds what a request has used to the counters of its keys, for HOTKEYS.
+#[cold]
+pub fn record_key_usage(worker: &Worker, command: &Command, args: &[&[u8]], usage: Usage) {
+    let mut found = KeyRefs::new();
+    if !command.spec.accepts(args.len()) || !command.has_keys() || keys::find_keys(command, args, &mut found).is_err() {
+        found.clear();
+    }
+    let keys: SmallVec<[&[u8]; 8]> = found.iter().map(|key| args[key.index as usize]).collect();
+    worker.engine.statistics.hot_keys.record(worker.index, &keys, usage);
 }
 
 /// Returns the arguments, with hidden ones replaced.

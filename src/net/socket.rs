@@ -83,6 +83,15 @@ impl ClientSocket {
         }
     }
 
+    /// Returns the estimated memory of TLS.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        match self {
+            ClientSocket::Tcp(_, output) => output.memory_bytes(),
+            ClientSocket::Unix(..) => 0,
+        }
+    }
+
     /// Returns `Ready` if there may be input. Otherwise wakes the task when input arrives.
     pub fn poll_input(&self, cx: &mut Context<'_>) -> Poll<()> {
         // Ignore errors: the next read returns the same error.

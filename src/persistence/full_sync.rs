@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::live_reader::LiveReader;
 use super::snapshot::{self, SnapshotStats, SnapshotWriter};
 use super::{live_snapshot, restore, slot_copy_writer};
 use crate::base::clock;
@@ -63,6 +64,8 @@ impl Write for RdbOutput<'_> {
     }
 }
 
+const NAMED_KEY_BYTES_MAX: usize = 200;
+
 /// Number of the next temporary file. Full syncs with different content can run at the same time.
 static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
 
@@ -105,8 +108,23 @@ fn write_live_rdb(
     let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
     write_rdb(engine, full_sync, config, (cursor, &libraries, selected_db), |keys| {
         let _observer = observer;
-        live_snapshot::write_keys(engine, &reader, keys, pacer, &|| full_sync.check_needed())
+        live_snapshot::write_keys(engine, &reader, keys, pacer, &|| {
+            check_older_server(engine, full_sync, &reader)?;
+            full_sync.check_needed()
+        })
     })
+}
+
+fn check_older_server(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
+    let Some((db, key)) = reader.newer_key.get().filter(|_| full_sync.content.is_for_older_server) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the key \"{}\" in database {db} needs a replica that is Cairn, or Redis 8.8 with repl-rdb-channel yes",
+        key[..key.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii()
+    );
+    engine.replication.replicas.older.on_refused_sync(&reason);
+    Err(io::Error::other(reason))
 }
 
 /// Writes the keys that the slot logs had at the Unix time `moment_ms`, and the current function libraries.

@@ -36,7 +36,6 @@ use crate::rdb::aof::{AofEvent, AofFiles};
 use crate::rdb::{CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey};
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{Db, DbIndex};
 
 /// Files of a Redis data set.
@@ -54,6 +53,8 @@ pub struct ImportStats {
     pub expired: u64,
     /// Number of keys that were left out because their collections were empty.
     pub empty: u64,
+    /// Number of keys that were left out because they belong to modules.
+    pub module_keys: u64,
     pub commands: u64,
     /// Number of commands that failed and were left out.
     pub skipped: u64,
@@ -66,6 +67,7 @@ fn read_options(config: &Config) -> RdbReadOptions {
     RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
+        skips_modules: config.rdb_load_skip_modules,
         ..RdbReadOptions::without_length_limit()
     }
 }
@@ -538,6 +540,14 @@ impl<'e> Importer<'e> {
                 self.stats.empty += 1;
                 Ok(())
             }
+            RdbEvent::ModuleData { module, key } => {
+                match key.map(user_data::shown) {
+                    Some(key) => tracing::warn!("The key \"{key}\" of the module {module} is left out."),
+                    None => tracing::warn!("Data of a module is left out: {module}."),
+                }
+                self.stats.module_keys += u64::from(key.is_some());
+                Ok(())
+            }
             RdbEvent::Aux { name, value } if name == CLUSTER_SLOT_STATES => {
                 self.open_slots = value.to_vec();
                 Ok(())
@@ -575,7 +585,7 @@ impl<'e> Importer<'e> {
         let (keyspace, id) = (&self.engine.keyspace, SlotId::of_key(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();
         let entry = from_rdb_value(saved.key, saved.value, saved.expiry_ms, access);
-        let expiries_ms = [saved.expiry_ms, earliest_field_expiry_ms(entry.view())];
+        let expiries_ms = [saved.expiry_ms, entry.view().earliest_part_expiry_ms()];
         let hash = keyspace.hasher().hash(saved.key);
         let sink = self.executor.worker.effect_sink();
         let propagator = Propagator::for_engine(self.engine, sink, self.engine.background_lane(), true);

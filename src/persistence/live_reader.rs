@@ -20,7 +20,7 @@ mod spool;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
@@ -162,6 +162,8 @@ pub struct LiveReader {
     small_keys: Mutex<ChunkQueue>,
     large_values: Mutex<VecDeque<Arc<LargeValue>>>,
     memory: Arc<Gauge>,
+    /// The first key that needs Redis 8.8. It is set before any bytes of this key are written.
+    pub newer_key: OnceLock<(DbIndex, Vec<u8>)>,
 }
 
 impl LiveReader {
@@ -188,6 +190,7 @@ impl LiveReader {
             small_keys: Mutex::default(),
             large_values: Mutex::default(),
             memory,
+            newer_key: OnceLock::new(),
         }
     }
 
@@ -311,6 +314,9 @@ impl LiveReader {
     fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<LargeKey> {
         let mut large_keys = Vec::new();
         entries.retain(|entry| {
+            if entry.needs_redis_8() {
+                self.newer_key.get_or_init(|| (db, entry.key().into()));
+            }
             let Some(head) = ValueHead::of(*entry) else { return true };
             large_keys.push(LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), head });
             false

@@ -671,7 +671,11 @@ impl PersistenceService {
     }
 
     fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
-        self.write_live_snapshot(&mut SnapshotPacer::new(self), &|| self.is_shutting_down())
+        self.write_live_snapshot(&mut SnapshotPacer::new(self), &|| self.is_save_cancelled())
+    }
+
+    fn is_save_cancelled(&self) -> bool {
+        self.is_shutting_down() || self.engine.persistence.is_save_cancelled()
     }
 
     fn write_live_snapshot(
@@ -707,9 +711,10 @@ impl PersistenceService {
     }
 
     fn finish_save(&self, outcome: Result<SnapshotStats, String>, changes: u64) {
-        // If the shutdown has cancelled this save, this is not an error.
-        if outcome.is_ok() || !self.is_shutting_down() {
+        if outcome.is_ok() || !self.is_save_cancelled() {
             self.record_save_result(&outcome, changes);
+        } else {
+            tracing::info!("The background save was cancelled.");
         }
         self.engine.persistence.finish_job(JobKind::Save, outcome.map(drop));
     }
@@ -761,7 +766,7 @@ impl Pacer for MonitoringPacer<'_> {
     }
 }
 
-/// Limits the CPU share of a background save. Cancels the save if the server shuts down.
+/// Limits the CPU share of a background save. Cancels the save at a shutdown or BGSAVE CANCEL.
 struct SnapshotPacer<'s> {
     service: &'s PersistenceService,
     pacer: CpuSharePacer,
@@ -780,7 +785,7 @@ impl Pacer for SnapshotPacer<'_> {
     }
 
     fn is_cancelled(&self) -> bool {
-        self.service.is_shutting_down()
+        self.service.is_save_cancelled()
     }
 }
 

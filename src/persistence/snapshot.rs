@@ -22,7 +22,6 @@ use crate::log::record::Record;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::{REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
-use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{DbIndex, EntryRef};
 
 /// Bytes between two syncs, if `rdb-save-incremental-fsync` is on.
@@ -54,8 +53,10 @@ pub struct SnapshotWriter<W: Write> {
     writer: RdbWriter<W>,
     db: Option<DbIndex>,
     pub key_count: u64,
-    /// If this is set, the hashes with expiring fields are listed here instead of written.
-    pub left_out_hashes: Option<Vec<(DbIndex, Vec<u8>)>>,
+    /// Returns a text for each key that must not be written.
+    pub leaves_out: fn(DbIndex, EntryRef<'_>) -> Option<String>,
+    /// The texts of `leaves_out`.
+    pub left_out: Vec<String>,
     /// Pause after each key, for tests. Set by `rdb-key-save-delay`.
     key_delay: Duration,
 }
@@ -73,7 +74,14 @@ impl<W: Write> SnapshotWriter<W> {
         writer.write_header(clock::unix_ms() / 1000, used_memory_bytes, false)?;
         libraries.into_iter().try_for_each(|code| writer.write_library(code))?;
         let delay = Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0));
-        Ok(SnapshotWriter { writer, db: None, key_count: 0, left_out_hashes: None, key_delay: delay })
+        Ok(SnapshotWriter {
+            writer,
+            db: None,
+            key_count: 0,
+            leaves_out: |_, _| None,
+            left_out: Vec::new(),
+            key_delay: delay,
+        })
     }
 
     /// Writes the database that is selected in the replication stream after the snapshot. Replicas need it.
@@ -82,8 +90,8 @@ impl<W: Write> SnapshotWriter<W> {
     }
 
     pub fn add(&mut self, db: DbIndex, entry: EntryRef<'_>) -> io::Result<()> {
-        if let Some(left_out) = self.left_out_hashes.as_mut().filter(|_| earliest_field_expiry_ms(entry).is_some()) {
-            left_out.push((db, entry.key().to_vec()));
+        if let Some(text) = (self.leaves_out)(db, entry) {
+            self.left_out.push(text);
             return Ok(());
         }
         self.select(db)?;

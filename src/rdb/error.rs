@@ -1,5 +1,6 @@
 //! Errors of RDB files.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 
@@ -36,6 +37,8 @@ pub enum RdbFault {
         name: &'static str,
         key: Vec<u8>,
     },
+    /// The names of the modules that have data in the file, each with its number of keys.
+    Modules(BTreeMap<String, u64>),
     /// Other data of Redis that Cairn does not support.
     Unsupported(String),
     TooLong {
@@ -82,6 +85,16 @@ impl fmt::Display for RdbError {
             }
             RdbFault::UnsupportedType { name, key } => {
                 write!(out, "value type '{name}' of key {} at offset {offset} is not supported yet", ShownKey(key))
+            }
+            RdbFault::Modules(key_counts) => {
+                let list: Vec<String> =
+                    key_counts.iter().map(|(name, keys)| format!("{name} with {keys} keys")).collect();
+                write!(
+                    out,
+                    "the data of modules is not supported, first at offset {offset}: {}. To leave it out, use the \
+                     directive rdb-load-skip-modules, or cairn import --skip-modules",
+                    list.join(", ")
+                )
             }
             RdbFault::Unsupported(what) => write!(out, "{what} at offset {offset} is not supported yet"),
             RdbFault::TooLong { bytes, bytes_max } => {

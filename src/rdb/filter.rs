@@ -48,7 +48,9 @@ pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(&[u8]) -
                 true
             }
             RdbEvent::SkippedKey(_) => false,
-            RdbEvent::Key(_) | RdbEvent::EmptyKey(_) => unreachable!("the reader skips all values"),
+            RdbEvent::Key(_) | RdbEvent::EmptyKey(_) | RdbEvent::ModuleData { .. } => {
+                unreachable!("the reader skips all values, and refuses modules")
+            }
             // These counts would include keys that are left out.
             RdbEvent::SlotInfo { .. } => false,
             RdbEvent::Aux { .. } | RdbEvent::SelectDb(_) | RdbEvent::ResizeDb { .. } | RdbEvent::Library(_) => true,

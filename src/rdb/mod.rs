@@ -22,6 +22,7 @@ mod error;
 pub mod filter;
 mod format;
 pub mod libraries;
+mod module_data;
 pub mod payload;
 mod primitives;
 mod reader;

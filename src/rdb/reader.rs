@@ -4,11 +4,13 @@
 //! error, reading cannot continue. The events before the error are complete, but only [`RdbEvent::End`] confirms the
 //! checksum.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
 use super::format::{CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VERSION_WITH_CHECKSUM, opcode};
+use super::module_data;
 use super::value::{self, ACTIVE_TIMES, ActiveTimes, ValueBuffer};
 use crate::base::number::parse_u64;
 use crate::store::encoding_limits::EncodingLimits;
@@ -21,11 +23,18 @@ pub struct RdbReadOptions {
     pub checksum: bool,
     /// Maximum length of a string in bytes.
     pub string_bytes_max: u64,
+    /// Whether the data of modules gives [`RdbEvent::ModuleData`] instead of an error.
+    pub skips_modules: bool,
 }
 
 impl Default for RdbReadOptions {
     fn default() -> Self {
-        RdbReadOptions { checksum: true, string_bytes_max: 512 << 20, limits: EncodingLimits::default() }
+        RdbReadOptions {
+            checksum: true,
+            string_bytes_max: 512 << 20,
+            limits: EncodingLimits::default(),
+            skips_modules: false,
+        }
     }
 }
 
@@ -62,6 +71,11 @@ pub enum RdbEvent<'a> {
     EmptyKey(&'a [u8]),
     /// The name of a key whose value was skipped. See [`RdbReader::without_values`].
     SkippedKey(&'a [u8]),
+    /// Skipped data of a module. If it is the value of a key, the event has the name of the key.
+    ModuleData {
+        module: String,
+        key: Option<&'a [u8]>,
+    },
     /// The code of a function library.
     Library(&'a [u8]),
     /// The file is complete and its checksum is correct.
@@ -77,6 +91,7 @@ pub struct RdbReader<R> {
     /// Name of the current key or AUX field.
     name: Vec<u8>,
     aux: Vec<u8>,
+    attributes: KeyAttributes,
     value: ValueBuffer,
 }
 
@@ -124,7 +139,17 @@ impl<R: Read> RdbReader<R> {
         let (name, aux) = (Vec::new(), Vec::new());
         let mut value = ValueBuffer::with_limits(options.limits);
         value.dialect = dialect;
-        Ok(RdbReader { source, options, version, done: false, skips_values: false, name, aux, value })
+        Ok(RdbReader {
+            source,
+            options,
+            version,
+            done: false,
+            skips_values: false,
+            name,
+            aux,
+            attributes: KeyAttributes::default(),
+            value,
+        })
     }
 
     /// Returns a reader that skips all values, and so needs little memory.
@@ -157,7 +182,7 @@ impl<R: Read> RdbReader<R> {
         if self.done {
             return Ok(RdbEvent::End);
         }
-        let mut attributes = KeyAttributes::default();
+        let mut attributes = std::mem::take(&mut self.attributes);
         let (offset, type_byte) = loop {
             let offset = self.source.offset();
             let source = &mut self.source;
@@ -175,7 +200,10 @@ impl<R: Read> RdbReader<R> {
                     return Ok(RdbEvent::ResizeDb { keys: source.read_length()?, expiring: source.read_length()? });
                 }
                 opcode::KEY_META if self.value.dialect == RdbDialect::Redis => {
-                    return Err(RdbError { offset, fault: RdbFault::Unsupported("key metadata of a module".into()) });
+                    let module = module_data::skip_key_metadata(source)?;
+                    // The attributes that were read so far belong to the key that follows.
+                    self.attributes = attributes;
+                    return self.module_event(offset, module, false);
                 }
                 // Skips Valkey's record of an unfinished slot migration. The keys migrated so far are in the file as
                 // normal keys. If the migration fails, the primary deletes them.
@@ -206,8 +234,8 @@ impl<R: Read> RdbReader<R> {
                     });
                 }
                 opcode::MODULE_AUX => {
-                    let what = format!("data of the module '{}'", module_name(source.read_length()?));
-                    return Err(RdbError { offset, fault: RdbFault::Unsupported(what) });
+                    let module = module_data::skip(source)?;
+                    return self.module_event(offset, module, false);
                 }
                 opcode::END => {
                     self.end()?;
@@ -221,6 +249,11 @@ impl<R: Read> RdbReader<R> {
             Some(_) => self.source.read_string(&mut self.name)?,
             None => self.name.clear(),
         }
+        if type_byte == module_data::VALUE
+            && let Ok(module) = module_data::skip(&mut self.source)
+        {
+            return self.module_event(offset, module, true);
+        }
         // If the type is not supported, `value::read` returns the error.
         if self.skips_values && value::skip(&mut self.source, type_byte, self.value.dialect)? {
             return Ok(RdbEvent::SkippedKey(&self.name));
@@ -231,6 +264,24 @@ impl<R: Read> RdbReader<R> {
         };
         let KeyAttributes { expiry_ms, idle_seconds, frequency } = attributes;
         Ok(RdbEvent::Key(SavedKey { key: &self.name, value, expiry_ms, idle_seconds, frequency }))
+    }
+
+    /// Unless the options allow data of modules, reads the rest of the file to name all modules in the error.
+    fn module_event(&mut self, offset: u64, module: String, is_key: bool) -> Result<RdbEvent<'_>, RdbError> {
+        if self.options.skips_modules {
+            return Ok(RdbEvent::ModuleData { module, key: is_key.then_some(&self.name) });
+        }
+        let mut key_counts = BTreeMap::from([(module, u64::from(is_key))]);
+        (self.options.skips_modules, self.skips_values) = (true, true);
+        loop {
+            match self.next() {
+                Ok(RdbEvent::ModuleData { module, key }) => {
+                    *key_counts.entry(module).or_default() += u64::from(key.is_some())
+                }
+                Ok(RdbEvent::End) | Err(_) => return Err(RdbError { offset, fault: RdbFault::Modules(key_counts) }),
+                Ok(_) => {}
+            }
+        }
     }
 
     fn end(&mut self) -> Result<(), RdbError> {
@@ -245,12 +296,6 @@ impl<R: Read> RdbReader<R> {
         self.done = true;
         Ok(())
     }
-}
-
-/// Returns the name in a module id. The id has nine characters of 6 bits each, and then 10 bits for the version.
-fn module_name(id: u64) -> String {
-    const CHARACTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|index| CHARACTERS[(id >> (58 - 6 * index)) as usize & 0x3f] as char).collect()
 }
 
 #[cfg(test)]
@@ -322,7 +367,7 @@ mod tests {
     fn round_trips() {
         let again = "again and ".repeat(10);
         let expected = [
-            "redis-ver = 7.2.6",
+            "redis-ver = 8.8.0",
             "redis-bits = 64",
             "ctime = 1700000000",
             "used-mem = 1099511627776",
@@ -403,19 +448,27 @@ mod tests {
     }
 
     #[test]
+    fn data_of_modules_is_counted_in_the_error_or_skipped() {
+        let module = b"\x81\x48\xe1\x95\x37\xb5\x8e\x40\x00\x02\x02\x03four\x04eight!!!\x05\x01s\x00";
+        let metadata = b"\xfd\x02\0\0\0\xf3\x01four\x01\x07\x00";
+        let parts: [&[u8]; 9] =
+            [b"REDIS0014\xf7", module, b"\x07\x01a", module, metadata, b"\0\x01k\x01v", b"\x07\x01b", module, b"\xff"];
+        let file = [&parts.concat()[..], &[0; 8]].concat();
+        let error = read(&file).concat();
+        assert!(error.contains("offset 9: SOGVN7WOQ with 2 keys, key metadata with 0 keys."), "{error}");
+        let events = events_as_text(&file, RdbReadOptions { skips_modules: true, ..RdbReadOptions::default() });
+        assert!(events.len() == 5 && events[3] == "k: v until 2000" && events[4].contains("Some([98])"), "{events:?}");
+    }
+
+    #[test]
     fn opcodes_and_versions() {
         for (body, lines) in [
             (&b"\xf4\x05\x02\x01\x00\x01k\x01v"[..], &["SlotInfo { slot: 5, keys: 2, expiring: 1 }", "k: v"][..]),
-            (b"\xf3\x01", &["RDB: key metadata of a module at offset 9 is not supported yet"]),
             (b"\xfd\x02\x00\x00\x00\x00\x01k\x01v", &["k: v until 2000"]),
             (b"\xfd\xfe\xff\xff\xff\x00\x01k\x01v", &["k: v until 0"]),
             (b"\xfd\xff\xff\xff\xff\x00\x01k\x01v", &["k: v"]),
             (b"\xf5\x04code", &["library code"]),
             (b"\xf6\x04code", &["RDB: a function library of a release candidate at offset 9 is not supported yet"]),
-            (
-                b"\xfe\x00\xf7\x81\x48\xe1\x95\x37\xb5\x8e\x40\x00",
-                &["SelectDb(0)", "RDB: data of the module 'SOGVN7WOQ' at offset 11 is not supported yet"],
-            ),
             (
                 b"\x00\x01k\x01v\x07\x01h",
                 &["k: v", "RDB: value type 'module' of key \"h\" at offset 14 is not supported yet"],

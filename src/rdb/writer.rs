@@ -143,7 +143,10 @@ impl RdbWriteOptions {
     }
 
     pub fn encode_end(self, key: &LargeKey, out: &mut Vec<u8>) {
-        self.encode(out, |encoder| switch_db(encoder, key.db, 0));
+        self.encode(out, |encoder| {
+            value::large::write_end(encoder, &key.head)?;
+            switch_db(encoder, key.db, 0)
+        });
     }
 
     fn encode(self, out: &mut Vec<u8>, write: impl FnOnce(&mut RdbEncoder<&mut Vec<u8>>) -> io::Result<()>) {

@@ -54,6 +54,7 @@ pub enum FullSyncReason {
     UnknownId,
     Diverged,
     NotInBacklog,
+    UnknownCommands,
 }
 
 impl fmt::Display for FullSyncReason {
@@ -63,6 +64,7 @@ impl fmt::Display for FullSyncReason {
             FullSyncReason::UnknownId => "its replication id is unknown",
             FullSyncReason::Diverged => "it has changes that this server lacks",
             FullSyncReason::NotInBacklog => "the backlog does not have its offset",
+            FullSyncReason::UnknownCommands => "the backlog may have commands that it does not know",
         })
     }
 }

@@ -23,6 +23,7 @@ use super::psync::{Exactness, PsyncReply};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
+use crate::config::password::Password;
 use crate::resp::write_command;
 
 const LINE_END_BYTES: usize = 2;
@@ -36,7 +37,7 @@ const IGNORED_PING_ERRORS: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operatio
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaInfo {
     pub user: Option<String>,
-    pub password: Option<String>,
+    pub password: Option<Password>,
     pub listening_port: u16,
     /// The address that INFO of the primary shows, if it is not the address of the connection.
     pub address: Option<String>,
@@ -56,14 +57,15 @@ pub struct ReplicaInfo {
 }
 
 impl ReplicaInfo {
-    pub(super) fn auth_words(&self) -> Option<Vec<&str>> {
-        auth_words(self.user.as_deref().unwrap_or_default(), self.password.as_deref()?)
+    pub(super) fn auth_words(&self) -> Option<Vec<&[u8]>> {
+        auth_words(self.user.as_deref().unwrap_or_default(), self.password.as_ref()?)
     }
 }
 
 /// Returns the command AUTH, or `None` if the password is empty. An empty user is the default user.
-pub fn auth_words<'a>(user: &'a str, password: &'a str) -> Option<Vec<&'a str>> {
-    (!password.is_empty()).then(|| ["AUTH", user, password].into_iter().filter(|word| !word.is_empty()).collect())
+pub fn auth_words<'a>(user: &'a str, password: &'a Password) -> Option<Vec<&'a [u8]>> {
+    let words = [b"AUTH", user.as_bytes(), password.as_bytes()];
+    (!password.is_empty()).then(|| words.into_iter().filter(|word| !word.is_empty()).collect())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -278,14 +280,15 @@ impl Handshake {
 
     fn info_commands(&mut self) -> Vec<u8> {
         let mut commands = Vec::new();
+        if let Some(words) = self.info.auth_words() {
+            write_command(&mut commands, &words);
+            self.pending_steps.push_back(HandshakeStep::Auth);
+        }
         let mut add = |step, words: &[&str]| {
             write_command(&mut commands, words);
             self.pending_steps.push_back(step);
         };
         let ReplicaInfo { listening_port, address, node_id, .. } = &self.info;
-        if let Some(words) = self.info.auth_words() {
-            add(HandshakeStep::Auth, &words);
-        }
         add(HandshakeStep::Replconf, &["REPLCONF", "listening-port", &listening_port.to_string()]);
         if let Some(address) = address {
             add(HandshakeStep::Replconf, &["REPLCONF", "ip-address", address]);

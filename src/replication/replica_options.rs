@@ -21,11 +21,19 @@ pub struct SyncContent {
     pub dialect: RdbDialect,
     /// If set, the full sync has the keys of this Unix time, from the log. REPLCONF rdb-at sets it.
     pub moment_ms: Option<u64>,
+    /// The replica is Redis 7 or Valkey, which cannot hold the data of Redis 8.8.
+    pub is_for_older_server: bool,
 }
 
 impl Default for SyncContent {
     fn default() -> SyncContent {
-        SyncContent { keys: true, functions: true, dialect: RdbDialect::Redis, moment_ms: None }
+        SyncContent {
+            keys: true,
+            functions: true,
+            dialect: RdbDialect::Redis,
+            moment_ms: None,
+            is_for_older_server: false,
+        }
     }
 }
 
@@ -41,6 +49,8 @@ pub struct ReplicaOptions {
     pub supports_psync2: bool,
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
+    /// Redis 8 announces `capa rdb-channel-repl`. Nothing else tells it from Redis 7.
+    pub is_redis_8: bool,
     /// The replica wants only the data set, not the stream.
     pub rdb_only: bool,
     pub rdb_content: SyncContent,
@@ -62,6 +72,7 @@ impl ReplicaOptions {
             b"capa" => match value.to_ascii_lowercase().as_slice() {
                 b"eof" => self.supports_eof = true,
                 b"psync2" => self.supports_psync2 = true,
+                b"rdb-channel-repl" => self.is_redis_8 = true,
                 word if word == slot_copy::CAPABILITY.as_bytes() => self.supports_slot_copy = true,
                 // Cairn does not need other capabilities.
                 _ => {}
@@ -97,6 +108,9 @@ impl ReplicaOptions {
             }
             _ => return Err(ReplyError::with_quoted_bytes("ERR Unrecognized REPLCONF option: ", option, "")),
         }
+        // Tools that read the stream do not announce psync2. A Cairn with slot copies stops at a command that it lacks.
+        self.rdb_content.is_for_older_server =
+            self.supports_psync2 && !(self.is_redis_8 || self.supports_slot_copy || self.rdb_only);
         Ok(())
     }
 

@@ -215,6 +215,15 @@ impl<'a> ReplyWriter<'a> {
         self.header(b':', value);
     }
 
+    /// Writes an integer. Above the largest signed one, writes a big number.
+    #[inline]
+    pub fn unsigned(&mut self, value: u64) {
+        match i64::try_from(value) {
+            Ok(value) => self.integer(value),
+            Err(_) => self.big_number(&value.to_string()),
+        }
+    }
+
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         let needed = bytes.len() + 32;

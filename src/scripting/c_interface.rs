@@ -31,7 +31,7 @@ use super::budget::Growth;
 use super::native::format_number;
 use super::output::TOO_LARGE;
 use super::scoped_host::ScopedHost;
-use crate::base::number::parse_i64;
+use crate::base::number::{parse_i64, parse_u64};
 use crate::engine::script::{CallResult, Interrupt};
 
 /// A reply of at least this size makes Lua collect garbage earlier.
@@ -389,11 +389,13 @@ unsafe fn push_reply(state: *mut ffi::lua_State, rest: &mut &[u8]) {
     let line = take_line(&mut after);
     *rest = after;
     let count = || parse_i64(line).unwrap_or(-1);
+    // An index of an array can be above the largest signed integer.
+    let number = || parse_i64(line).map_or_else(|| parse_u64(line).unwrap_or(0) as f64, |number| number as f64);
     // SAFETY: the values that are pushed here fit into the guaranteed space. The functions for arrays and tables
     // request more space first.
     unsafe {
         match kind {
-            b':' => ffi::lua_pushnumber(state, count() as f64),
+            b':' => ffi::lua_pushnumber(state, number()),
             b'$' => match count() {
                 ..0 => ffi::lua_pushboolean(state, 0),
                 length => push_text(state, take_bytes(rest, length as usize)),

@@ -18,6 +18,7 @@ use super::oom_score::OomScore;
 use super::shutdown::{self, Signals};
 use super::title::Title;
 use super::{cron, logging, tls_reload};
+use crate::acl::Users;
 use crate::base::hash::{self, KeyHasher};
 use crate::base::memory;
 use crate::base::open_files::{self, Reserve};
@@ -54,6 +55,8 @@ pub fn main(arguments: &[OsString]) -> i32 {
             let lookup = command_names(&loaded.config)?;
             if check_only {
                 load_tls(&loaded.config)?;
+                acl_check::load_users(&Users::new(registry::count(), b""), &loaded.config)?;
+                warnings(&loaded).for_each(|warning| eprintln!("{}", one_line(&warning)));
                 return Ok(print("The configuration is valid.\n"));
             }
             serve(loaded, lookup).map_err(|reason| one_line(&reason).into_owned())
@@ -72,6 +75,13 @@ fn print(text: &str) -> i32 {
         Ok(()) => 0,
         Err(_) => 1,
     }
+}
+
+fn warnings(loaded: &LoadedConfig) -> impl Iterator<Item = String> {
+    let ignored = directives_without_effect(&loaded.config).into_iter();
+    let ignored =
+        ignored.map(|(directive, reason)| format!("The directive {} has no effect. {reason}", directive.name));
+    loaded.warnings.iter().cloned().chain(ignored)
 }
 
 fn load_tls(config: &Config) -> Result<Option<TlsContext>, String> {
@@ -97,12 +107,7 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
         usize::BITS,
         std::process::id()
     );
-    for warning in &loaded.warnings {
-        tracing::warn!("{warning}");
-    }
-    for (directive, reason) in directives_without_effect(config) {
-        tracing::warn!("The directive {} has no effect. {reason}", directive.name);
-    }
+    warnings(&loaded).for_each(|warning| tracing::warn!("{warning}"));
     match &config.replicaof {
         Some((host, port)) => tracing::info!("Running mode=standalone, replica of {host}:{port}"),
         None => tracing::info!("Running mode={}", if config.cluster_enabled { "cluster" } else { "standalone" }),
@@ -132,7 +137,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::for_process()));
     engine.tls.replace(load_tls(&config).inspect_err(|reason| tracing::error!("{reason}"))?);
     tokio::spawn(tls_reload::run(engine.clone()));
-    acl_check::load_users(&engine)?;
+    acl_check::load_users(&engine.users, &config)?;
     let lookup = Arc::new(lookup);
     let lua = LuaEngine::with_lookup(config.lua_enable_deprecated_api, lookup.clone());
     // This cannot fail, because it is set only once.

@@ -1,4 +1,4 @@
-//! The types that lists, sets, sorted sets, hashes and streams share.
+//! The types that lists, sets, sorted sets, hashes, streams and arrays share.
 //!
 //! A small collection is packed: the entry contains its bytes. A large collection is an object that the entry owns. The
 //! file of each type defines the format of the bytes, the operations, and when a packed collection becomes a large one.
@@ -18,11 +18,19 @@ pub enum ValueType {
     Zset = 3,
     Hash = 4,
     Stream = 5,
+    Array = 6,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 6] =
-        [ValueType::String, ValueType::List, ValueType::Set, ValueType::Zset, ValueType::Hash, ValueType::Stream];
+    pub const ALL: [ValueType; 7] = [
+        ValueType::String,
+        ValueType::List,
+        ValueType::Set,
+        ValueType::Zset,
+        ValueType::Hash,
+        ValueType::Stream,
+        ValueType::Array,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -32,6 +40,7 @@ impl ValueType {
             ValueType::Zset => "zset",
             ValueType::Hash => "hash",
             ValueType::Stream => "stream",
+            ValueType::Array => "array",
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Digests of values and of whole entries, for comparing data sets.
 
+use super::array::{ALL_INDEXES, Array};
 use super::collection::ValueType;
 use super::entry::EntryRef;
 use super::hash::{HashField, HashRef};
@@ -29,6 +30,14 @@ pub fn of_value(entry: EntryRef<'_>) -> Digest {
         }
         ValueType::Hash => HashRef::new(entry).for_each(|field| digest.combine(of_field(field))),
         ValueType::Stream => entry.downcast_large::<Stream>().digest(&mut digest),
+        ValueType::Array => {
+            let array = entry.downcast_large::<Array>();
+            digest.add_number(array.cursor);
+            for (index, value) in array.range(ALL_INDEXES) {
+                digest.add_number(index);
+                digest.add(value);
+            }
+        }
     }
     digest.add_number(u64::from(entry.expiry_ms().is_some()));
     digest

@@ -306,6 +306,7 @@ impl<'a> EntryRef<'a> {
                 Encoding::Large => "hashtable",
             },
             ValueType::Stream => "stream",
+            ValueType::Array => "sliced-array",
             _ => "listpack",
         }
     }

@@ -6,6 +6,7 @@
 //! This layer does no I/O and knows no protocol. Callers pass the current time as an argument.
 
 pub mod access_clock;
+pub mod array;
 pub mod bits;
 pub mod blocked_clients;
 mod buckets;
@@ -33,6 +34,7 @@ pub mod slot;
 pub mod sort;
 pub mod spin_lock;
 pub mod stream;
+mod value_facts;
 pub mod value_reader;
 pub mod zset;
 

@@ -3,6 +3,7 @@
 //!
 //! The digest depends on whether the key has an expiry. It ignores the expiry time and the expiries of hash fields.
 
+use super::array::{ALL_INDEXES, Array};
 use super::collection::ValueType;
 use super::entry::EntryRef;
 use super::hash::HashRef;
@@ -35,6 +36,16 @@ impl RedisDigest {
         pair.add(value);
         self.combine(&pair.0);
     }
+
+    /// Redis adds a piece for each missing element, which can take for ever. So a huge span has another digest here.
+    fn add_array(&mut self, array: &Array) {
+        const SPAN_MAX: u64 = 1 << 22;
+        if array.span() <= SPAN_MAX {
+            (0..array.span()).for_each(|index| self.add(array.get(index).unwrap_or(b"(null)")));
+        } else {
+            array.range(ALL_INDEXES).for_each(|(index, value)| self.combine_pair(&index.to_be_bytes(), value));
+        }
+    }
 }
 
 /// Returns the digest as 40 hexadecimal digits.
@@ -47,6 +58,7 @@ pub fn of_value(entry: EntryRef<'_>) -> String {
         ValueType::Zset => 3,
         ValueType::Hash => 4,
         ValueType::Stream => 6,
+        ValueType::Array => 7,
     };
     digest.add(&type_number.to_be_bytes());
     match entry.value_type() {
@@ -71,6 +83,7 @@ pub fn of_value(entry: EntryRef<'_>) -> String {
                 }
             }
         }
+        ValueType::Array => digest.add_array(entry.downcast_large()),
     }
     if entry.expiry_ms().is_some() {
         digest.combine(b"!!expire!!");

@@ -25,7 +25,6 @@ use super::buckets::{Buckets, prefetch};
 use super::change_guard::ChangeGuard;
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{EntryPosition, EntryTable};
-use super::hash::earliest_field_expiry_ms;
 use super::spin_lock::SpinLock;
 use crate::base::hash::KeyHasher;
 use crate::base::lock_order::{self, LockRank};
@@ -176,7 +175,7 @@ impl Db {
     pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryPosition {
         let change = ChangeGuard;
         self.update_expiry_stats(None, entry.view().expiry_ms());
-        if let Some(expiry_ms) = earliest_field_expiry_ms(entry.view()) {
+        if let Some(expiry_ms) = entry.view().earliest_part_expiry_ms() {
             self.update_earliest_expiry(expiry_ms);
         }
         let at = self.table.insert(hash, entry, hasher);

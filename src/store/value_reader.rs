@@ -1,26 +1,28 @@
 //! Reads a large value in short steps, as it was when the reading began. Commands can change the value between two
 //! steps, and nobody copies the whole value.
 //!
-//! A value consists of items: pages of a string, nodes of a list, blocks of a stream, members or fields. A
-//! [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls its
-//! [`Readers`]. Each reader passes the old item to its sink at once (an *early* item), and skips this item later. The
+//! A value consists of items: pages of a string, nodes of a list, blocks of a stream, leaves of an array, members or
+//! fields. A [`ValueReader`] passes each item once to its [`ItemSink`]. Before a collection changes an unread item, it calls
+//! its [`Readers`]. Each reader passes the old item to its sink at once (an *early* item), and skips this item later. The
 //! consumer groups of a stream have their own reader, see `stream/group_reader.rs`.
 //!
 //! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
 //! reader must read the rest of the value.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+use super::array::{ALL_INDEXES, Array, UnreadIndexes};
 use super::hash::LargeHash;
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
 use super::stream::{
-    ConsumerGroup, GroupChange, GroupPart, GroupReader, PartFilter, Stream, StreamBlock, StreamEntries, StreamId,
+    ConsumerGroup, GroupChange, GroupPart, GroupReader, PartFilter, Producers, Stream, StreamBlock, StreamEntries,
+    StreamId,
 };
 use super::zset::LargeZset;
 use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
@@ -47,6 +49,12 @@ pub enum Item<'a> {
     Member(&'a [u8]),
     ScoredMember(&'a [u8], f64),
     Field(EntryRef<'a>),
+    /// The elements of an array from the index `first` to the index `last`.
+    Elements {
+        array: &'a Array,
+        first: u64,
+        last: u64,
+    },
     Block(StreamId, &'a StreamBlock),
     /// Parts of a consumer group that follow each other.
     Group {
@@ -97,12 +105,18 @@ pub enum ValueHead {
         fields: usize,
         earliest_expiry_ms: Option<u64>,
     },
+    Array {
+        elements: usize,
+        cursor: u64,
+    },
     Stream {
         blocks: usize,
         groups: usize,
         consumers: usize,
         /// The ids and counters, without blocks.
         counters: Box<StreamEntries>,
+        producers: Option<Box<Producers>>,
+        needs_redis_8: bool,
     },
 }
 
@@ -125,6 +139,9 @@ impl ValueHead {
                 let earliest_expiry_ms = entry.downcast_large::<LargeHash>().earliest_expiry_ms();
                 ValueHead::Hash { fields: entry.large_len(), earliest_expiry_ms }
             }
+            ValueType::Array => {
+                ValueHead::Array { elements: entry.large_len(), cursor: entry.downcast_large::<Array>().cursor }
+            }
             ValueType::Stream => {
                 let stream = entry.downcast_large::<Stream>();
                 ValueHead::Stream {
@@ -132,6 +149,8 @@ impl ValueHead {
                     groups: stream.groups().len(),
                     consumers: stream.consumer_count(),
                     counters: Box::new(stream.entries.clone_without_blocks()),
+                    producers: stream.producers.clone(),
+                    needs_redis_8: stream.needs_redis_8(),
                 }
             }
         })
@@ -193,6 +212,7 @@ enum Unread {
         saved: BTreeSet<usize>,
     },
     Nodes(NodeRuns),
+    Elements(UnreadIndexes),
     /// Members or fields from a scan cursor on. `saved` contains their hashes.
     Members {
         cursor: u64,
@@ -221,6 +241,7 @@ impl ValueReader {
                 Unread::Pages { pages: 0..bytes.div_ceil(PAGE_BYTES), string_bytes: bytes, saved: BTreeSet::new() }
             }
             ValueHead::List { nodes } => Unread::Nodes(NodeRuns(vec![NodeRun { at: 0, positions: 0..nodes }])),
+            ValueHead::Array { .. } => Unread::Elements(UnreadIndexes::all()),
             ValueHead::Stream { .. } => match entry.view().downcast_large::<Stream>().entries.last_block_id() {
                 Some(last) => Unread::Blocks { first: StreamId::MIN, last, saved: BTreeSet::new() },
                 None => Unread::Nothing,
@@ -370,6 +391,17 @@ impl Reading {
                 }
                 !runs.0.is_empty()
             }
+            Unread::Elements(unread) => {
+                let array = entry.downcast_large::<Array>();
+                if let Some((first, last)) = unread.take(array, ALL_INDEXES).map(RangeInclusive::into_inner) {
+                    sink.add(first.into(), &[Item::Elements { array, first, last }]);
+                    bytes = array.range(first..=last).map(|(_, value)| ITEM_BYTES + value.len()).sum();
+                }
+                if unread.is_empty() {
+                    sink.add(u128::MAX, &[]);
+                }
+                !unread.is_empty()
+            }
             Unread::Members { cursor, saved } => {
                 let (table, mut items) = (Table::of(entry), Vec::new());
                 loop {
@@ -505,6 +537,7 @@ impl Readers {
             ValueType::Zset => Some(&mut entry.downcast_large_mut::<LargeZset>().readers),
             ValueType::Hash => Some(&mut entry.downcast_large_mut::<LargeHash>().readers),
             ValueType::Stream => Some(&mut entry.downcast_large_mut::<Stream>().entries.readers),
+            ValueType::Array => Some(&mut entry.downcast_large_mut::<Array>().readers),
         }
     }
 
@@ -573,6 +606,20 @@ impl Readers {
                 NodeChange::Remove => runs.shift(at, -1),
             }
             runs.0.len() > run_count
+        })
+    }
+
+    /// Must be called before the elements with these indexes are added, changed or removed.
+    #[cold]
+    pub(super) fn before_element_change(self, array: &Array, indexes: RangeInclusive<u64>) -> Readers {
+        self.notify(|unread, sink| {
+            let Unread::Elements(unread) = unread else { return false };
+            let mut has_marked = false;
+            while let Some((first, last)) = unread.take(array, indexes.clone()).map(RangeInclusive::into_inner) {
+                sink.add_early(first.into(), Item::Elements { array, first, last });
+                has_marked = true;
+            }
+            has_marked
         })
     }
 

@@ -11,6 +11,15 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameCon
 
 use crate::config::choices::CertificateUser;
 
+/// What INFO shows of a certificate.
+#[derive(Clone, Debug)]
+pub struct CertificateSummary {
+    /// In hexadecimal digits.
+    pub serial: String,
+    /// The Unix time at which it expires.
+    pub end_seconds: u64,
+}
+
 #[derive(Debug)]
 pub(super) struct Certificate {
     pub der: CertificateDer<'static>,
@@ -36,6 +45,15 @@ impl Certificate {
             now if now < validity.not_before.to_unix_duration().as_secs() => Err(CertificateError::NotValidYet),
             now if now > validity.not_after.to_unix_duration().as_secs() => Err(CertificateError::Expired),
             _ => Ok(()),
+        }
+    }
+
+    pub fn summary(&self) -> CertificateSummary {
+        let bytes = self.fields().serial_number().as_bytes();
+        let significant = bytes.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(bytes);
+        CertificateSummary {
+            serial: significant.iter().map(|byte| format!("{byte:02X}")).collect(),
+            end_seconds: self.fields().validity().not_after.to_unix_duration().as_secs(),
         }
     }
 

@@ -10,8 +10,9 @@ use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
+use super::certificate::CertificateSummary;
 use super::ciphers;
-use super::files::IdentityFiles;
+use super::files::{IdentityFiles, read_certificates};
 use super::handshake::{TlsAcceptor, TlsConnector};
 use super::session_cache::SessionCache;
 use super::trust::{ClientTrust, Trust, TrustFiles};
@@ -65,6 +66,7 @@ pub struct TlsContext {
     /// As in Redis, a node always needs a certificate on the bus.
     for_bus: TlsAcceptor,
     connector: TlsConnector,
+    certificates: [Option<CertificateSummary>; 3],
 }
 
 impl TlsContext {
@@ -88,6 +90,8 @@ impl TlsContext {
             );
         }
         let protocols = Protocols::new(config)?;
+        let summary = |files: &IdentityFiles| Some(read_certificates(&files.certificate).ok()?[0].summary());
+        let (own_summary, client_summary) = (summary(&own), summary(&as_client).filter(|_| has_client_files));
         let (own, trust) = (own.load(&protocols.provider)?, protocols.load_trust(&trust)?);
         if connects {
             trust.warn_if_refused(&as_client.certificate);
@@ -112,6 +116,7 @@ impl TlsContext {
         Ok(Some(TlsContext {
             for_clients: acceptor(config.tls_auth_clients, config.tls_session_caching),
             for_bus: acceptor(TlsAuthClients::Yes, false),
+            certificates: [own_summary, client_summary, trust.first_to_expire()],
             connector: protocols.connector(trust, Some(&as_client))?,
         }))
     }
@@ -154,6 +159,11 @@ impl LiveTls {
     /// `has_tls` is the value of `tls-replication` or `tls-cluster`.
     pub fn connector(&self, has_tls: bool) -> io::Result<TlsConnector> {
         if has_tls { self.read(|context| context.connector.clone()) } else { Ok(TlsConnector::default()) }
+    }
+
+    /// Returns the certificate of the server, its certificate as a client, and the trusted one that expires first.
+    pub fn certificates(&self) -> [Option<CertificateSummary>; 3] {
+        self.read(|context| context.certificates.clone()).unwrap_or_default()
     }
 
     fn read<T>(&self, part: impl FnOnce(&TlsContext) -> T) -> io::Result<T> {

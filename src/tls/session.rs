@@ -11,6 +11,9 @@ use rustls::Connection;
 use super::certificate::Certificate;
 use super::trust::certificate_fault;
 
+/// Estimated memory of the keys and the input buffer of rustls.
+const KEYS_AND_INPUT_BYTES: usize = 8 << 10;
+
 pub(super) struct Session(Mutex<SessionState>);
 
 struct SessionState {
@@ -92,6 +95,11 @@ impl Session {
         let mut state = self.0.lock();
         state.connection.send_close_notify();
         state.flush(socket)
+    }
+
+    /// Returns the estimated memory, with the records that the socket has not taken yet.
+    pub fn memory_bytes(&self) -> usize {
+        size_of::<Session>() + KEYS_AND_INPUT_BYTES + self.0.lock().unreported_bytes
     }
 
     pub fn peer_certificate(&self) -> Option<Certificate> {

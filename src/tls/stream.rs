@@ -48,6 +48,12 @@ impl<S> Stream<S> {
         self.session.as_ref().is_some_and(|session| session.has_input())
     }
 
+    /// Returns the estimated memory of TLS.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        self.session.as_ref().map_or(0, |session| session.memory_bytes())
+    }
+
     /// Returns the user names in a field of the certificate of the peer.
     pub fn peer_names(&self, field: CertificateUser) -> Vec<String> {
         let certificate = (field != CertificateUser::Off).then(|| self.peer_certificate()).flatten();

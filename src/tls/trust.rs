@@ -15,7 +15,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
 use webpki::{EndEntityCert, KeyUsage};
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, CertificateSummary};
 use super::files::{self, in_file};
 
 /// Maximum number of issuers in a simple chain. It limits the CPU time that a peer can cause.
@@ -90,6 +90,10 @@ impl Trust {
             }
             Err(error) => Err(from_webpki(error)),
         }
+    }
+
+    pub fn first_to_expire(&self) -> Option<CertificateSummary> {
+        self.trusted.iter().map(Certificate::summary).min_by_key(|summary| summary.end_seconds)
     }
 
     /// Warns if a server with these trusted certificates would refuse the certificate in `path` from a client.

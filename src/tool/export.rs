@@ -12,6 +12,8 @@ use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
 use crate::persistence::snapshot::{SnapshotFile, SnapshotSlotError, add_slot};
 use crate::rdb::RdbDialect;
+use crate::store::hash::earliest_field_expiry_ms;
+use crate::store::{DbIndex, EntryRef, ValueType};
 
 /// Write an RDB file (dump.rdb) that Redis or Valkey can load
 ///
@@ -40,7 +42,7 @@ pub struct ExportArguments {
 enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
-    /// Redis 7.4 and later
+    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8
     Redis8,
     /// Valkey 9 and later
     Valkey,
@@ -76,7 +78,11 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     }
     let dialect = if arguments.peer == Some(Peer::Valkey) { RdbDialect::Valkey } else { RdbDialect::Redis };
     let mut file = SnapshotFile::create(rdb, &lenient_config(), dialect, 0, libraries.into_iter()).map_err(failed)?;
-    file.writer().left_out_hashes = (arguments.peer == Some(Peer::Redis7)).then(Vec::new);
+    match arguments.peer {
+        Some(Peer::Redis7) => file.writer().leaves_out = unfit_for_redis_7,
+        Some(Peer::Valkey) => file.writer().leaves_out = unfit_for_valkey,
+        Some(Peer::Redis8) | None => {}
+    }
     let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
         Ok(missing_slots) => missing_slots,
         Err(error) => {
@@ -89,9 +95,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
             });
         }
     };
-    for (db, key) in file.writer().left_out_hashes.iter().flatten() {
-        unfit.push(format!("the hash {} in database {db} has fields that expire", quote(key)));
-    }
+    unfit.append(&mut file.writer().left_out);
     if !unfit.is_empty() && !arguments.partial {
         file.discard();
         return Err(format!("{}\nNothing was written. --partial leaves these out.", unfit.join("\n")));
@@ -109,6 +113,20 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     };
     println!("{} has {keys} keys in {bytes} bytes; {missing_count}", rdb.display());
     Ok(if missing.is_empty() { ToolStatus::Intact } else { ToolStatus::Incomplete })
+}
+
+fn unfit_for_valkey(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
+    entry.needs_redis_8().then(|| match (entry.value_type(), quote(entry.key())) {
+        (ValueType::Array, key) => format!("the key {key} in database {db} is an array"),
+        (_, key) => format!("the stream {key} in database {db} has idempotent producers or released entries"),
+    })
+}
+
+fn unfit_for_redis_7(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
+    match earliest_field_expiry_ms(entry) {
+        Some(_) => Some(format!("the hash {} in database {db} has fields that expire", quote(entry.key()))),
+        None => unfit_for_valkey(db, entry),
+    }
 }
 
 /// Adds all slots to the file. If `partial` is true, leaves out damaged slots and returns their problems.

@@ -42,10 +42,17 @@ pub struct ImportArguments {
     /// Leave out the commands of append-only files that fail, and end with exit code 1 if there are any
     #[arg(long)]
     skip_errors: bool,
+    /// Leave out and list the data of modules in RDB files, and end with exit code 1 if there are such keys
+    #[arg(long)]
+    skip_modules: bool,
 }
 
 pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
-    let config = Config { aof_load_skip_errors: arguments.skip_errors, ..lenient_config() };
+    let config = Config {
+        aof_load_skip_errors: arguments.skip_errors,
+        rdb_load_skip_modules: arguments.skip_modules,
+        ..lenient_config()
+    };
     let source = match (&arguments.rdb, &arguments.aof) {
         (Some(file), _) => {
             fs::metadata(file).map_err(|error| format!("{}: {error}", file.display()))?;
@@ -75,11 +82,18 @@ pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
     if stats.skipped > 0 {
         println!("{} commands failed and were left out.", stats.skipped);
     }
+    if stats.module_keys > 0 {
+        println!("{} keys of modules were left out.", stats.module_keys);
+    }
     let databases = required_databases(&engine);
     if databases > Config::default().databases {
         println!("The server needs \"databases {databases}\".");
     }
-    Ok(if stats.is_truncated || stats.skipped > 0 { ToolStatus::Incomplete } else { ToolStatus::Intact })
+    Ok(if stats.is_truncated || stats.skipped + stats.module_keys > 0 {
+        ToolStatus::Incomplete
+    } else {
+        ToolStatus::Intact
+    })
 }
 
 /// Returns the source for `--aof`: a directory, a manifest or a single file.

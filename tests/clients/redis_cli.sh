@@ -43,7 +43,7 @@ check "commands from standard input" $'OK\nQUEUED\nQUEUED\nOK\n5' \
 check "a map in RESP3" "*server*redis*" bash -c "redis-cli -h $host -p $port hello 3 | tr '\n' ' '"
 check "json output" '"some value"' cli --json get cli:key
 check "csv output" '"some value",NULL' cli --csv mget cli:key cli:missing
-check "info line" "*redis_version:7.*" cli info server
+check "info line" "*redis_version:8.*" cli info server
 check "config get" $'maxclients\n[1-9]*' cli config get maxclients
 check "client name on its own connection" $'OK\nclitest' \
     bash -c "printf 'CLIENT SETNAME clitest\nCLIENT GETNAME\n' | redis-cli -h $host -p $port"

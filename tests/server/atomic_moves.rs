@@ -50,7 +50,7 @@ pub fn send_all(client: &mut Client, lines: impl Iterator<Item = String>) {
 }
 
 /// Writes a small and a large value of each type.
-pub fn write_all_types(client: &mut Client) {
+pub fn write_values_of_all_types(client: &mut Client) {
     for (size, count) in [("small", 3), ("large", 6000)] {
         let lines = |at: usize| {
             [
@@ -71,7 +71,11 @@ pub fn write_all_types(client: &mut Client) {
         ];
         send_all(client, more.into_iter());
     }
-    // More keys than are removed in one step.
+}
+
+/// Writes values of all types, and more keys than are removed in one step.
+pub fn write_all_types(client: &mut Client) {
+    write_values_of_all_types(client);
     send_all(client, (0..3000).map(|at| format!("SET {{bar}}key-{at} {at}")));
 }
 

@@ -64,7 +64,7 @@ fn version_and_help() {
         let exit = run_to_exit(&[flag], "");
         assert_eq!(exit.code, Some(0), "{flag}: {}", exit.output);
         // Tools parse this output to find the version of Redis.
-        assert!(exit.output.starts_with("Redis server v=7.2.6 "), "{flag}: {}", exit.output);
+        assert!(exit.output.starts_with("Redis server v=8.8.0 "), "{flag}: {}", exit.output);
         assert_eq!(exit.output.trim().lines().count(), 1);
     }
     for flag in ["--help", "-h"] {
@@ -81,7 +81,7 @@ fn the_start_logs_version_folder_port_and_unsupported_directives() {
     let log = server.log();
     let port = server.port().to_string();
     for (line, words) in [
-        ("version", vec!["Cairn 0.", "Redis 7.2.6"]),
+        ("version", vec!["Cairn 0.", "Redis 8.8.0"]),
         ("mode", vec!["standalone"]),
         ("folder", vec![server.path("").to_str().expect("UTF-8").trim_end_matches('/')]),
         ("RDMA", vec!["# The directive rdma-port has no effect"]),

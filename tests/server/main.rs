@@ -34,6 +34,7 @@ mod memory_limit;
 mod migrate;
 mod model;
 mod newer_peers;
+mod newer_types;
 mod open_files;
 mod peers;
 mod progress;

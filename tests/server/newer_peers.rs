@@ -1,13 +1,13 @@
 //! What users of Redis 8.8 and Valkey 9.1 bring along: directives, ACL rules, functions and commands for operators.
 //! `differential::newer_peers` compares their data commands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 
 use crate::differential::newer_command;
 use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
 use crate::support::{
-    Client, DataDirectory, Program, Random, Reply, Server, check, run_to_exit, start_cluster, wait_until,
+    Client, DataDirectory, Program, Random, Reply, Server, check, run_on_owner, run_to_exit, start_cluster, wait_until,
 };
 use crate::tool::{Directory, cairn};
 
@@ -32,6 +32,8 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
         "log-retention",
         "log-settle-bytes",
         "rdb-dialect",
+        "rdb-load-skip-modules",
+        "redis-version",
         "repl-backlog-disk-size",
         "replica-acks",
         "replica-acks-timeout",
@@ -63,6 +65,14 @@ fn settings_that_cannot_be_ignored_stop_the_start() {
         let exit = run_to_exit(&["-", "--check-config"], text);
         assert!(exit.output.contains(reason) && exit.code == Some(1), "{}", exit.output);
     }
+}
+
+#[test]
+fn the_check_of_a_configuration_covers_users_and_ignored_directives() {
+    let exit = run_to_exit(&["-", "--check-config"], "activedefrag yes\nuser a on +@all -vadd -@json\n");
+    assert!(exit.code == Some(0) && exit.output.contains("activedefrag has no effect"), "{}", exit.output);
+    let exit = run_to_exit(&["-", "--check-config"], "user a on +nosuch\n");
+    assert!(exit.code == Some(1) && exit.output.contains("+nosuch"), "{}", exit.output);
 }
 
 #[test]
@@ -190,6 +200,7 @@ fn a_replica_with_redis_7_understands_the_effects_of_newer_commands() {
             client.command(&command);
         }
     }
+    check(&mut client, "HSETEX plain-hash KEEPTTL FIELDS 1 field value => :1");
     wait_until_in_sync(&mut client, &mut replica.client());
     assert!(!replica.log().contains("CRITICAL"), "{}", replica.log());
     let describe = |client: &mut Client, key: &[u8]| {
@@ -235,7 +246,7 @@ fn a_scan_continues_on_a_server_with_the_same_hash_seed() {
         client.command(&["EVAL", &format!("for i={order} do {fill} end"), "0"]);
     }
     for (before, after) in [("HSCAN h", "NOVALUES"), ("SSCAN s", ""), ("ZSCAN z", "NOSCORES"), ("SCAN", "MATCH {k}*")] {
-        let (mut cursor, mut found) = ("0".to_owned(), std::collections::BTreeSet::new());
+        let (mut cursor, mut found) = ("0".to_owned(), BTreeSet::new());
         for call in 0..2000 {
             let reply = clients[call % 2].run(format!("{before} {cursor} COUNT 100 {after}").trim_end());
             found.extend(reply.items()[1].items().iter().map(|name| name.text().to_owned()));
@@ -259,4 +270,90 @@ fn only_writes_count_as_access_with_lrm() {
         let idle = "OBJECT IDLETIME key =>";
         check(&mut client, &format!("{read}\n{idle} :1000..1100\n{write}\n{idle} :0..100"));
     }
+}
+
+#[test]
+fn cairn_has_all_commands_of_redis_8_and_valkey_except_vector_sets() {
+    let names = |server: Server, line: &str| -> Vec<String> {
+        server.client().run(line).items().iter().map(|name| name.text().to_lowercase()).collect()
+    };
+    let own = names(Server::start(), "COMMAND LIST");
+    for program in [Program::Redis8, Program::Valkey] {
+        let mut missing = names(start_peer(program, &DataDirectory::new()), "COMMAND LIST");
+        missing.retain(|name| !own.contains(name) && !name.starts_with('v'));
+        assert!(missing.is_empty(), "{missing:?}");
+    }
+}
+
+#[test]
+fn the_new_keyspace_events_are_those_of_redis_8_which_valkey_lacks() {
+    const COMMANDS: &str = "SET a 1\nSET a 2\nINCREX a\nSADD s 1\nSUNIONSTORE a s\nSET s 1\nARSET r 0 x\nARDEL r 0
+        HSET h a 1 b 2\nHINCRBY h c 1\nHEXPIRE h 1000 FIELDS 2 a x\nHPERSIST h FIELDS 2 a b\nHDEL h a x b c
+        HSETEX h EX 1000 FIELDS 1 a 1\nHGETDEL h FIELDS 1 a\nPUBLISH end end";
+    let events = |server: Server| {
+        let mut subscriber = server.client();
+        for (classes, shown) in [("g$lshzxetdm", "g$lshzxetdm"), ("g$lshzxetadm", "Am")] {
+            check(&mut subscriber, &format!("CONFIG SET notify-keyspace-events {classes} => +OK"));
+            assert_eq!(subscriber.run("CONFIG GET notify-keyspace-events").items()[1].text(), shown);
+        }
+        check(&mut subscriber, "CONFIG SET notify-keyspace-events AocESTIV => +OK\nPSUBSCRIBE *");
+        check(&mut server.client(), COMMANDS);
+        let messages = std::iter::repeat_with(|| subscriber.reply().items()[2..].to_vec());
+        messages.take_while(|message| message[0].bytes() != b"end").collect::<Vec<_>>()
+    };
+    assert_eq!(events(Server::start()), events(start_peer(Program::Redis8, &DataDirectory::new())));
+}
+
+#[test]
+fn clusterscan_finds_all_keys_of_cairn_and_valkey_nodes() {
+    let nodes = start_cluster("cvc", 3);
+    let keys: BTreeSet<String> = (0..300).map(|number| format!("{{{}}}{number}", number % 40)).collect();
+    keys.iter().for_each(|key| assert_eq!(run_on_owner(&nodes, &format!("SET {key} v")), Some(Reply::ok())));
+    let scan = |options: &str| {
+        let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+        for _ in 0..1000 {
+            let reply = run_on_owner(&nodes, &format!("CLUSTERSCAN {cursor} {options}")).unwrap();
+            found.extend(reply.items()[1].items().iter().map(|key| key.text().to_owned()));
+            cursor = reply.items()[0].text().to_owned();
+            if cursor == "0" {
+                found.sort();
+                return found;
+            }
+        }
+        panic!("the scan does not end");
+    };
+    assert!(scan("COUNT 3").iter().eq(&keys));
+    assert_eq!([scan("MATCH {3}*").len(), scan("SLOT 1584").len(), scan("TYPE list").len()], [8, 8, 0]);
+    check(
+        &mut nodes[0].server.client(),
+        "CLUSTERSCAN x => -ERR Invalid cursor\nCLUSTER SETSLOT 1 STABLE TIMEOUT 5000 => +OK",
+    );
+}
+
+#[test]
+fn operators_find_hot_keys_and_sizes_and_cancel_a_save() {
+    let server = Server::start_with(&["--rdb-key-save-delay", "20000", "--redis-version", "7.2.6"]);
+    let mut client = server.client();
+    check(&mut client, "HOTKEYS GET => nil\nHOTKEYS START METRICS 1 NET COUNT 1 => +OK");
+    (0..3000).for_each(|number| drop(client.run(&format!("SET {} value", if number % 2 == 0 { number } else { 1 }))));
+    check(&mut client, "HOTKEYS STOP => +OK");
+    let report = client.run("HOTKEYS GET");
+    assert_eq!(report.items()[0].field("by-net-bytes").items(), [Reply::bulk("1"), Reply::Integer(1500 * 36)]);
+    assert_eq!(client.info("keysizes", "db0_distrib_strings_sizes"), "4=1501");
+    assert_eq!(client.info("server", "redis_version"), "7.2.6");
+    check(&mut client, "BGSAVE");
+    assert_eq!(client.run("BGSAVE CANCEL"), Reply::Status(b"Background saving cancelled".to_vec()));
+    wait_until("the save has ended", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+    assert!(client.info("persistence", "rdb_last_bgsave_status") == "ok" && !server.path("dump.rdb").exists());
+    check(&mut client, "BGSAVE CANCEL => -ERR Background saving is currently not in progress or scheduled");
+}
+
+#[test]
+fn a_password_can_have_any_bytes() {
+    let primary = Server::start_with_file("requirepass \"caf\\xe9\"\nrepl-diskless-sync-delay 0\n", &[]);
+    let replica =
+        Server::start_with_file(&format!("masterauth \"caf\\xe9\"\nreplicaof 127.0.0.1 {}\n", primary.port()), &[]);
+    wait_for_link(&mut replica.client());
+    assert!(primary.client().command(&["AUTH", "café"]).is_error());
+    assert_eq!(primary.client().command(&[&b"AUTH"[..], b"caf\xe9"]), Reply::ok());
 }

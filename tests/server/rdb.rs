@@ -100,7 +100,7 @@ fn read_file(path: &Path) -> (DataSet, BTreeMap<String, String>) {
                 let RdbValue::String(value) = saved.value else { panic!("not a string") };
                 keys.insert((db, saved.key.to_vec()), (value.to_vec(), saved.expiry_ms));
             }
-            RdbEvent::SkippedKey(_) => panic!("the reader skips no values"),
+            RdbEvent::SkippedKey(_) | RdbEvent::ModuleData { .. } => panic!("the reader skips no values"),
             RdbEvent::End => break,
         }
     }

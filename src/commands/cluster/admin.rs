@@ -1,6 +1,7 @@
 //! The CLUSTER commands that change the cluster.
 
 use super::{error, parse_id, parse_slot, require_cluster, require_intact, slot_from};
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::{AdminResult, FailoverMode};
 use crate::cluster::moves::by_key::slot_change::SlotChange;
@@ -11,6 +12,7 @@ use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::engine::script::library::LibrarySet;
 use crate::engine::session::BlockedOn;
 use crate::engine::slot_change::SlotChangeWait;
+use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -253,13 +255,23 @@ pub fn parse_slot_change(args: &[&[u8]]) -> Result<(SlotId, SlotChange), ReplyEr
     Ok((slot, change))
 }
 
-/// CLUSTER SETSLOT slot (IMPORTING node-id | MIGRATING node-id | STABLE | NODE node-id)
+/// Returns the arguments of CLUSTER SETSLOT without the option TIMEOUT, and the value of this option.
+pub fn split_timeout<'a>(args: &'a [&'a [u8]]) -> (&'a [&'a [u8]], Option<&'a [u8]>) {
+    match args {
+        [rest @ .., option, value] if rest.len() >= 4 && option.eq_ignore_ascii_case(b"TIMEOUT") => (rest, Some(value)),
+        _ => (args, None),
+    }
+}
+
+/// CLUSTER SETSLOT slot (IMPORTING node-id | MIGRATING node-id | STABLE | NODE node-id) [TIMEOUT milliseconds]
 pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (is_replica, has_valkey_replica) =
         super::read(cx, |state| (state.myself().is_replica(), state.has_valkey_replica()))?;
     if is_replica {
         return Err(ReplyError::new("ERR Please use SETSLOT only with masters."));
     }
+    let (args, timeout) = split_timeout(args);
+    let deadline_ms = timeout.map(|timeout| deadline_from_ms(clock::steady_ms(), timeout)).transpose()?.flatten();
     let (slot, change) = parse_slot_change(args)?;
     if change != SlotChange::Stable {
         require_intact(cx, slot)?;
@@ -281,7 +293,9 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         engine.feeds.replication_stream.append_control(args);
     }
     match pending {
-        Some(pending) => cx.session.blocked_on = Some(BlockedOn::SlotChange(SlotChangeWait::begin(engine, pending))),
+        Some(pending) => {
+            cx.session.blocked_on = Some(BlockedOn::SlotChange(SlotChangeWait::begin(engine, pending, deadline_ms)))
+        }
         None => cx.reply.ok(),
     }
     Ok(())

@@ -3,6 +3,7 @@
 mod admin;
 mod moves;
 mod nodes;
+mod scan;
 mod slot_keys;
 mod slot_stats;
 mod slots;
@@ -12,6 +13,7 @@ mod tests;
 pub use admin::*;
 pub use moves::*;
 pub use nodes::*;
+pub use scan::*;
 pub use slot_keys::*;
 pub use slot_stats::*;
 pub use slots::*;
@@ -45,7 +47,7 @@ fn parse_id(text: &[u8], unknown: &str) -> Result<NodeId, ReplyError> {
     NodeId::parse(text).ok_or_else(|| error(format!("{unknown} {}", String::from_utf8_lossy(text))))
 }
 
-fn parse_slot(text: &[u8]) -> Result<SlotId, ReplyError> {
+pub(super) fn parse_slot(text: &[u8]) -> Result<SlotId, ReplyError> {
     slot_from(parse_integer(text).ok()).ok_or(ReplyError::new("ERR Invalid or out of range slot"))
 }
 

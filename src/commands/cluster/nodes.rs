@@ -8,6 +8,7 @@ use crate::base::key_slot::SlotId;
 use crate::cluster::message::TYPE_NAMES;
 use crate::cluster::node::Node;
 use crate::execution::context::{CommandResult, Cx};
+use crate::resp::ReplyError;
 
 /// CLUSTER NODES
 pub fn nodes(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
@@ -99,8 +100,14 @@ pub fn links(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// CLUSTER INFO
 pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
+    let text = info_text(cx)?;
+    cx.reply.verbatim("txt", text);
+    Ok(())
+}
+
+pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
     let links_over_limit = cx.engine().cluster.links_over_limit.get();
-    let text = read(cx, |state| {
+    read(cx, |state| {
         let (mut failed, mut suspected) = (0, 0);
         let assigned: usize = state.nodes().map(|(_, node)| node.slot_count).sum();
         for (_, node) in state.nodes() {
@@ -140,7 +147,5 @@ pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         field("total_cluster_links_buffer_limit_exceeded", &links_over_limit);
         field("total_cluster_published_messages_dropped", &cx.engine().cluster.outbox.dropped.get());
         text
-    })?;
-    cx.reply.verbatim("txt", text);
-    Ok(())
+    })
 }

@@ -1,13 +1,17 @@
 //! Handlers of XADD, XTRIM, XDEL and XSETID.
 
 use super::parse;
+use super::producers::{Token, first_use_bytes};
 use super::remove::{References, Removal, reserve_for_trim};
 use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
 use crate::engine::notify;
+use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
-use crate::store::stream::{NewId, Stream, StreamAppendError, StreamEntries, StreamId, TrimOptions, TrimStrategy};
+use crate::store::stream::{
+    NewId, Stream, StreamAppendError, StreamEntries, StreamId, TrimOptions, TrimStrategy, token_of_content,
+};
 use crate::store::{CollectionValue, ValueType};
 
 /// Highest default LIMIT of approximate trimming.
@@ -21,19 +25,27 @@ const MAXLEN_AND_MINID: ReplyError =
     ReplyError::new("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
 
 /// Parsed options of XADD and XTRIM.
-struct XaddOptions {
+struct XaddOptions<'a> {
     trim: Option<TrimOptions>,
     references: Option<References>,
     no_mkstream: bool,
+    /// The name of an idempotent producer, and its token. With IDMPAUTO, there is no token.
+    producer: Option<(&'a [u8], Option<&'a [u8]>)>,
     id: NewId,
     /// Index of the ID. The fields follow it.
     id_index: usize,
 }
 
-impl XaddOptions {
-    fn parse(cx: &Cx<'_>, args: &[&[u8]], is_xadd: bool) -> Result<XaddOptions, ReplyError> {
-        let mut options =
-            XaddOptions { trim: None, references: None, no_mkstream: false, id: NewId::Auto, id_index: args.len() };
+impl<'a> XaddOptions<'a> {
+    fn parse(cx: &Cx<'_>, args: &[&'a [u8]], is_xadd: bool) -> Result<XaddOptions<'a>, ReplyError> {
+        let mut options = XaddOptions {
+            trim: None,
+            references: None,
+            no_mkstream: false,
+            producer: None,
+            id: NewId::Auto,
+            id_index: args.len(),
+        };
         let (mut limit, mut at) = (None, 2);
         while at < args.len() {
             let (word, more) = (args[at], args.len() - 1 - at);
@@ -63,8 +75,19 @@ impl XaddOptions {
                 options.references = Some(given);
             } else if is_xadd && is("NOMKSTREAM") {
                 options.no_mkstream = true;
+            } else if is_xadd && more > 0 && is("IDMPAUTO") {
+                options.set_producer("IDMPAUTO", args[at + 1], None)?;
+                at += 1;
+            } else if is_xadd && more > 1 && is("IDMP") {
+                options.set_producer("IDMP", args[at + 1], Some(args[at + 2]))?;
+                at += 2;
             } else if is_xadd {
                 options.id = parse::new_id(word)?;
+                if options.producer.is_some() && !parse::is_replay(cx.keyspace.now_ms) {
+                    return Err(ReplyError::new(
+                        "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
+                    ));
+                }
                 options.id_index = at;
                 break;
             } else {
@@ -74,6 +97,16 @@ impl XaddOptions {
         }
         options.set_limit(cx, limit, is_xadd)?;
         Ok(options)
+    }
+
+    fn set_producer(&mut self, option: &str, name: &'a [u8], token: Option<&'a [u8]>) -> Result<(), ReplyError> {
+        let problem = match self.producer.replace((name, token)) {
+            Some(_) => "IDMP/IDMPAUTO specified multiple times".into(),
+            None if name.is_empty() => format!("{option} requires a non-empty producer ID"),
+            None if token.is_some_and(<[u8]>::is_empty) => format!("{option} requires a non-empty idempotent ID"),
+            None => return Ok(()),
+        };
+        Err(ReplyError::Text(format!("ERR syntax error, {problem}").into()))
     }
 
     /// Removes the trim from the options if it depends on the consumer groups, and reserves log space for it.
@@ -92,7 +125,7 @@ impl XaddOptions {
 
     /// Returns true if the effect must have other options than the call. Replicas with Redis 7 do not know KEEPREF.
     fn needs_other_options(&self) -> bool {
-        self.references.is_some() || self.trim.is_some_and(|trim| trim.whole_blocks)
+        self.references.is_some() || self.producer.is_some() || self.trim.is_some_and(|trim| trim.whole_blocks)
     }
 
     fn set_limit(&mut self, cx: &Cx<'_>, limit: Option<u64>, is_xadd: bool) -> Result<(), ReplyError> {
@@ -178,8 +211,8 @@ fn trim_by_groups(
     Ok(removal.entry_count())
 }
 
-/// XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id
-/// field value [field value ...]
+/// XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO producer | IDMP producer token]
+/// [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]
 pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut options = XaddOptions::parse(cx, args, true)?;
     let key = args[1];
@@ -193,6 +226,17 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if options.no_mkstream && cx.keyspace.collection_for_change(key, ValueType::Stream)?.is_none() {
         cx.reply.null();
         return Ok(());
+    }
+    let mut content_token = None;
+    let token = options.producer.map(|(producer, given)| {
+        let computed = &mut content_token;
+        Token { producer, token: given.unwrap_or_else(move || computed.insert(token_of_content(pairs))) }
+    });
+    if let Some(token) = token {
+        if token.reply_if_repeated(cx, key, options.id != NewId::Auto)? {
+            return Ok(());
+        }
+        reserve_log_space(cx, args, first_use_bytes(key))?;
     }
     // An entry that is too large must not create a stream, so its size is checked first.
     StreamEntries::check_size(pairs).map_err(append_error)?;
@@ -216,7 +260,13 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if added.removed > 0 {
         cx.keyspace.notify(notify::STREAM, "xtrim", key);
     }
-    set_xadd_effect(cx, args, &options, added.trimmed_to, id.as_bytes());
+    match token {
+        Some(token) if token.record(cx, key, added.id, 0)? => {
+            set_xadd_effect(cx, args, &options, added.trimmed_to, None, id.as_bytes());
+            token.add_first_effects(cx, key, added.id);
+        }
+        _ => set_xadd_effect(cx, args, &options, added.trimmed_to, token, id.as_bytes()),
+    }
     group_trim.map_or(Ok(()), |trim| trim_by_groups(cx, key, trim).map(drop))
 }
 
@@ -224,8 +274,9 @@ pub fn xadd(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn set_xadd_effect(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
-    options: &XaddOptions,
+    options: &XaddOptions<'_>,
     trimmed_to: Option<TrimStrategy>,
+    token: Option<Token<'_>>,
     id: &[u8],
 ) {
     let needs_other_options = options.needs_other_options();
@@ -238,6 +289,9 @@ fn set_xadd_effect(
     }
     let kept = trimmed_to.map(trim_arguments);
     let mut effect = vec![args[0], args[1]];
+    if let Some(Token { producer, token }) = token {
+        effect.extend([b"IDMP", producer, token]);
+    }
     if let Some((strategy, text)) = &kept {
         effect.extend([strategy, &b"="[..], text]);
     }

@@ -80,7 +80,7 @@ fn write_claimed(reply: &mut ReplyWriter<'_>, entries: &StreamEntries, id: Strea
 }
 
 /// Fails if the key or the group does not exist.
-fn check_group(cx: &mut Cx<'_>, key: &[u8], group: &[u8]) -> Result<(), ReplyError> {
+pub(super) fn check_group(cx: &mut Cx<'_>, key: &[u8], group: &[u8]) -> Result<(), ReplyError> {
     let entry = cx.keyspace.collection_for_change(key, ValueType::Stream)?;
     let found = entry.and_then(|entry| entry.downcast_large::<Stream>().group(group));
     found.map(|_| ()).ok_or_else(|| parse::no_group_error(key, group, "'"))

@@ -7,7 +7,7 @@ use crate::commands::command::write_help;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;
-use crate::store::stream::{Consumer, ConsumerGroup, Stream, StreamEntries, StreamEntry, StreamId};
+use crate::store::stream::{Consumer, ConsumerGroup, Producers, Stream, StreamEntries, StreamEntry, StreamId};
 
 /// Default COUNT of XINFO STREAM FULL.
 const FULL_COUNT_DEFAULT: usize = 10;
@@ -90,11 +90,13 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.keyspace.read(args[2]);
         return Err(ReplyError::NoSuchKey);
     }
-    let full = parse_full_count(cx, args)?;
+    let (full, now_ms) = (parse_full_count(cx, args)?, cx.keyspace.now_ms);
     let entry = cx.keyspace.read_collection(args[2], ValueType::Stream)?.ok_or(ReplyError::NoSuchKey)?;
     let (stream, reply) = (entry.downcast_large::<Stream>(), &mut cx.reply);
     let entries = &stream.entries;
-    reply.map(if full.is_some() { 9 } else { 10 });
+    // Some older clients fail at unknown fields. So only a stream that uses a newer feature has its fields.
+    let producer_fields = stream.producers.as_deref().map(|producers| producer_fields(producers, now_ms));
+    reply.map(if full.is_some() { 9 } else { 10 } + producer_fields.map_or(0, |fields| fields.len()));
     write_number(reply, "length", entries.len() as i64);
     let blocks = entries.block_count() as i64;
     write_number(reply, "radix-tree-keys", blocks);
@@ -104,6 +106,7 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     write_id_field(reply, "max-deleted-entry-id", entries.max_deleted_id);
     write_number(reply, "entries-added", entries.entries_added as i64);
     write_id_field(reply, "recorded-first-entry-id", entries.first_id());
+    producer_fields.into_iter().flatten().for_each(|(name, count)| write_number(reply, name, count as i64));
     match full {
         Some(count) => write_full(reply, stream, if count == 0 { usize::MAX } else { count }),
         None => {
@@ -122,18 +125,33 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+fn producer_fields(producers: &Producers, now_ms: u64) -> [(&'static str, u64); 6] {
+    let (names, records) = producers.record_counts(now_ms).fold((0, 0), |(names, sum), count| (names + 1, sum + count));
+    [
+        ("idmp-duration", producers.limits().duration_s),
+        ("idmp-maxsize", producers.limits().records_max),
+        ("pids-tracked", names),
+        ("iids-tracked", records as u64),
+        ("iids-added", producers.added),
+        ("iids-duplicates", producers.duplicates),
+    ]
+}
+
 fn write_full(reply: &mut ReplyWriter<'_>, stream: &Stream, count_max: usize) {
     reply.bulk_text("entries");
     write_entries(reply, stream.entries.range(StreamId::MIN, StreamId::MAX).take(count_max));
     reply.bulk_text("groups");
     reply.array(stream.groups().len());
     for (name, group) in stream.groups() {
-        reply.map(7);
+        reply.map(7 + usize::from(group.released_count() > 0));
         reply.bulk_text("name");
         reply.bulk(name);
         write_id_field(reply, "last-delivered-id", group.last_id);
         write_position(reply, &stream.entries, group);
         write_number(reply, "pel-count", group.pending_count() as i64);
+        if group.released_count() > 0 {
+            write_number(reply, "nacked-count", group.released_count() as i64);
+        }
         reply.bulk_text("pending");
         reply.array(group.pending_count().min(count_max));
         for (id, pending) in group.pending_range(..).take(count_max) {

@@ -61,13 +61,13 @@ impl<'a> PendingFilter<'a> {
         let mut count = 0;
         let mut write = |(id, pending): (StreamId, crate::store::stream::PendingEntry)| {
             let idle_ms = (now_ms as i64).wrapping_sub(pending.delivery_time_ms as i64);
-            if self.min_idle_ms != 0 && idle_ms < self.min_idle_ms {
+            if self.min_idle_ms != 0 && idle_ms < self.min_idle_ms && !pending.is_released() {
                 return true;
             }
             reply.array(4);
             write_id(reply, id);
             reply.bulk(group.consumer_name(pending.consumer));
-            reply.integer(idle_ms.max(0));
+            reply.integer(if pending.is_released() { -1 } else { idle_ms.max(0) });
             reply.integer(pending.delivery_count as i64);
             count += 1;
             count < self.count_max

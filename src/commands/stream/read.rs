@@ -2,8 +2,9 @@
 
 use super::effects::{ConsumerRef, GroupPosition, TimesChange};
 use super::parse;
-use super::write::{write_entries, write_entry, write_id};
+use super::write::{write_claimed_entry, write_entries, write_entry, write_id};
 use crate::base::clock;
+use crate::base::number::parse_i64;
 use crate::engine::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_ms};
 use crate::execution::context::BlockMode;
@@ -12,7 +13,9 @@ use crate::execution::keys::{self, KeyRef, KeyRefs};
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::ValueType;
-use crate::store::stream::{ConsumerGroup, Stream, StreamEntries, StreamEntry, StreamId};
+use crate::store::stream::{
+    ClaimOptions, ClaimResult, ConsumerGroup, ConsumerId, Stream, StreamEntries, StreamEntry, StreamId,
+};
 
 const MEANINGLESS_ID: [&str; 3] = [
     "ERR The ",
@@ -20,6 +23,9 @@ const MEANINGLESS_ID: [&str; 3] = [
      proper ID, or use the > ID to get new messages. The ",
     " ID would just return an empty result set.",
 ];
+
+/// Shortest time after which a blocked XREADGROUP CLAIM looks for idle entries again.
+const CLAIM_RETRY_MS_MIN: u64 = 100;
 
 /// Option BLOCK.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,6 +39,8 @@ enum BlockTimeout {
 struct XreadRequest<'a> {
     group: Option<(&'a [u8], &'a [u8])>,
     no_ack: bool,
+    /// Option CLAIM: the minimum idle time of the pending entries that come before the new ones.
+    claim_idle_ms: Option<u64>,
     /// Maximum number of entries for each stream. 0 means no limit.
     count_max: usize,
     block_timeout: BlockTimeout,
@@ -55,6 +63,7 @@ impl<'a> XreadRequest<'a> {
         let mut request = XreadRequest {
             group: None,
             no_ack: false,
+            claim_idle_ms: None,
             count_max: 0,
             block_timeout: BlockTimeout::None,
             keys: &[],
@@ -72,6 +81,15 @@ impl<'a> XreadRequest<'a> {
                     }
                     let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
                     request.block_timeout = deadline_ms.map_or(BlockTimeout::Forever, BlockTimeout::Until);
+                    rest
+                }
+                [idle, rest @ ..] if is("CLAIM") => {
+                    if !is_group_read {
+                        return Err(ReplyError::new(
+                            "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.",
+                        ));
+                    }
+                    request.claim_idle_ms = Some(parse_claim_idle(idle)?);
                     rest
                 }
                 [count, rest @ ..] if is("COUNT") => {
@@ -159,8 +177,19 @@ impl<'a> XreadRequest<'a> {
         })
     }
 
-    /// Blocks the client, or replies with null if there is no option BLOCK.
-    fn block_or_reply_null(&self, cx: &mut Cx<'_>, args: &[&[u8]], starts: &[ReadStart]) -> CommandResult {
+    fn limit(&self) -> usize {
+        if self.count_max == 0 { usize::MAX } else { self.count_max }
+    }
+
+    /// Blocks the client, or replies with null if there is no option BLOCK. `claimable_ms` is the Unix time at which
+    /// CLAIM can find an entry.
+    fn block_or_reply_null(
+        &self,
+        cx: &mut Cx<'_>,
+        args: &[&[u8]],
+        starts: &[ReadStart],
+        claimable_ms: Option<u64>,
+    ) -> CommandResult {
         let deadline_ms = match self.block_timeout {
             BlockTimeout::None => {
                 cx.reply.null_array();
@@ -186,14 +215,25 @@ impl<'a> XreadRequest<'a> {
             }
         }
         let unblock_on_nokey = self.group.is_some();
+        let retry_in_ms =
+            claimable_ms.map(|time_ms| time_ms.saturating_sub(cx.keyspace.wall_ms).max(CLAIM_RETRY_MS_MIN));
         cx.block_on_keys(&BlockRequest {
             retry_args: &call,
             keys: self.keys,
             value_type: ValueType::Stream,
             unblock_on_nokey,
             deadline_ms,
-        })
+        })?;
+        if let Some(delay_ms) = retry_in_ms {
+            cx.retry_blocked_after(delay_ms);
+        }
+        Ok(())
     }
+}
+
+fn parse_claim_idle(text: &[u8]) -> Result<u64, ReplyError> {
+    let idle_ms = parse_i64(text).ok_or(ReplyError::new("ERR min-idle-time is not an integer or out of range"))?;
+    u64::try_from(idle_ms).map_err(|_| ReplyError::new("ERR min-idle-time must be a positive integer"))
 }
 
 /// Finds the keys of XREAD and XREADGROUP: the first half of the arguments after STREAMS. Skips the values of other
@@ -209,7 +249,7 @@ pub fn find_xread_keys(args: &[&[u8]], out: &mut KeyRefs) {
                 return;
             }
             b"GROUP" => 3,
-            b"BLOCK" | b"COUNT" => 2,
+            b"BLOCK" | b"COUNT" | b"CLAIM" => 2,
             _ => 1,
         };
     }
@@ -238,7 +278,7 @@ pub fn xread(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
     }
     if stream_count == 0 {
-        return request.block_or_reply_null(cx, args, &starts);
+        return request.block_or_reply_null(cx, args, &starts, None);
     }
     end_streams(&mut cx.reply, begin, stream_count);
     Ok(())
@@ -267,15 +307,18 @@ struct GroupReadResult {
     claimed: Vec<(StreamId, u64)>,
     /// New position of the group, if it has changed.
     new_position: Option<GroupPosition>,
+    /// If CLAIM has found nothing: the earliest Unix time at which it can find an entry.
+    claimable_ms: Option<u64>,
 }
 
-/// XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]
+/// XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
+/// STREAMS key [key ...] id [id ...]
 pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let request = XreadRequest::parse(cx, args, true)?;
     let Some((group, consumer)) = request.group else { return Err(ReplyError::Syntax) };
     let starts = request.starts(cx)?;
     reserve_log_for_claims(cx, args, &request, &starts)?;
-    let (begin, mut stream_count) = (cx.reply.len(), 0);
+    let (begin, mut stream_count, mut claimable_ms) = (cx.reply.len(), 0, None);
     for (key, from) in request.keys.iter().zip(&starts) {
         if cx.reply.must_stop(usize::MAX) {
             break;
@@ -283,6 +326,7 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let consumer_ref = ConsumerRef { key, group, consumer };
         let result = read_for_group(cx, &request, &consumer_ref, *from)?;
         stream_count += usize::from(result.has_entries);
+        claimable_ms = claimable_ms.into_iter().chain(result.claimable_ms).min();
         if result.times.creates_consumer() {
             cx.keyspace.notify(notify::STREAM, "xgroup-createconsumer", key);
             if result.claimed.is_empty() {
@@ -300,7 +344,7 @@ pub fn xreadgroup(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         consumer_ref.add_times_effect(cx, result.times, delivery_time_ms);
     }
     if stream_count == 0 {
-        return request.block_or_reply_null(cx, args, &starts);
+        return request.block_or_reply_null(cx, args, &starts, claimable_ms);
     }
     end_streams(&mut cx.reply, begin, stream_count);
     Ok(())
@@ -323,15 +367,29 @@ fn read_for_group(
         let mut result = GroupReadResult { has_entries: true, times, ..GroupReadResult::default() };
         let count = match from {
             ReadStart::NewForGroup => {
-                let emit = |item: &StreamEntry<'_>| write_entry(reply, item);
-                let ids = group.read_new(entries, consumer, request.count_max, request.no_ack, now_ms, emit);
-                result.has_entries = !ids.is_empty();
+                if let Some(idle_ms) = request.claim_idle_ms {
+                    let ids = group.idle_entries(entries, now_ms.checked_sub(idle_ms), request.limit());
+                    result.claimed = claim_entries(reply, entries, group, consumer, ids, now_ms);
+                }
+                let emit = |item: &StreamEntry<'_>| match request.claim_idle_ms {
+                    Some(_) => write_claimed_entry(reply, item, 0, 0),
+                    None => write_entry(reply, item),
+                };
+                let ids = match request.limit() - result.claimed.len() {
+                    0 => Vec::new(),
+                    left => group.read_new(entries, consumer, left, request.no_ack, now_ms, emit),
+                };
+                let count = result.claimed.len() + ids.len();
+                result.has_entries = count > 0;
                 if group.last_id != before {
                     result.new_position = Some(GroupPosition::of(group));
                 }
-                let count = ids.len();
                 if !request.no_ack {
-                    result.claimed = ids.into_iter().map(|id| (id, 1)).collect();
+                    result.claimed.extend(ids.into_iter().map(|id| (id, 1)));
+                }
+                if let Some(idle_ms) = request.claim_idle_ms.filter(|_| count == 0) {
+                    // Another consumer can get an entry at any time from now on.
+                    result.claimable_ms = Some(group.earliest_delivery_ms(entries).unwrap_or(now_ms) + idle_ms);
                 }
                 count
             }
@@ -374,6 +432,32 @@ fn read_for_group(
     given.ok_or(ReplyError::NoSuchKey)
 }
 
+/// Gives existing pending entries to a consumer, and writes them to the reply. Returns their numbers of deliveries.
+fn claim_entries(
+    reply: &mut ReplyWriter<'_>,
+    entries: &StreamEntries,
+    group: &mut ConsumerGroup,
+    consumer: ConsumerId,
+    ids: Vec<StreamId>,
+    now_ms: u64,
+) -> Vec<(StreamId, u64)> {
+    let options = ClaimOptions {
+        now_ms,
+        min_idle_ms: 0,
+        delivery_time_ms: now_ms,
+        delivery_count: None,
+        just_id: false,
+        force: false,
+    };
+    let claim = |id| {
+        let (entry, old) = entries.get(id).zip(group.pending(id)).expect("the entry exists and is pending");
+        write_claimed_entry(reply, &entry, now_ms - old.delivery_time_ms, old.delivery_count);
+        let ClaimResult::Claimed(new) = group.claim_id(id, consumer, &options) else { unreachable!("it is pending") };
+        (id, new.delivery_count)
+    };
+    ids.into_iter().map(claim).collect()
+}
+
 /// Reserves log space for the effects of the call.
 fn reserve_log_for_claims(
     cx: &mut Cx<'_>,
@@ -384,14 +468,18 @@ fn reserve_log_for_claims(
     let Some((group, consumer)) = request.group.filter(|_| cx.keyspace.pending_effects.are_needed()) else {
         return Ok(());
     };
-    let most = if request.count_max == 0 { usize::MAX } else { request.count_max };
-    let mut bytes = 0;
+    let (most, now_ms, mut bytes) = (request.limit(), cx.keyspace.wall_ms, 0);
     for (key, from) in request.keys.iter().zip(starts) {
         let consumer_ref = ConsumerRef { key, group, consumer };
         let Some(entry) = cx.keyspace.peek(key) else { continue };
         let stream = entry.downcast_large::<Stream>();
         bytes += match from {
-            ReadStart::NewForGroup => consumer_ref.effect_bytes(most.min(stream.entries.len() as usize), false),
+            ReadStart::NewForGroup => {
+                let idle_bytes = request.claim_idle_ms.zip(stream.group(group)).map_or(0, |(idle_ms, group)| {
+                    consumer_ref.effect_bytes(group.idle_count_max(now_ms.checked_sub(idle_ms), most), true)
+                });
+                idle_bytes + consumer_ref.effect_bytes(most.min(stream.entries.len() as usize), false)
+            }
             _ => {
                 let pending = stream.group(group).and_then(|group| {
                     group.find_consumer(consumer).and_then(|id| group.consumer(id)).map(|one| one.pending_count())

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use super::effects::{add_id_effects, id_effect_bytes};
 use super::parse;
+use super::producers::first_use_bytes;
 use crate::base::number::{DecimalText, parse_i64};
 use crate::engine::notify;
 use crate::execution::effects::reserve_log_space;
@@ -121,7 +122,8 @@ fn effect_bytes(key: &[u8], stream: &Stream, count: usize) -> usize {
     id_effect_bytes(key.len(), count) + acks.sum::<usize>()
 }
 
-/// Reserves log space for [`Removal::trim`]. The stream may get one more entry before the trim.
+/// Reserves log space for [`Removal::trim`]. Before the trim, the stream may get one more entry, and its first
+/// producer.
 pub(super) fn reserve_for_trim(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
@@ -135,7 +137,7 @@ pub(super) fn reserve_for_trim(
     let stream = entry.downcast_large::<Stream>();
     let plan = stream.plan_trim(trim, references == References::Respect);
     let listed = if references == References::Respect { plan.scattered } else { plan.head };
-    let bytes = effect_bytes(args[1], stream, listed.len() + 1);
+    let bytes = effect_bytes(args[1], stream, listed.len() + 1) + first_use_bytes(args[1]);
     reserve_log_space(cx, args, bytes)
 }
 

@@ -10,6 +10,19 @@ pub fn write_id(reply: &mut ReplyWriter<'_>, id: StreamId) {
 /// Writes an entry: its ID, and an array with its fields and values.
 pub fn write_entry(reply: &mut ReplyWriter<'_>, item: &StreamEntry<'_>) {
     reply.array(2);
+    write_id_and_fields(reply, item);
+}
+
+/// Writes an entry for XREADGROUP CLAIM: also the time since its last delivery, and its number of earlier deliveries.
+pub fn write_claimed_entry(reply: &mut ReplyWriter<'_>, item: &StreamEntry<'_>, idle_ms: u64, deliveries: u64) {
+    reply.array(4);
+    write_id_and_fields(reply, item);
+    reply.integer(idle_ms as i64);
+    reply.integer(deliveries as i64);
+}
+
+#[inline]
+fn write_id_and_fields(reply: &mut ReplyWriter<'_>, item: &StreamEntry<'_>) {
     write_id(reply, item.id);
     reply.array(2 * item.field_count);
     for (field, value) in item.pairs() {

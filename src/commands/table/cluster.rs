@@ -2,6 +2,7 @@
 
 use crate::commands::{cluster, valkey_stream};
 use crate::execution::Handler;
+use crate::execution::keys::{NOT_KEY, key_at};
 use crate::execution::spec::*;
 use category::{CONNECTION, DANGEROUS, KEYSPACE};
 
@@ -163,6 +164,7 @@ pub static ROWS: &[CommandSpec] = &[
                             word("stable", "STABLE"),
                         ],
                     ),
+                    integer("timeout").token("TIMEOUT").since("8.0.0").optional(),
                 ]),
             row("shards", 2, 0, cluster::shards)
                 .doc("7.0.0", "Lists the shards with their slots and nodes.", "O(N), N: nodes")
@@ -200,6 +202,24 @@ pub static ROWS: &[CommandSpec] = &[
                 "O(1)",
             ),
         ]),
+    CommandSpec::new(
+        CommandGroup::Cluster,
+        "clusterscan",
+        -2,
+        READONLY | SCANS_SLOTS,
+        category::KEYSPACE,
+        cluster::clusterscan,
+    )
+    .doc("9.1.0", "Iterates over the keys of all nodes.", "O(N), N: keys visited")
+    .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+    .keys(&[key_at(1, NOT_KEY)])
+    .args(&[
+        string("cursor"),
+        pattern("match-pattern").token("MATCH").optional(),
+        integer("count").token("COUNT").optional(),
+        string("type").token("TYPE").optional(),
+        integer("slot").token("SLOT").optional(),
+    ]),
     connection_row("readonly", LOADING | STALE | FAST, cluster::readonly).doc(
         "3.0.0",
         "Allows reads from a replica, which can be outdated.",

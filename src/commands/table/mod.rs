@@ -2,6 +2,7 @@
 //! ACL categories, key positions and documentation. Only [`crate::execution::registry`] reads it.
 
 mod acl;
+mod array;
 mod bitmap;
 mod cluster;
 mod connection;
@@ -24,6 +25,7 @@ use crate::execution::spec::CommandSpec;
 
 pub static GROUPS: &[&[CommandSpec]] = &[
     acl::ROWS,
+    array::ROWS,
     bitmap::ROWS,
     cluster::ROWS,
     connection::ROWS,

@@ -2,8 +2,8 @@
 
 use super::generic::{RESTORE_ARGS, RESTORE_COMPLEXITY, RESTORE_HISTORY};
 use crate::commands::{
-    command, config, debug, dump, generic, info, latency, lolwut, memory, module, persistence, replication, scan,
-    server, slow_log,
+    command, config, debug, dump, generic, hot_keys, info, latency, lolwut, memory, module, persistence, replication,
+    scan, server, slow_log,
 };
 use crate::execution::Handler;
 use crate::execution::keys::*;
@@ -35,7 +35,11 @@ pub static ROWS: &[CommandSpec] = &[
     row("bgsave", -1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0, persistence::bgsave)
         .doc("1.0.0", "Writes a snapshot file in the background.", "O(1)")
         .history(&[("3.2.2", "Option `SCHEDULE`.")])
-        .args(&[word("schedule", "SCHEDULE").since("3.2.2").optional()]),
+        .args(&[one_of(
+            "operation",
+            &[word("schedule", "SCHEDULE").since("3.2.2"), word("cancel", "CANCEL").since("8.1.0")],
+        )
+        .optional()]),
     row("command", -1, LOADING | STALE, CONNECTION, command::command)
         .doc("2.8.13", "Describes all commands.", "O(N), N: commands")
         .tips(&["nondeterministic_output_order"])
@@ -139,6 +143,31 @@ pub static ROWS: &[CommandSpec] = &[
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .args(&[one_of("flush-type", &[word("async", "ASYNC").since("4.0.0"), word("sync", "SYNC").since("6.2.0")])
             .optional()]),
+    container("hotkeys")
+        .doc("8.6.0", "Commands that find the most used keys.", "Depends on the subcommand")
+        .subcommands(&[
+            row("get", 2, ADMIN | NOSCRIPT, 0, hot_keys::get)
+                .doc("8.6.0", "Returns the keys with the most CPU time or network bytes.", "O(N), N: workers")
+                .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"]),
+            row("help", 2, LOADING | STALE, 0, hot_keys::help).doc("8.6.1", "Lists the subcommands.", "O(1)"),
+            row("reset", 2, ADMIN | NOSCRIPT, 0, hot_keys::reset)
+                .doc("8.6.0", "Forgets the counts.", "O(1)")
+                .tips(&["request_policy:special"]),
+            row("start", -2, ADMIN | NOSCRIPT, 0, hot_keys::start)
+                .doc("8.6.0", "Begins to count what each key uses.", "O(1)")
+                .tips(&["request_policy:special"])
+                .args(&[
+                    block("metrics", &[integer("count"), word("cpu", "CPU").optional(), word("net", "NET").optional()])
+                        .token("METRICS"),
+                    integer("k").token("COUNT").optional(),
+                    integer("seconds").token("DURATION").optional(),
+                    integer("ratio").token("SAMPLE").optional(),
+                    block("slots", &[integer("count"), integer("slot").multiple()]).token("SLOTS").optional(),
+                ]),
+            row("stop", 2, ADMIN | NOSCRIPT, 0, hot_keys::stop)
+                .doc("8.6.0", "Ends the counting, and keeps the counts.", "O(1)")
+                .tips(&["request_policy:special"]),
+        ]),
     row("info", -1, LOADING | STALE | SCANS_SLOTS, DANGEROUS, info::info)
         .doc("1.0.0", "Reports the server's state and statistics.", "O(1)")
         .history(&[("7.0.0", "Accepts several sections.")])

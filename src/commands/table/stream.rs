@@ -63,6 +63,12 @@ pub static ROWS: &[CommandSpec] = &[
             key("key", 0),
             word("nomkstream", "NOMKSTREAM").since("6.2.0").optional(),
             REFERENCES.since("8.2.0"),
+            one_of(
+                "idmp",
+                &[string("pid").token("IDMPAUTO"), block("idmp", &[string("pid"), string("iid")]).token("IDMP")],
+            )
+            .since("8.6.0")
+            .optional(),
             TRIM.optional(),
             one_of("id-selector", &[word("auto-id", "*"), string("id")]),
             block("data", &[string("field"), string("value")]).multiple(),
@@ -80,6 +86,14 @@ pub static ROWS: &[CommandSpec] = &[
             string("start"),
             COUNT,
             word("justid", "JUSTID").optional(),
+        ]),
+    row("xcfgset", -2, WRITE | FAST, stream::xcfgset)
+        .doc("8.6.0", "Sets how long and how many tokens of producers a stream remembers.", "O(1)")
+        .keys(&[key_at(1, RW | UPDATE)])
+        .args(&[
+            key("key", 0),
+            integer("idmp-duration").token("IDMP-DURATION").optional(),
+            integer("idmp-maxsize").token("IDMP-MAXSIZE").optional(),
         ]),
     row("xclaim", -6, WRITE | FAST, stream::xclaim)
         .doc("5.0.0", "Assigns pending entries to another consumer.", "O(log N), N: entries that the group has pending")
@@ -146,6 +160,10 @@ pub static ROWS: &[CommandSpec] = &[
                 integer("entriesread").display("entries-read").token("ENTRIESREAD").optional(),
             ]),
     ]),
+    row("xidmprecord", 5, WRITE | DENYOOM | FAST, stream::xidmprecord)
+        .doc("8.6.2", "Remembers the token of a producer for an entry. For internal use.", "O(1)")
+        .keys(&[key_at(1, RW | UPDATE)])
+        .args(&[key("key", 0), string("pid"), string("iid"), string("stream-id")]),
     container("xinfo").doc("5.0.0", "Commands that describe streams.", "Depends on the subcommand").subcommands(&[
         row("consumers", 4, READONLY, stream::consumers)
             .doc("5.0.0", "Describes the consumers of a group.", "O(1)")
@@ -176,6 +194,17 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("5.0.0", "Counts the entries of a stream.", "O(1)")
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
+    row("xnack", -7, WRITE | FAST, stream::xnack)
+        .doc("8.8.0", "Releases pending entries, so that any consumer can claim them at once.", "O(1) for each id")
+        .keys(&[key_at(1, RW | UPDATE)])
+        .args(&[
+            key("key", 0),
+            string("group"),
+            one_of("mode", &[word("silent", "SILENT"), word("fail", "FAIL"), word("fatal", "FATAL")]),
+            IDS,
+            integer("count").token("RETRYCOUNT").optional(),
+            word("force", "FORCE").optional(),
+        ]),
     row("xpending", -3, READONLY, stream::xpending)
         .doc(
             "5.0.0",
@@ -222,6 +251,7 @@ pub static ROWS: &[CommandSpec] = &[
             block("group-block", &[string("group"), string("consumer")]).token("GROUP"),
             COUNT,
             integer("milliseconds").token("BLOCK").optional(),
+            integer("min-idle-time").token("CLAIM").since("8.4.0").optional(),
             word("noack", "NOACK").optional(),
             STREAMS,
         ]),

@@ -36,13 +36,13 @@ impl CommandKeyspace<'_> {
         effect.extend(names.iter().map(AsRef::as_ref));
         self.add_own_removal(location.slot, index, &effect);
         self.add_key_change(key, true);
-        self.notify(notify::HASH, "hexpired", key);
+        self.notify_fields("hexpired", key, names);
         if is_empty {
             self.notify(notify::GENERIC, "del", key);
         }
     }
 
-    /// Records a new expiry of a hash field, so that the expiry cycle finds it.
+    /// Records a new expiry of a hash field or of the producers of a stream, so that the expiry cycle finds it.
     pub fn track_field_expiry(&mut self, key: &[u8], expiry_ms: u64) {
         let location = self.locate(key);
         self.db_for_item_change(location).update_earliest_expiry(expiry_ms);

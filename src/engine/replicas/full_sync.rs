@@ -43,6 +43,8 @@ struct SyncStart {
 
 pub struct FullSync {
     pub content: SyncContent,
+    /// The replica that asks for this full sync must not join one that has begun instead.
+    needs_new_start: bool,
     pub method: SyncMethod,
     /// The slots of a slot copy, in ascending order.
     pub slots: Vec<SlotId>,
@@ -81,6 +83,7 @@ impl FullSync {
     fn new(content: SyncContent, method: SyncMethod, config: &Config, now_ms: u64) -> FullSync {
         FullSync {
             content,
+            needs_new_start: false,
             method,
             slots: SlotId::all().collect(),
             pipe: SyncPipe::default(),
@@ -222,7 +225,7 @@ impl FullSyncs {
         let mut open = self.open.lock();
         let fits = |copy: &FullSync| {
             // A backup must not get a data set from before its request.
-            let is_too_old = options.rdb_only && copy.is_started.load(Ordering::Relaxed);
+            let is_too_old = (options.rdb_only || wanted.needs_new_start) && copy.is_started.load(Ordering::Relaxed);
             !is_too_old
                 && copy.content == options.rdb_content
                 && wanted.method.can_join(copy.method, options.supports_eof)
@@ -298,8 +301,15 @@ impl Engine {
         full_syncs.changed.notify_all();
     }
 
-    /// Adds a replica to a full sync that has not finished, or requests a new one.
-    pub fn join_full_sync(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, now_ms: u64) -> Arc<FullSync> {
+    /// Adds a replica to a full sync that has not finished, or requests a new one. `knows_backlog` is false if the replica
+    /// may be unable to run earlier commands of the stream.
+    pub fn join_full_sync(
+        &self,
+        client: &Arc<ClientHandle>,
+        options: &ReplicaOptions,
+        knows_backlog: bool,
+        now_ms: u64,
+    ) -> Arc<FullSync> {
         let config = self.config.load();
         let method = SyncMethod::select(options, &config, || directory::is_writable(Path::new(".")));
         let mut wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
@@ -308,6 +318,7 @@ impl Engine {
         }
         let full_syncs = &self.replication.replicas.full_syncs;
         full_syncs.apply_config(&config);
+        wanted.needs_new_start = !knows_backlog;
         full_syncs.join(client, options, wanted)
     }
 }

@@ -5,6 +5,7 @@ mod acks;
 pub mod backlog_commands;
 pub mod full_sync;
 pub mod live_links;
+mod older_replicas;
 pub mod replica_feed;
 mod replica_list;
 pub mod replication_stream;

@@ -67,8 +67,10 @@ impl ReplicaFeed {
             ids.clone()
         });
         let backlog = stream.backlog_info().map(|backlog| backlog.start..=backlog.end);
+        let knows_backlog = !options.rdb_content.is_for_older_server || engine.replication.replicas.older.add(&replica);
         let resumed = request
             .resume_offset(&ids, backlog, stream.end())
+            .and_then(|offset| if knows_backlog { Ok(offset) } else { Err(FullSyncReason::UnknownCommands) })
             .and_then(|offset| Ok((offset, stream.cursor(offset, &client).ok_or(FullSyncReason::NotInBacklog)?)));
         let (progress, link, full_sync, cursor) = match resumed {
             Ok((offset, cursor)) => {
@@ -89,7 +91,7 @@ impl ReplicaFeed {
                     totals.full_syncs.add(1);
                     tracing::info!("Full resync requested by replica {peer}");
                 }
-                let sync = engine.join_full_sync(&client, &options, now_ms);
+                let sync = engine.join_full_sync(&client, &options, knows_backlog, now_ms);
                 let link = ReplicaLink::full_sync(request.command, sync.delimiter.clone(), options.rdb_only, now_ms);
                 (ReplicaProgress::full_sync(request.command, now_ms), link, Some(sync), None)
             }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::full_sync::FullSyncs;
 use super::live_links::LiveLinks;
+use super::older_replicas::OlderReplicas;
 use crate::cluster::NodeId;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, flag};
@@ -74,6 +75,7 @@ pub struct Replicas {
     waiting_clients: Mutex<Vec<Arc<ClientHandle>>>,
     pub full_syncs: FullSyncs,
     pub live_links: LiveLinks,
+    pub older: OlderReplicas,
     /// Value of `clock::steady_ms` when the last replica was removed, or when this server became a primary.
     no_replicas_since_ms: AtomicU64,
     /// Value of `clock::steady_ms` at the last PING to the replicas.
@@ -99,6 +101,7 @@ impl Replicas {
         self.no_replicas_since_ms.store(now_ms, Ordering::Relaxed);
         self.good_count.store(0, Ordering::Relaxed);
         drop(all);
+        self.older.remove(client);
         self.update_buffered_bytes();
     }
 

@@ -72,6 +72,9 @@ impl Connection {
             BlockedOn::SlotChange(ref mut wait) => {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 match wait.poll(&worker.engine) {
+                    Poll::Pending if wait.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) => {
+                        reply.error(&ReplyError::new("NOREPLICAS Not enough good replicas to write."));
+                    }
                     Poll::Pending => {
                         wake_at(&mut self.wait_timer, cx, Some(now_ms + SlotChangeWait::POLL_MS), now_ms);
                         return true;
@@ -110,6 +113,7 @@ impl Connection {
             BlockedOn::Keys(ref blocked_client) => {
                 let Some(reason) = blocked_client.poll(now_ms, &worker.engine) else {
                     wake_at(&mut self.wait_timer, cx, blocked_client.call.deadline_ms, now_ms);
+                    wake_at(&mut self.wait_timer, cx, blocked_client.poll_retry(now_ms), now_ms);
                     return true;
                 };
                 is_role_changed |= reason == UnblockReason::RoleChanged;

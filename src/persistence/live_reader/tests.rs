@@ -23,7 +23,7 @@ use crate::store::{ValueType, digest};
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;
 /// Number of kinds of changes that edit a large value and do not replace it. They come first in [`random_change`].
-const EDITS: u64 = 27;
+const EDITS: u64 = 32;
 /// Number of groups or consumers that need several steps.
 const CROWD: u64 = 400;
 const FAR_FUTURE_MS: u64 = 1 << 45;
@@ -43,6 +43,7 @@ fn filled_server() -> TestServer {
             format!("HSET {{t}}hash {item} {number}"),
             format!("XADD {{t}}stream {number} field {item}"),
             format!("APPEND {{t}}string {item}"),
+            format!("ARINSERT {{t}}array {item}{item}"),
             format!("SET {{t}}{number} old"),
         ] {
             server.run(&line);
@@ -52,6 +53,10 @@ fn filled_server() -> TestServer {
     server.run(&format!("PEXPIREAT {{t}}zset {FAR_FUTURE_MS}"));
     server.run("XGROUP CREATE {t}stream group 0");
     server.run("XREADGROUP GROUP group consumer COUNT 5 STREAMS {t}stream >");
+    for number in (1..ITEMS).rev().step_by(3) {
+        server.run(&format!("XNACK {{t}}stream group FAIL IDS 1 {number} FORCE"));
+    }
+    server.run("XIDMPRECORD {t}stream producer first 1");
     server.run("COPY {t}set {t}set DB 3");
     server.run("COPY {t}1 {t}1 DB 5");
     server
@@ -61,7 +66,7 @@ fn filled_server() -> TestServer {
 fn random_change(rng: &mut Rng, kinds: u64) -> String {
     let number = rng.below(ITEMS + 100);
     let (item, few, some) = (item(number), rng.below(20), rng.below(ITEMS / 2));
-    let large = ["list", "set", "zset", "hash", "stream", "string"][rng.below(6) as usize];
+    let large = ["list", "set", "zset", "hash", "stream", "string", "array"][rng.below(7) as usize];
     match rng.below(kinds) {
         0 => format!("LPUSH {{t}}list {item} {item}"),
         1 => format!("RPUSH {{t}}list {item}"),
@@ -90,12 +95,17 @@ fn random_change(rng: &mut Rng, kinds: u64) -> String {
         24 => format!("SET {{t}}{number} new"),
         25 => format!("DEL {{t}}{number}"),
         26 => format!("PEXPIREAT {{t}}{large} {}", FAR_FUTURE_MS + number),
-        27 => format!("DEL {{t}}{large}"),
-        28 => format!("RENAME {{t}}{large} {{t}}{number}"),
-        29 => format!("LTRIM {{t}}list {some} {some}"),
-        30 => format!("SPOP {{t}}set {ITEMS}"),
-        31 => "XTRIM {t}stream MAXLEN 0".into(),
-        32 => format!("SET {{t}}{large} new"),
+        27 => format!("ARSET {{t}}array {} new", number * (1 + few % 2)),
+        28 => format!("ARDELRANGE {{t}}array {some} {}", some + few * few),
+        29 => format!("ARRING {{t}}array {} new", 2 * ITEMS + few / 19),
+        30 => format!("XNACK {{t}}stream group SILENT IDS 2 {few} {some} FORCE"),
+        31 => format!("XADD {{t}}stream IDMP producer {some} * field new"),
+        32 => format!("DEL {{t}}{large}"),
+        33 => format!("RENAME {{t}}{large} {{t}}{number}"),
+        34 => format!("LTRIM {{t}}list {some} {some}"),
+        35 => format!("SPOP {{t}}set {ITEMS}"),
+        36 => "XTRIM {t}stream MAXLEN 0".into(),
+        37 => format!("SET {{t}}{large} new"),
         _ => ["SWAPDB 0 3", "FLUSHALL"][rng.below(2) as usize].into(),
     }
 }
@@ -194,8 +204,8 @@ fn a_change_of_one_item_reads_little() {
         let reader = slot_reader(&engine, &Config { rdbcompression: false, ..Config::default() }, RdbDialect::Redis);
         let _observer = engine.keyspace.add_observer(reader.clone());
         let line = random_change(&mut rng, EDITS);
-        // These two commands may change many items.
-        if line.starts_with("XTRIM") || line.starts_with("BITFIELD") {
+        // These commands may change many items. ARRING does so if it resizes the ring.
+        if ["XTRIM", "BITFIELD", "ARDELRANGE", "ARRING"].iter().any(|name| line.starts_with(name)) {
             continue;
         }
         server.run(&line);

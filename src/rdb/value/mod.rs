@@ -3,12 +3,14 @@
 //! Each supported type of value has a file. Other types are only in [`TYPE_NAMES`]. Errors show the names of these
 //! types.
 
+mod array;
 mod hash;
 pub(super) mod large;
 mod list;
 mod set;
 mod skip;
 mod stream;
+mod stream_producers;
 mod string;
 mod zset;
 
@@ -55,7 +57,7 @@ const TYPE_NAMES: &[(u8, &str)] = &[
     (25, "hash-listpack-with-expiries"),
     (26, "stream-listpacks-4"),
     (27, "stream-listpacks-5"),
-    (28, "array"),
+    (array::ELEMENTS, "array"),
 ];
 
 /// A value to write, or a value that was read.
@@ -95,7 +97,8 @@ fn entry_type_byte(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
         ValueType::Set => set::type_byte(entry),
         ValueType::Zset => zset::type_byte(entry),
         ValueType::Hash => hash::type_byte(entry, dialect),
-        ValueType::Stream => stream::LISTPACKS_2,
+        ValueType::Stream => stream::type_byte(entry.downcast_large::<Stream>().needs_redis_8()),
+        ValueType::Array => array::ELEMENTS,
     }
 }
 
@@ -154,6 +157,7 @@ pub(super) fn read<'a, R: Read>(
         stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 | stream::LISTPACKS_4 | stream::LISTPACKS_5 => {
             stream::read(source, type_byte, active_times)
         }
+        array::ELEMENTS => array::read(source, &mut buffer.bytes),
         _ => {
             let key = key.to_vec();
             let fault = match type_name(type_byte) {
@@ -206,6 +210,7 @@ pub(super) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>)
             ValueType::Zset => zset::write(encoder, *entry),
             ValueType::Hash => hash::write(encoder, *entry),
             ValueType::Stream => stream::write(encoder, entry.downcast_large()),
+            ValueType::Array => array::write(encoder, entry.downcast_large()),
         },
         RdbValue::Decoded(_) => unreachable!("decoded values are never written"),
     }

@@ -5,7 +5,7 @@
 
 use std::io::Read;
 
-use super::{STRING, hash, list, set, stream, zset};
+use super::{STRING, array, hash, list, set, stream, zset};
 use crate::rdb::checksum_reader::ChecksumReader;
 use crate::rdb::error::RdbError;
 use crate::rdb::format::RdbDialect;
@@ -18,12 +18,14 @@ enum Part {
     Bytes(u64),
     /// A score as text: its length in one byte, and the text. Lengths from 253 on are special scores without a text.
     TextScore,
+    /// A whole array.
+    Array,
     /// A count, and then these parts that many times.
     Repeat(&'static [Part]),
     Sequence(&'static [Part]),
 }
 
-use Part::{Bytes, Length, Repeat, Sequence, String, TextScore};
+use Part::{Array, Bytes, Length, Repeat, Sequence, String, TextScore};
 
 const BLOCKS: Part = Repeat(&[String, String]);
 const PENDING: Part = Repeat(&[Bytes(16 + 8), Length]);
@@ -56,6 +58,7 @@ fn parts_of(type_byte: u8, dialect: RdbDialect) -> Option<&'static [Part]> {
         stream::LISTPACKS_3 => &[BLOCKS, COUNTERS, GROUPS_3],
         stream::LISTPACKS_4 => &[BLOCKS, COUNTERS, GROUPS_3, PRODUCERS],
         stream::LISTPACKS_5 => &[BLOCKS, COUNTERS, GROUPS_5, PRODUCERS],
+        array::ELEMENTS => &[Array],
         _ => return None,
     })
 }
@@ -74,6 +77,7 @@ fn skip_parts<R: Read>(source: &mut ChecksumReader<R>, parts: &[Part]) -> Result
             length @ ..253 => source.skip_bytes(length.into()),
             253.. => Ok(()),
         },
+        Array => array::skip(source),
         Sequence(parts) => skip_parts(source, parts),
         Repeat(parts) => (0..source.read_length()?).try_for_each(|_| skip_parts(source, parts)),
     })

@@ -18,20 +18,20 @@
 //!     [last active time: 8 bytes, all bits set for never]                                     from type 21 on
 //!     pending entries: a length, then an id of 16 bytes for each
 //!   [released entries: a length, then an id of 16 bytes for each]                             type 27
-//! [two limits: lengths; producers: a length, then their records; two counters: lengths]       from type 26 on
+//! [producers: see `stream_producers`]                                                         from type 26 on
 //! ```
 //! Ids of 16 bytes are big-endian. Times are little-endian, in Unix milliseconds. The reader checks everything: it
-//! returns a valid stream or an error. It refuses released entries (XNACK) and producers (XADD IDMP).
+//! returns a valid stream or an error.
 //!
 //! Redis 7.0 cannot read type 21. So Cairn writes type 19, and puts the active times into the AUX field
 //! [`ACTIVE_TIMES`]: 8 bytes for each consumer of each group, in the order above. In a file, this field comes before its
 //! key. In a payload, it comes after the value. Redis ignores it in both places. If all active times equal the seen
-//! times, the field may be missing.
+//! times, the field may be missing. Only a stream with released entries or producers is written as type 27.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
-use super::RdbValue;
+use super::{RdbValue, stream_producers};
 use crate::rdb::checksum_reader::ChecksumReader;
 use crate::rdb::error::{RdbError, RdbFault};
 use crate::rdb::format::opcode;
@@ -106,10 +106,7 @@ pub fn read<'a, R: Read>(
         }
     }
     if type_byte >= LISTPACKS_4 {
-        // The limits and the counters matter only to producers.
-        let _limits = (source.read_length()?, source.read_length()?);
-        require_none(source, "a stream with idempotent producers")?;
-        let _counters = (source.read_length()?, source.read_length()?);
+        stream.producers = stream_producers::read(source)?;
     }
     let field = match active_times {
         ActiveTimes::Missing => None,
@@ -122,13 +119,8 @@ pub fn read<'a, R: Read>(
     Ok(RdbValue::Decoded(CollectionValue::Large(Box::new(stream))))
 }
 
-/// Reads the number of items that Cairn cannot store, and fails unless it is 0.
-fn require_none<R: Read>(source: &mut ChecksumReader<R>, what: &str) -> Result<(), RdbError> {
-    if source.read_length()? == 0 { Ok(()) } else { Err(source.error(RdbFault::Unsupported(what.into()))) }
-}
-
 /// Reads a count and caps it at [`COUNT_MAX`]. Files of Redis can contain larger counts.
-fn read_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
+pub fn read_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
     Ok(source.read_length()?.min(COUNT_MAX))
 }
 
@@ -142,7 +134,7 @@ fn to_active_ms(bytes: [u8; 8]) -> Option<u64> {
     u64::try_from(i64::from_le_bytes(bytes)).ok()
 }
 
-fn read_id<R: Read>(source: &mut ChecksumReader<R>) -> Result<StreamId, RdbError> {
+pub fn read_id<R: Read>(source: &mut ChecksumReader<R>) -> Result<StreamId, RdbError> {
     Ok(StreamId::new(source.read_length()?, source.read_length()?))
 }
 
@@ -187,7 +179,13 @@ fn read_group<R: Read>(
         read_consumer(source, type_byte, &mut group, &mut pending)?;
     }
     if type_byte >= LISTPACKS_5 {
-        require_none(source, "a stream with released entries")?;
+        for _ in 0..source.read_length()? {
+            let id = StreamId::from_bytes(source.read_array()?);
+            let Some((_, delivery_count)) = pending.remove(&id).filter(|_| !id.is_zero()) else {
+                return Err(source.error(RdbFault::Damaged("an invalid released entry")));
+            };
+            group.set_pending(id, PendingEntry::released(delivery_count));
+        }
     }
     if !pending.is_empty() {
         return Err(source.error(RdbFault::Damaged("a pending entry without a consumer")));
@@ -271,14 +269,20 @@ fn read_trailing_field<R: Read>(source: &mut ChecksumReader<R>) -> Option<Vec<u8
     source.read_string(&mut bytes).ok().map(|()| bytes)
 }
 
+pub fn type_byte(needs_redis_8: bool) -> u8 {
+    if needs_redis_8 { LISTPACKS_5 } else { LISTPACKS_2 }
+}
+
 pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
     let entries = &stream.entries;
     encoder.write_length(entries.block_count() as u64)?;
     entries.blocks().try_for_each(|(base, block)| write_block(encoder, base, block))?;
     write_counters(encoder, entries, stream.groups().len())?;
-    stream
-        .groups()
-        .try_for_each(|(name, group)| group.parts().try_for_each(|part| write_group_part(encoder, name, group, part)))
+    let type_byte = type_byte(stream.needs_redis_8());
+    for (name, group) in stream.groups() {
+        group.parts().try_for_each(|part| write_group_part(encoder, type_byte, name, group, part))?;
+    }
+    if stream.needs_redis_8() { stream_producers::write(encoder, stream.producers.as_deref()) } else { Ok(()) }
 }
 
 pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {
@@ -296,7 +300,7 @@ pub fn write_counters<W: Write>(encoder: &mut RdbEncoder<W>, entries: &StreamEnt
     encoder.write_length(groups as u64)
 }
 
-fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<()> {
+pub fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<()> {
     encoder.write_length(id.ms)?;
     encoder.write_length(id.seq)
 }
@@ -304,6 +308,7 @@ fn write_id<W: Write>(encoder: &mut RdbEncoder<W>, id: StreamId) -> io::Result<(
 /// Writes a part of the group `name`.
 pub fn write_group_part<W: Write>(
     encoder: &mut RdbEncoder<W>,
+    type_byte: u8,
     name: &[u8],
     group: &ConsumerGroup,
     part: GroupPart<'_>,
@@ -324,8 +329,13 @@ pub fn write_group_part<W: Write>(
         GroupPart::Consumer(consumer) => {
             encoder.write_string(&consumer.name)?;
             encoder.out.write_all(&consumer.times.seen_ms.to_le_bytes())?;
+            if type_byte >= LISTPACKS_3 {
+                write_active_times_part(encoder, &[part])?;
+            }
             encoder.write_length(consumer.pending_count() as u64)
         }
-        GroupPart::ConsumerPending(_, id) => encoder.out.write_all(&id.to_bytes()),
+        GroupPart::ReleasedCount if type_byte < LISTPACKS_5 => Ok(()),
+        GroupPart::ReleasedCount => encoder.write_length(group.released_count() as u64),
+        GroupPart::ConsumerPending(_, id) | GroupPart::Released(_, id) => encoder.out.write_all(&id.to_bytes()),
     }
 }

@@ -1,4 +1,4 @@
-//! Moves pending entries from one consumer to another, for XCLAIM and XAUTOCLAIM.
+//! Moves pending entries from one consumer to another, for XCLAIM, XAUTOCLAIM and XREADGROUP CLAIM.
 
 use super::{ConsumerGroup, ConsumerId, PendingEntry, StreamEntries, StreamId};
 
@@ -44,7 +44,9 @@ impl ConsumerGroup {
     /// Like [`ConsumerGroup::claim`], whether the stream has this entry or not.
     pub fn claim_id(&mut self, id: StreamId, consumer: ConsumerId, claim: &ClaimOptions) -> ClaimResult {
         let old = self.pending(id);
-        let idle_ms = old.map(|old| (claim.now_ms as i64).wrapping_sub(old.delivery_time_ms as i64));
+        let idle_ms = old
+            .filter(|old| !old.is_released())
+            .map(|old| (claim.now_ms as i64).wrapping_sub(old.delivery_time_ms as i64));
         let too_recent = claim.min_idle_ms > 0 && idle_ms.is_some_and(|idle_ms| idle_ms < claim.min_idle_ms as i64);
         if too_recent || old.is_none() && !claim.force {
             return ClaimResult::NotClaimed;
@@ -62,6 +64,35 @@ impl ConsumerGroup {
             consumer.times.active_ms = Some(claim.now_ms);
         }
         ClaimResult::Claimed(pending)
+    }
+
+    /// Returns an upper limit for the number of entries that [`ConsumerGroup::idle_entries`] finds.
+    pub fn idle_count_max(&self, delivered_until_ms: Option<u64>, count_max: usize) -> usize {
+        match self.claim_order.has_times() {
+            true => self.idle_ids(delivered_until_ms).take(count_max).count(),
+            false => self.pending_count().min(count_max),
+        }
+    }
+
+    fn idle_ids(&self, delivered_until_ms: Option<u64>) -> impl Iterator<Item = StreamId> {
+        self.claim_order.iter().take_while(move |(time_ms, _)| *time_ms <= delivered_until_ms).map(|(_, id)| id)
+    }
+
+    /// Returns the existing entries that are released, and then those that were delivered up to the given time.
+    pub fn idle_entries(
+        &mut self,
+        entries: &StreamEntries,
+        delivered_until_ms: Option<u64>,
+        count_max: usize,
+    ) -> Vec<StreamId> {
+        self.index_delivery_times();
+        self.idle_ids(delivered_until_ms).filter(|id| entries.contains(*id)).take(count_max).collect()
+    }
+
+    /// Returns the earliest delivery time of an existing entry that has a consumer.
+    pub fn earliest_delivery_ms(&mut self, entries: &StreamEntries) -> Option<u64> {
+        self.index_delivery_times();
+        self.claim_order.iter().find_map(|(time_ms, id)| time_ms.filter(|_| entries.contains(id)))
     }
 
     /// Claims pending entries from `start` on, for XAUTOCLAIM. Calls `emit` for each entry that it claims or finds

@@ -4,15 +4,19 @@
 //! pending entries. Both trees are ordered by id. Inside a group, a consumer is identified by a number. This keeps
 //! pending entries small.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
+use super::claim_order::{ClaimOrder, StoredEntry};
 use super::{GroupChange, Place, StreamId};
 use crate::store::value_reader::Readers;
 
 /// The number of a consumer in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConsumerId(u32);
+
+const NO_CONSUMER: ConsumerId = ConsumerId(u32::MAX);
 
 /// An entry that was delivered to a consumer and is not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +26,17 @@ pub struct PendingEntry {
     pub delivery_time_ms: u64,
     /// Number of deliveries.
     pub delivery_count: u64,
+}
+
+impl PendingEntry {
+    /// Returns an entry that belongs to no consumer.
+    pub fn released(delivery_count: u64) -> PendingEntry {
+        PendingEntry { consumer: NO_CONSUMER, delivery_time_ms: 0, delivery_count }
+    }
+
+    pub fn is_released(self) -> bool {
+        self.consumer == NO_CONSUMER
+    }
 }
 
 /// The times of a consumer, in Unix milliseconds.
@@ -55,7 +70,8 @@ pub struct ConsumerGroup {
     pub last_id: StreamId,
     /// Number of entries that were added to the stream up to `last_id`, or `None` if this is unknown.
     pub entries_read: Option<u64>,
-    pending: BTreeMap<StreamId, PendingEntry>,
+    pending: BTreeMap<StreamId, StoredEntry>,
+    pub(super) claim_order: ClaimOrder,
     consumers: BTreeMap<ConsumerId, Consumer>,
     consumer_ids: BTreeMap<Box<[u8]>, ConsumerId>,
     next_consumer: u32,
@@ -81,6 +97,7 @@ impl ConsumerGroup {
             + self.names_bytes
             + self.consumers.len() * CONSUMER_BYTES
             + self.pending.len() * PENDING_BYTES
+            + self.claim_order.memory_bytes()
     }
 
     /// Calls `work`, and tells `readers` before each part of the group changes. `name` is the name of the group.
@@ -109,8 +126,14 @@ impl ConsumerGroup {
         if old_consumer.or(new_consumer).is_some() {
             self.before_change(Place::Pending(id));
         }
+        let new_turn = (new_consumer == Some(NO_CONSUMER)).then(|| self.claim_order.next_turn());
+        for turn in self.pending.get(&id).and_then(|old| old.turn()).into_iter().chain(new_turn) {
+            self.before_change(Place::ReleasedCount);
+            self.before_change(Place::Released(turn));
+        }
         if old_consumer != new_consumer {
-            for name in old_consumer.into_iter().chain(new_consumer).map(|consumer| self.consumer_name(consumer)) {
+            for Consumer { name, .. } in old_consumer.into_iter().chain(new_consumer).filter_map(|id| self.consumer(id))
+            {
                 self.before_change(Place::Consumer(name, None));
                 self.before_change(Place::Consumer(name, Some(id)));
             }
@@ -161,8 +184,13 @@ impl ConsumerGroup {
         }
         self.before_change(Place::ConsumerCount);
         self.before_change(Place::Consumer(name, None));
-        let id = ConsumerId(self.next_consumer);
-        self.next_consumer += 1;
+        let id = loop {
+            let id = ConsumerId(self.next_consumer);
+            self.next_consumer = (self.next_consumer + 1) % NO_CONSUMER.0;
+            if !self.consumers.contains_key(&id) {
+                break id;
+            }
+        };
         let times = ConsumerTimes { seen_ms: now_ms, active_ms: None };
         let consumer = Consumer { name: name.into(), times, pending: BTreeSet::new() };
         self.consumers.insert(id, consumer);
@@ -195,7 +223,7 @@ impl ConsumerGroup {
         let consumer = self.consumers.remove(&self.consumer_ids.remove(name)?)?;
         self.names_bytes -= 2 * name.len();
         for id in &consumer.pending {
-            self.pending.remove(id);
+            self.claim_order.remove(*id, self.pending.remove(id).expect("the group has the entries of its consumers"));
         }
         Some(consumer.pending.len())
     }
@@ -206,15 +234,24 @@ impl ConsumerGroup {
         self.pending.len()
     }
 
+    pub fn released_count(&self) -> usize {
+        self.claim_order.released_count()
+    }
+
+    /// Prepares [`ClaimOrder::iter`].
+    pub(super) fn index_delivery_times(&mut self) {
+        self.claim_order.index_times(&self.pending);
+    }
+
     pub fn pending(&self, id: StreamId) -> Option<PendingEntry> {
-        self.pending.get(&id).copied()
+        self.pending.get(&id).map(|stored| stored.entry())
     }
 
     pub fn pending_range(
         &self,
         range: impl RangeBounds<StreamId>,
     ) -> impl DoubleEndedIterator<Item = (StreamId, PendingEntry)> {
-        self.pending.range(range).map(|(id, pending)| (*id, *pending))
+        self.pending.range(range).map(|(id, stored)| (*id, stored.entry()))
     }
 
     /// Iterates over the pending entries of one consumer.
@@ -224,7 +261,7 @@ impl ConsumerGroup {
         range: impl RangeBounds<StreamId>,
     ) -> impl Iterator<Item = (StreamId, PendingEntry)> {
         let of_consumer = self.consumers.get(&consumer).map(|consumer| consumer.pending.range(range));
-        of_consumer.into_iter().flatten().filter_map(|id| Some((*id, *self.pending.get(id)?)))
+        of_consumer.into_iter().flatten().filter_map(|id| Some((*id, self.pending(*id)?)))
     }
 
     /// Sets the data of a pending entry. If another consumer had the entry, the entry is removed from that consumer.
@@ -232,8 +269,16 @@ impl ConsumerGroup {
         if self.readers.is_some() {
             self.before_pending_change(id, Some(pending.consumer));
         }
-        let old = self.pending.insert(id, pending);
-        let old_consumer = old.map(|old| old.consumer);
+        let old_consumer = match self.pending.entry(id) {
+            Entry::Vacant(place) => {
+                place.insert(self.claim_order.add(id, pending));
+                None
+            }
+            Entry::Occupied(mut place) => {
+                self.claim_order.remove(id, *place.get());
+                Some(place.insert(self.claim_order.add(id, pending)).entry().consumer)
+            }
+        };
         if old_consumer == Some(pending.consumer) {
             return;
         }
@@ -245,13 +290,29 @@ impl ConsumerGroup {
         }
     }
 
+    /// Releases an entry, and changes its number of deliveries. Returns false if the entry is not pending.
+    pub fn release(&mut self, id: StreamId, new_count: impl FnOnce(u64) -> u64) -> bool {
+        if self.readers.is_some() && self.pending.contains_key(&id) {
+            self.before_pending_change(id, Some(NO_CONSUMER));
+        }
+        let Some(stored) = self.pending.get_mut(&id) else { return false };
+        let old = stored.entry();
+        self.claim_order.remove(id, *stored);
+        *stored = self.claim_order.add(id, PendingEntry::released(new_count(old.delivery_count)));
+        if let Some(consumer) = self.consumers.get_mut(&old.consumer) {
+            consumer.pending.remove(&id);
+        }
+        true
+    }
+
     /// Removes a pending entry. Returns false if the entry is not pending.
     pub fn remove_pending(&mut self, id: StreamId) -> bool {
         if self.readers.is_some() {
             self.before_pending_change(id, None);
         }
-        let Some(pending) = self.pending.remove(&id) else { return false };
-        if let Some(consumer) = self.consumers.get_mut(&pending.consumer) {
+        let Some(stored) = self.pending.remove(&id) else { return false };
+        self.claim_order.remove(id, stored);
+        if let Some(consumer) = self.consumers.get_mut(&stored.entry().consumer) {
             consumer.pending.remove(&id);
         }
         true

@@ -13,6 +13,9 @@ pub enum GroupPart<'a> {
     /// The name of a consumer, its times, and its number of pending entries.
     Consumer(&'a Consumer),
     ConsumerPending(&'a Consumer, StreamId),
+    ReleasedCount,
+    /// A released entry, after its turn.
+    Released(u64, StreamId),
 }
 
 /// A position in the sequence of parts. A part with this position need not exist. `Name` is the type of a consumer's
@@ -24,6 +27,8 @@ pub enum Place<Name> {
     ConsumerCount,
     /// A consumer, or one of its pending entries.
     Consumer(Name, Option<StreamId>),
+    ReleasedCount,
+    Released(u64),
     /// Follows all parts.
     End,
 }
@@ -42,6 +47,8 @@ impl<Name> Place<Name> {
             Place::Pending(id) => Place::Pending(*id),
             Place::ConsumerCount => Place::ConsumerCount,
             Place::Consumer(name, id) => Place::Consumer(convert(name), *id),
+            Place::ReleasedCount => Place::ReleasedCount,
+            Place::Released(turn) => Place::Released(*turn),
             Place::End => Place::End,
         }
     }
@@ -50,7 +57,7 @@ impl<Name> Place<Name> {
         match self {
             Place::Pending(id) => Some(*id),
             Place::Consumer(_, id) => *id,
-            Place::Head | Place::ConsumerCount | Place::End => None,
+            Place::Head | Place::ConsumerCount | Place::ReleasedCount | Place::Released(_) | Place::End => None,
         }
     }
 }
@@ -63,6 +70,8 @@ impl<'a> GroupPart<'a> {
             GroupPart::ConsumerCount => Place::ConsumerCount,
             GroupPart::Consumer(consumer) => Place::Consumer(&consumer.name, None),
             GroupPart::ConsumerPending(consumer, id) => Place::Consumer(&consumer.name, Some(id)),
+            GroupPart::ReleasedCount => Place::ReleasedCount,
+            GroupPart::Released(turn, _) => Place::Released(turn),
         }
     }
 }
@@ -91,14 +100,23 @@ impl ConsumerGroup {
             .flat_map(|ids| self.pending_range(ids))
             .map(|(id, pending)| GroupPart::Pending(id, pending));
         let name = |place| if let Place::Consumer(name, _) = place { Bound::Included(name) } else { Bound::Unbounded };
-        let names = (start < Place::End && end > Place::ConsumerCount).then_some((name(start), name(end)));
+        let names = (start < Place::ReleasedCount && end > Place::ConsumerCount).then_some((name(start), name(end)));
         let consumers = names.into_iter().flat_map(|names| self.consumers_in(names)).flat_map(move |consumer| {
             let place = |id| Place::Consumer(&consumer.name[..], Some(id));
             let ids = ids(place(StreamId::MIN), place(StreamId::MAX));
             let pending = ids.into_iter().flat_map(|ids| consumer.pending_ids(ids));
             single(GroupPart::Consumer(consumer)).chain(pending.map(|id| GroupPart::ConsumerPending(consumer, id)))
         });
-        single(GroupPart::Head).chain(pending).chain(single(GroupPart::ConsumerCount)).chain(consumers)
+        let turn = |place| match place {
+            Place::Released(turn) => turn,
+            Place::End => u64::MAX,
+            _ => 0,
+        };
+        let released =
+            self.claim_order.released(turn(start)..turn(end)).map(|(turn, id)| GroupPart::Released(turn, id));
+        let released = (filter == PartFilter::All).then(|| single(GroupPart::ReleasedCount).chain(released));
+        let parts = single(GroupPart::Head).chain(pending).chain(single(GroupPart::ConsumerCount));
+        parts.chain(consumers).chain(released.into_iter().flatten())
     }
 }
 
@@ -114,8 +132,9 @@ mod tests {
         for (id, consumer) in ids.into_iter().zip([0, 1, 0, 0].map(|at| consumers[at])) {
             group.set_pending(id, PendingEntry { consumer, delivery_time_ms: 1, delivery_count: 1 });
         }
+        [8, 7].into_iter().for_each(|ms| group.set_pending(StreamId::new(ms, 0), PendingEntry::released(1)));
         let all: Vec<_> = group.parts().map(GroupPart::place).collect();
-        assert!(all.is_sorted() && all.len() == 2 + 3 + 2 * ids.len(), "{all:?}");
+        assert!(all.is_sorted() && all.len() == 3 + 3 + 2 * (ids.len() + 2), "{all:?}");
         let mut places = [&all[..], &[Place::End, Place::Pending(StreamId::new(2, 0))]].concat();
         places.extend([b"a", b"c", b"e"].map(|name| Place::Consumer(&name[..], Some(ids[1]))));
         for range in places.iter().flat_map(|start| places.iter().map(|end| *start..*end)) {

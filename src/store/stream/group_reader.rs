@@ -93,8 +93,13 @@ impl GroupReader {
     ) -> usize {
         let had_ranges = self.has_early_ranges(name);
         match change {
-            GroupChange::Part(Place::Head | Place::Pending(_) | Place::Consumer(_, Some(_)))
-                if self.filter == PartFilter::WithoutPending => {}
+            GroupChange::Part(
+                Place::Head
+                | Place::Pending(_)
+                | Place::Consumer(_, Some(_))
+                | Place::ReleasedCount
+                | Place::Released(_),
+            ) if self.filter == PartFilter::WithoutPending => {}
             GroupChange::Part(place) => {
                 if self.read_end(name, place) <= place {
                     self.read_early(name, group, place, sink);
@@ -180,9 +185,9 @@ fn take_parts<'a>(
         && let Some(part) = parts.next()
     {
         *bytes += match part {
-            GroupPart::Head | GroupPart::Pending(..) => ITEM_BYTES + group_name.len(),
+            GroupPart::Head | GroupPart::Pending(..) | GroupPart::Released(..) => ITEM_BYTES + group_name.len(),
             GroupPart::Consumer(consumer) => ITEM_BYTES + group_name.len() + consumer.name.len(),
-            GroupPart::ConsumerCount | GroupPart::ConsumerPending(..) => ITEM_BYTES,
+            GroupPart::ConsumerCount | GroupPart::ConsumerPending(..) | GroupPart::ReleasedCount => ITEM_BYTES,
         };
         taken.push(part);
     }

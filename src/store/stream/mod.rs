@@ -3,16 +3,19 @@
 //! ```text
 //! Stream -> StreamEntries -> StreamBlock for about a hundred entries each (a listpack)
 //!        -> ConsumerGroup by name -> pending entries, consumers
+//!        -> Producers -> the newest tokens of each idempotent producer
 //! ```
 
 mod block;
 mod claim;
+mod claim_order;
 mod entries;
 mod group;
 mod group_parts;
 mod group_read;
 mod group_reader;
 mod id;
+mod producers;
 mod references;
 mod value;
 
@@ -24,6 +27,7 @@ pub use group_parts::GroupPart;
 pub(super) use group_parts::{PartFilter, Place};
 pub(super) use group_reader::{GroupChange, GroupReader};
 pub use id::{NewId, StreamId, StreamIdText};
+pub use producers::{ProducerLimits, Producers, token_of_content};
 pub use references::TrimPlan;
 pub use value::Stream;
 

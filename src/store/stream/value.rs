@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::{ConsumerGroup, GroupChange, StreamEntries};
+use super::{ConsumerGroup, GroupChange, Producers, StreamEntries};
 use crate::base::digest::Digest;
 use crate::store::collection::PrefetchHint;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -23,6 +23,10 @@ pub struct Stream {
     groups_bytes: usize,
     /// Number of consumers in all groups.
     consumer_count: usize,
+    /// Number of released entries in all groups.
+    released_count: usize,
+    /// `None` until the stream uses idempotent producers.
+    pub producers: Option<Box<Producers>>,
 }
 
 // SAFETY: no other type returns `ValueType::Stream`.
@@ -40,7 +44,8 @@ unsafe impl LargeCollection for Stream {
     }
 
     fn memory_bytes(&self) -> usize {
-        size_of::<Stream>() + self.entries.memory_bytes() + self.groups_bytes
+        let producers_bytes = self.producers.as_deref().map_or(0, Producers::memory_bytes);
+        size_of::<Stream>() + self.entries.memory_bytes() + self.groups_bytes + producers_bytes
     }
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
@@ -69,13 +74,23 @@ impl Stream {
         self.consumer_count
     }
 
+    /// Returns true if older servers cannot hold this stream, because it has producers or released entries.
+    pub fn needs_redis_8(&self) -> bool {
+        self.producers.is_some() || self.released_count > 0
+    }
+
     pub fn group(&self, name: &[u8]) -> Option<&ConsumerGroup> {
         self.groups.get(name)
     }
 
-    /// Returns a stream with copies of the groups, but without entries.
+    /// Returns a stream with copies of the groups and producers, but without entries.
     pub fn clone_without_entries(&self) -> Stream {
-        Stream { entries: StreamEntries::default(), groups: self.groups.clone(), ..*self }
+        Stream {
+            entries: StreamEntries::default(),
+            groups: self.groups.clone(),
+            producers: self.producers.clone(),
+            ..*self
+        }
     }
 
     /// Calls `work` to change a group. `work` can also read the entries.
@@ -86,6 +101,7 @@ impl Stream {
     ) -> Option<R> {
         let group = self.groups.get_mut(name)?;
         let (before, consumers_before) = (group.memory_bytes(), group.consumer_count());
+        let released_before = group.released_count();
         let result = if self.entries.readers.exist() {
             let readers = std::mem::take(&mut self.entries.readers).without_dropped();
             let (result, readers) = group.change_with_readers(name, readers, |group| work(&self.entries, group));
@@ -96,6 +112,7 @@ impl Stream {
         };
         self.groups_bytes = self.groups_bytes + group.memory_bytes() - before;
         self.consumer_count = self.consumer_count + group.consumer_count() - consumers_before;
+        self.released_count = self.released_count + group.released_count() - released_before;
         Some(result)
     }
 
@@ -106,6 +123,7 @@ impl Stream {
         }
         self.entries.readers.before_group_change(name, None, GroupChange::Whole);
         self.consumer_count += group.consumer_count();
+        self.released_count += group.released_count();
         self.groups_bytes += group.memory_bytes() + name.len();
         self.groups.insert(name.into(), group);
         true
@@ -121,6 +139,7 @@ impl Stream {
         let Some(group) = self.groups.remove(name) else { return false };
         self.entries.readers.before_group_change(name, Some(&group), GroupChange::Whole);
         self.consumer_count -= group.consumer_count();
+        self.released_count -= group.released_count();
         self.groups_bytes -= group.memory_bytes() + name.len();
         if group.memory_bytes() >= LARGE_GROUP_BYTES {
             LAZYFREE_QUEUE.push(Box::new(group));
@@ -128,7 +147,8 @@ impl Stream {
         true
     }
 
-    /// Adds the whole stream to the digest, except the times of the consumers. Redis does not replicate these times.
+    /// Adds the whole stream to the digest, except the times of the consumers and the records of the producers. Redis
+    /// does not replicate these times, and each copy removes expired records by its own clock.
     pub fn digest(&self, digest: &mut Digest) {
         let entries = &self.entries;
         for id in [entries.last_id, entries.first_id(), entries.max_deleted_id] {
@@ -156,6 +176,13 @@ impl Stream {
                 digest.add(group.consumer_name(pending.consumer));
                 digest.add_number(pending.delivery_time_ms);
                 digest.add_number(pending.delivery_count);
+            }
+            group.claim_order.released(..).for_each(|(_, id)| digest.add(&id.to_bytes()));
+        }
+        if let Some(producers) = &self.producers {
+            let limits = producers.limits();
+            for number in [limits.duration_s, limits.records_max, producers.added, producers.duplicates] {
+                digest.add_number(number);
             }
         }
     }

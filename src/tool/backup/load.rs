@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::source::Source;
+use super::source::{REDIS_8_COMMAND, Source};
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
@@ -86,6 +86,7 @@ fn connect(
             return Err(format!("{address}: the cluster is down"));
         }
         check_primary(&mut client, &address, source, old_data)?;
+        check_newer_keys(&mut client, &address, &slots, source)?;
         let evicted_before = read_evicted(&mut client)?;
         Ok(Primary {
             address,
@@ -124,6 +125,24 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
         }
         if !source.libraries.is_empty() && !Client::items(&client.run(&["FUNCTION", "LIST"])?).is_empty() {
             return Err(format!("{address} has functions. To remove all data first, add --replace."));
+        }
+    }
+    Ok(())
+}
+
+fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source: &Source) -> Result<(), String> {
+    for (command, keys) in &source.newer_keys {
+        let Some((_, key)) = keys.iter().find(|(slot, _)| slots.contains(**slot)) else { continue };
+        let refuse =
+            |who: &str| Err(format!("{who} cannot hold the key \"{}\". See docs/newer-peers.md.", key.escape_ascii()));
+        // Without arguments, the command fails on each server.
+        if client.run(&[command]).is_err_and(|error| error.contains("unknown command")) {
+            return refuse(address);
+        }
+        if *command == REDIS_8_COMMAND
+            && !Client::field(&client.text(&["INFO", "replication"])?, "older_replicas").is_empty()
+        {
+            return refuse(&format!("a replica of {address}"));
         }
     }
     Ok(())

@@ -133,9 +133,12 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (b"ACL", Reply::Array(_), Reply::Array(_)) if subcommand == b"LOG" => true,
         (b"ACL", Reply::Array(ours), Reply::Array(_)) if subcommand == b"CAT" && command.len() == 3 => {
-            let newer = ["script|show", "xackdel", "xdelex"].map(Reply::bulk);
+            let newer = ["script|show", "xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"].map(Reply::bulk);
             let older = ours.iter().filter(|name| !newer.contains(name)).cloned().collect();
             sorted(&Reply::Array(older), 1) == sorted(oracle, 1)
+        }
+        (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
+            ours.iter().filter(|name| name.bytes() != b"array").eq(theirs)
         }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
@@ -170,7 +173,11 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"CONFIG", _, _) if subcommand == b"GET" => sorted(tested, 2) == sorted(oracle, 2),
         // The list of valid words has become longer.
         (b"CONFIG", Reply::Error(ours), Reply::Error(theirs)) => {
-            String::from_utf8_lossy(ours).replace("volatile-lrm, ", "").replace("allkeys-lrm, ", "").as_bytes()
+            String::from_utf8_lossy(ours)
+                .replace("volatile-lrm, ", "")
+                .replace("allkeys-lrm, ", "")
+                .replace("ocaSTIV", "")
+                .as_bytes()
                 == theirs
         }
         // 7.2 has more commands, and more information about each.
@@ -197,6 +204,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // The members are random.
         (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", _, _) => shape(tested) == shape(oracle),
         (b"XPENDING" | b"XINFO", _, _) if !tested.is_error() => stable_fields(tested) == stable_fields(oracle),
+        // The idle time of a released entry is the current time.
+        (b"XREADGROUP", _, _) if !tested.is_error() && command.iter().any(|word| word == b"CLAIM") => {
+            stable_fields(tested) == stable_fields(oracle)
+        }
         (b"XREAD" | b"XREADGROUP", Reply::Error(ours), Reply::Error(theirs))
             if ours.starts_with(b"ERR Unbalanced '") =>
         {

@@ -28,7 +28,7 @@ use crate::support::{
 pub use commands::any_command;
 use commands::{random_command, subscriber_command};
 use equivalence::{QueuedCommands, are_equivalent, changes_data_differently, created_consumers, without_script};
-pub use newer_peers::newer_command;
+pub use newer_peers::{newer_command, redis_8_data_command};
 use subscriber::Subscriber;
 
 /// Number of commands before the whole data set is compared.
@@ -298,6 +298,7 @@ fn read_command(value_type: &[u8]) -> &'static str {
         b"set" => "SMEMBERS *",
         b"zset" => "ZRANGE * 0 -1 WITHSCORES",
         b"hash" => "HGETALL *",
+        b"array" => "ARSCAN * 0 1000000",
         b"stream" => "XRANGE * - +",
         _ => "GET *",
     }

@@ -39,6 +39,36 @@ const REDIS: &[&str] = &[
     "XACKDEL <stream> g1|g2 [KEEPREF|DELREF|ACKED] IDS 1|2 1-0|1-1|1-2 [1-3|1-4|x]",
 ];
 
+/// Commands for data that only Redis 8 can hold. The ids of the stream are in the future, so `*` does not depend on the time.
+const REDIS_8_DATA: &[&str] = &[
+    "ARSET a|b 0|1|2|5|127|200|-1|x 7|-3|0.5|Text|text [12|1e3|abc]",
+    "ARMSET a|b {0|3|4|130 1|2|ABC} 1|6 9|x [8]",
+    "ARINSERT a|b 1|2|x {3|y}",
+    "ARRING a|b 3|4|4|9|0|x 1|2|z {5|w}",
+    "ARSEEK a|b 0|1|3|140|-1",
+    "ARDEL a|b 0|1|2|3 {4|5|200|x}",
+    "ARDELRANGE a|b 0|2|128 1|6|300 [3 4|x]",
+    "ARGET|ARMGET a|b|future 0|1|2|+3|01|x",
+    "ARGETRANGE|ARSCAN a|b 0|4|135 0|2|126|2000000 [LIMIT 0|2]",
+    "ARLEN|ARCOUNT|ARNEXT|TYPE a|b|future",
+    "ARLASTITEMS a|b -1|2|5|100|x [REV|x]",
+    "AROP a|b 0|5 3|300 SUM|MIN|MAX|AND|OR|XOR|USED|x",
+    "AROP a|b 0 300 MATCH [1|x]",
+    "ARGREP a|b -|+|2 +|-|300 EXACT|MATCH|GLOB|RE text|1|b|^[0-9]+$|t.x {AND|OR|NOCASE|WITHVALUES} [MATCH e|2] [LIMIT 0|1]",
+    "COPY a|b a|b REPLACE",
+    "XADD future 4000000000000-* f v",
+    "XADD future NOMKSTREAM IDMP p|q a|b|c [MAXLEN 0|9] * f v",
+    "XADD future NOMKSTREAM IDMPAUTO p [IDMP p a] *|5 a|b 1|2 [b 2]",
+    "XCFGSET future {IDMP-MAXSIZE|IDMP-DURATION 2|50|0|x}",
+    "XIDMPRECORD future p a|d 4000000000000-0|4000000000000-2|x",
+    "XGROUP CREATE future g 0",
+    "XREADGROUP GROUP g amy|bob [CLAIM 100000000|100000000|-1] [NOACK] STREAMS future >",
+    "XNACK future g SILENT|FAIL|FATAL|x IDS 2|2|3 4000000000000-0|4000000000000-3 4000000000000-1|4000000000000-2 [FORCE] [RETRYCOUNT 4|-1]",
+    "XCLAIM future g joe 100000000 4000000000000-0|4000000000000-1",
+    "XACK future g 4000000000000-2",
+    "XPENDING future g [- + 10]",
+];
+
 const VALKEY: &[&str] = &[
     "DELIFEQ <key> <integer>",
     "BITCOUNT <key> <index>",
@@ -62,13 +92,19 @@ fn valkey_command(random: &mut Random) -> Vec<Vec<u8>> {
     command
 }
 
+pub fn redis_8_data_command(random: &mut Random) -> Vec<Vec<u8>> {
+    let mut command = Vec::new();
+    expand(random.pick(REDIS_8_DATA), random, &mut command);
+    command
+}
+
 /// Returns a random command of either peer.
 pub fn newer_command(random: &mut Random) -> Vec<Vec<u8>> {
     if random.chance(75) { redis_command(random) } else { valkey_command(random) }
 }
 
 fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>) {
-    compare_sequences(oracle, seconds(60) / 20, |random| {
+    compare_sequences(oracle, seconds(60) / 30, |random| {
         let step = |_| Step { connection: random.below(CONNECTIONS), command: command(random) };
         ((0..SEQUENCE).map(step).collect(), false)
     });
@@ -77,5 +113,6 @@ fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>) {
 #[test]
 fn the_commands_of_redis_8_and_valkey_have_the_same_replies() {
     compare(Program::Redis8, redis_command);
+    compare(Program::Redis8, redis_8_data_command);
     compare(Program::Valkey, valkey_command);
 }

@@ -5,7 +5,7 @@
 
 use std::fs;
 
-use crate::differential::{any_command, newer_command};
+use crate::differential::{any_command, newer_command, redis_8_data_command};
 use crate::replication::{Contents, assert_same, contents, wait_for_link, wait_until_in_sync};
 use crate::support::{Client, DataDirectory, Random, Reply, Server, check, seed_from_environment, wait_until};
 
@@ -58,7 +58,8 @@ fn random_command(random: &mut Random) -> Vec<Vec<u8>> {
             let template = random.pick(TEMPLATES);
             template.split(' ').map(|word| random.pick(&word.split('|').collect::<Vec<_>>()).to_owned()).collect()
         }
-        40..60 => return newer_command(random),
+        40..55 => return newer_command(random),
+        55..70 => return redis_8_data_command(random),
         _ => return any_command(random),
     };
     words.into_iter().map(String::into_bytes).collect()
@@ -105,6 +106,7 @@ fn visible(client: &mut Client, key: &[u8]) -> Vec<Reply> {
             let fields = fields.items().chunks(2).filter(|pair| !pair[0].bytes().starts_with(b"radix-tree"));
             Reply::Array(fields.flatten().cloned().collect())
         }
+        b"array" => Reply::Array(vec![run("ARSCAN", &[b"0", b"1000000"]), run("ARNEXT", &[])]),
         other => panic!("unknown type {other:?}"),
     };
     vec![value_type, value, run("PEXPIRETIME", &[])]

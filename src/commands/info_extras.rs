@@ -1,0 +1,106 @@
+//! The sections of INFO that Redis 8 and Valkey have added.
+
+use std::collections::BTreeMap;
+
+use super::cluster;
+use super::generic::with_database;
+use super::info::InfoText;
+use crate::base::clock;
+use crate::base::key_slot::SlotId;
+use crate::execution::Cx;
+use crate::store::hash::HashRef;
+use crate::store::list::ListRef;
+use crate::store::set::SetRef;
+use crate::store::zset::ZsetRef;
+use crate::store::{DbIndex, EntryRef, ValueType};
+
+pub(super) fn threads(cx: &mut Cx<'_>, text: &mut InfoText) {
+    let workers = &cx.engine().statistics.workers;
+    let mut client_counts = vec![0; workers.len()];
+    cx.engine()
+        .clients
+        .for_each(|client| client_counts.get_mut(client.worker).into_iter().for_each(|count| *count += 1));
+    text.heading("Threads");
+    for (index, (stats, clients)) in workers.iter().zip(client_counts).enumerate() {
+        let (reads, writes) = (stats.reads_processed.get(), stats.writes_processed.get());
+        text.field(&format!("io_thread_{index}"), format_args!("clients={clients},reads={reads},writes={writes}"));
+    }
+}
+
+pub(super) fn hot_keys(cx: &mut Cx<'_>, text: &mut InfoText) {
+    text.heading("Hotkeys");
+    if let Some(is_active) = cx.engine().statistics.hot_keys.status() {
+        text.field("hotkeys-tracking-active", u8::from(is_active));
+        text.zeros(&["hotkeys-cmd-cpu-time"]);
+    }
+}
+
+pub(super) fn tls(cx: &mut Cx<'_>, text: &mut InfoText) {
+    text.heading("TLS");
+    for (role, summary) in ["server", "client", "ca"].into_iter().zip(cx.engine().tls.certificates()) {
+        let (serial, end_seconds) = summary.map_or(("none".into(), 0), |summary| (summary.serial, summary.end_seconds));
+        text.field(&format!("tls_{role}_cert_serial"), serial);
+        text.field(&format!("tls_{role}_cert_expires_in_seconds"), end_seconds.saturating_sub(clock::unix_ms() / 1000));
+    }
+}
+
+pub(super) fn cluster_info(cx: &mut Cx<'_>, text: &mut InfoText) {
+    text.heading("Cluster Info");
+    let lines = cluster::info_text(cx).unwrap_or_default();
+    lines.lines().filter_map(|line| line.split_once(':')).for_each(|(name, value)| text.field(name, value));
+}
+
+pub(super) fn scripting_engines(cx: &mut Cx<'_>, text: &mut InfoText) {
+    let bytes = cx.engine().scripting.interpreter.get().map_or(0, |scripts| scripts.memory_bytes().1);
+    text.heading("Scripting Engines");
+    text.field("engines_count", 1);
+    text.field("engines_total_used_memory", bytes);
+    text.zeros(&["engines_total_memory_overhead"]);
+    text.field("engine_0", format_args!("name=LUA,module=built-in,used_memory={bytes},memory_overhead=0"));
+}
+
+/// The names of the histograms, in the order of [`size_of_value`].
+const HISTOGRAMS: [&str; 5] = ["strings_sizes", "lists_items", "sets_items", "zsets_items", "hashes_items"];
+
+/// Returns the number of the histogram, and the bytes or items of the value.
+fn size_of_value(entry: EntryRef<'_>) -> Option<(usize, usize)> {
+    Some(match entry.value_type() {
+        ValueType::String => (0, entry.value().len()),
+        ValueType::List => (1, ListRef::new(entry).count()),
+        ValueType::Set => (2, SetRef::new(entry).len()),
+        ValueType::Zset => (3, ZsetRef::new(entry).len() as usize),
+        ValueType::Hash => (4, HashRef::new(entry).len()),
+        ValueType::Stream | ValueType::Array => return None,
+    })
+}
+
+/// Visits all keys. Redis counts at each write instead, which would slow down all commands.
+pub(super) fn key_sizes(cx: &mut Cx<'_>, text: &mut InfoText) {
+    text.heading("Keysizes");
+    for (db, _) in cx.keyspace.db_counts().iter().enumerate().filter(|(_, counts)| counts.keys > 0) {
+        let mut histograms: [BTreeMap<Option<u32>, u64>; HISTOGRAMS.len()] = Default::default();
+        let mut count = |entry: EntryRef<'_>| {
+            if let Some((histogram, size)) = size_of_value(entry) {
+                *histograms[histogram].entry(size.checked_ilog2()).or_default() += 1;
+            }
+        };
+        with_database(&mut cx.keyspace, db as DbIndex, |keyspace| {
+            for slot in SlotId::all() {
+                let mut position = Some(0);
+                while let Some(from) = position {
+                    position = keyspace.scan_slot(slot, from, usize::MAX, &mut count);
+                }
+            }
+        });
+        for (name, histogram) in HISTOGRAMS.iter().zip(histograms).filter(|(_, histogram)| !histogram.is_empty()) {
+            let bins: Vec<String> =
+                histogram.iter().map(|(power, keys)| format!("{}={keys}", bin_name(*power))).collect();
+            text.field(&format!("db{db}_distrib_{name}"), bins.join(","));
+        }
+    }
+}
+
+/// Returns the lowest size of a bin, as in `512` or `2K`.
+fn bin_name(power: Option<u32>) -> String {
+    power.map_or("0".into(), |power| format!("{}{}", 1 << (power % 10), ["", "K", "M", "G", "T"][power as usize / 10]))
+}

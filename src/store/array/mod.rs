@@ -1,0 +1,200 @@
+//! Arrays: strings at any indexes from 0 to [`INDEX_MAX`]. The gaps between the indexes need no memory.
+//!
+//! The elements are in *leaves*, in the order of their indexes. Each leaf has a *start*: it holds the elements from its
+//! start up to the start of the next leaf. The first leaf starts at 0, and is the only one that can be empty.
+
+#![allow(unsafe_code)]
+
+mod leaf;
+mod ring;
+mod unread;
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, RangeInclusive};
+
+use self::leaf::Leaf;
+pub(super) use self::unread::UnreadIndexes;
+use super::value_reader::Readers;
+use super::{LargeCollection, ValueType};
+
+pub const INDEX_MAX: u64 = u64::MAX - 1;
+pub const ALL_INDEXES: RangeInclusive<u64> = 0..=INDEX_MAX;
+pub const LEAF_ELEMENTS_MAX: usize = leaf::ELEMENTS_MAX;
+
+/// Estimated memory of a leaf in the tree. Assumes that tree nodes are half full, as they are after appending.
+const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, Leaf)>();
+
+#[derive(Clone, Debug, Default)]
+pub struct Array {
+    first: Leaf,
+    /// The other leaves by their starts.
+    others: BTreeMap<u64, Leaf>,
+    count: usize,
+    /// Memory that the leaves have allocated.
+    leaf_bytes: usize,
+    /// The index at which ARINSERT and ARRING continue. Above [`INDEX_MAX`] after an insertion at that index.
+    pub cursor: u64,
+    pub(super) readers: Readers,
+}
+
+// SAFETY: no other type returns `ValueType::Array`.
+unsafe impl LargeCollection for Array {
+    fn static_value_type() -> ValueType {
+        ValueType::Array
+    }
+
+    fn value_type(&self) -> ValueType {
+        Self::static_value_type()
+    }
+
+    fn len(&self) -> usize {
+        self.count
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Array>() + self.leaf_bytes + self.others.len() * TREE_ENTRY_BYTES
+    }
+
+    fn clone_boxed(&self) -> Box<dyn LargeCollection> {
+        let mut copy = self.clone();
+        // The copies of the leaves have no spare capacity.
+        copy.leaf_bytes = copy.leaves(ALL_INDEXES).map(Leaf::allocated_bytes).sum();
+        Box::new(copy)
+    }
+}
+
+impl Array {
+    /// Returns the highest index plus one.
+    pub fn span(&self) -> u64 {
+        self.others.last_key_value().map_or(&self.first, |(_, leaf)| leaf).last_index().map_or(0, |last| last + 1)
+    }
+
+    pub fn get(&self, index: u64) -> Option<&[u8]> {
+        self.leaf_of(index).1.get(index)
+    }
+
+    /// Iterates over the existing elements with their indexes.
+    pub fn range(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = (u64, &[u8])> {
+        self.leaves(indexes.clone()).flat_map(move |leaf| leaf.range(indexes.clone()))
+    }
+
+    /// Returns true if the index had no element before.
+    pub fn set(&mut self, index: u64, value: &[u8]) -> bool {
+        assert!(index <= INDEX_MAX);
+        self.before_change(index..=index);
+        loop {
+            match self.update_leaf(index, |leaf| leaf.set_or_split(index, value)).1 {
+                Ok(is_new) => {
+                    self.count += usize::from(is_new);
+                    return is_new;
+                }
+                Err((start, leaf)) => {
+                    self.leaf_bytes += leaf.allocated_bytes();
+                    self.others.insert(start, leaf);
+                }
+            }
+        }
+    }
+
+    /// Returns the number of removed elements.
+    pub fn remove(&mut self, indexes: RangeInclusive<u64>) -> usize {
+        self.before_change(indexes.clone());
+        let (mut removed, mut next) = (0, Some(*indexes.end()));
+        while let Some(index) = next.filter(|index| index >= indexes.start()) {
+            let (start, (count, is_empty)) =
+                self.update_leaf(index, |leaf| (leaf.remove(indexes.clone()), leaf.last_index().is_none()));
+            if is_empty && let Some(leaf) = self.others.remove(&start) {
+                self.leaf_bytes -= leaf.allocated_bytes();
+            }
+            (removed, next) = (removed + count, start.checked_sub(1));
+        }
+        self.count -= removed;
+        removed
+    }
+
+    /// Returns the number of elements in each leaf, and whether their indexes have no gaps.
+    pub fn leaf_sizes(&self) -> impl Iterator<Item = (usize, bool)> {
+        self.leaves(ALL_INDEXES).map(|leaf| (leaf.len(), leaf.is_dense())).filter(|(count, _)| *count > 0)
+    }
+
+    pub fn leaf_count(&self) -> usize {
+        self.others.len() + usize::from(self.first.len() > 0)
+    }
+
+    /// Returns all indexes that belong to the same leaf as `index`.
+    fn leaf_indexes(&self, index: u64) -> RangeInclusive<u64> {
+        let next = self.others.range((Bound::Excluded(index), Bound::Unbounded)).next();
+        self.leaf_of(index).0..=next.map_or(INDEX_MAX, |(start, _)| start - 1)
+    }
+
+    fn leaf_of(&self, index: u64) -> (u64, &Leaf) {
+        self.others.range(..=index).next_back().map_or((0, &self.first), |(start, leaf)| (*start, leaf))
+    }
+
+    fn leaves(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = &Leaf> {
+        let (first, last) = indexes.into_inner();
+        assert!(first <= last);
+        let later = self.others.range((Bound::Excluded(first), Bound::Included(last))).map(|(_, leaf)| leaf);
+        std::iter::once(self.leaf_of(first).1).chain(later)
+    }
+
+    /// Returns the start of the leaf of `index`, and the result of `change`.
+    fn update_leaf<R>(&mut self, index: u64, change: impl FnOnce(&mut Leaf) -> R) -> (u64, R) {
+        let (start, leaf) = self.others.range_mut(..=index).next_back().unwrap_or((&0, &mut self.first));
+        let before = leaf.allocated_bytes();
+        let result = change(leaf);
+        self.leaf_bytes = self.leaf_bytes + leaf.allocated_bytes() - before;
+        (*start, result)
+    }
+
+    #[inline]
+    fn before_change(&mut self, indexes: RangeInclusive<u64>) {
+        if self.readers.exist() {
+            self.readers = std::mem::take(&mut self.readers).before_element_change(self, indexes);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+
+    #[test]
+    fn an_array_has_the_same_elements_as_a_map() {
+        for seed in 0..12 {
+            let (mut rng, mut array, mut model) = (Rng::from_seed(seed), Array::default(), BTreeMap::new());
+            let (base, width) = ([0, INDEX_MAX - 5000][seed as usize % 2], [300, 1000, 5001][seed as usize % 3]);
+            for step in 0..3000 {
+                let (index, other) = (base + rng.below(width), base + rng.below(width));
+                let indexes = index..=other.max(index).min(index.saturating_add(rng.below(3) * rng.below(100)));
+                if rng.below(20) == 0 {
+                    let count = model.extract_if(indexes.clone(), |_, _| true).count();
+                    assert_eq!(array.remove(indexes.clone()), count);
+                } else {
+                    let length = if rng.below(100) == 0 { rng.below(100_000) } else { rng.below(90) };
+                    let value = vec![step as u8; length as usize];
+                    assert_eq!(array.set(index, &value), model.insert(index, value).is_none());
+                }
+                assert_eq!(array.get(other), model.get(&other).map(Vec::as_slice));
+                let expected = model.range(indexes.clone()).map(|(index, value)| (*index, value.as_slice()));
+                assert!(array.range(indexes).rev().eq(expected.rev()), "seed {seed}");
+                assert_eq!((array.len(), array.span()), (model.len(), model.keys().last().map_or(0, |last| last + 1)));
+            }
+            assert!(array.range(ALL_INDEXES).eq(model.iter().map(|(index, value)| (*index, value.as_slice()))));
+            assert_eq!(array.leaf_bytes, array.leaves(ALL_INDEXES).map(Leaf::allocated_bytes).sum::<usize>());
+        }
+    }
+
+    #[test]
+    fn leaves_are_full_after_filling_in_either_direction() {
+        let (mut upwards, mut downwards) = (Array::default(), Array::default());
+        for index in 0..10 * LEAF_ELEMENTS_MAX as u64 {
+            upwards.set(index, b"value");
+            downwards.set(INDEX_MAX - index, b"value");
+        }
+        for array in [upwards, downwards] {
+            assert!(array.leaf_sizes().eq([(LEAF_ELEMENTS_MAX, true); 10]));
+        }
+    }
+}

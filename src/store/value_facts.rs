@@ -1,0 +1,25 @@
+//! Questions about a value whose answers depend on its type.
+
+use super::hash::earliest_field_expiry_ms;
+use super::stream::Stream;
+use super::{EntryRef, ValueType};
+
+impl EntryRef<'_> {
+    /// Returns true for an array, and for a stream with idempotent producers or released entries.
+    pub fn needs_redis_8(self) -> bool {
+        match self.value_type() {
+            ValueType::Array => true,
+            ValueType::Stream => self.downcast_large::<Stream>().needs_redis_8(),
+            _ => false,
+        }
+    }
+
+    /// Returns the time at which the expiry cycle must next look at the fields of a hash, or the producers of a stream.
+    #[inline]
+    pub fn earliest_part_expiry_ms(self) -> Option<u64> {
+        match self.value_type() {
+            ValueType::Stream => self.downcast_large::<Stream>().producers.as_ref()?.next_sweep_ms(),
+            _ => earliest_field_expiry_ms(self),
+        }
+    }
+}
