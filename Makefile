@@ -23,7 +23,7 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
-    cluster-moves replication-suite replication-peers fuzz sim bench clean setup-build setup-test
+    tls-clients cluster-moves replication-suite replication-peers fuzz sim bench clean setup-build setup-test
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -85,6 +85,10 @@ clients: quick setup-test ## Run scripts with real client libraries
 cluster-clients: quick setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
 	$(STAGE) 'Real clients of a cluster with failures'
 	tests/clients/cluster $(QUICK_SERVER)
+
+tls-clients: quick setup-test ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
+	$(STAGE) 'Real clients with TLS'
+	tests/clients/tls $(QUICK_SERVER)
 
 cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks under load, which takes about 5 minutes
 	$(STAGE) 'Acknowledged writes in a cluster with failures'

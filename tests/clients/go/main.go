@@ -5,6 +5,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -21,7 +23,7 @@ import (
 const workers = 6
 
 var (
-	client       *redis.ClusterClient
+	client       redis.UniversalClient
 	stopping     atomic.Bool
 	lock         sync.Mutex
 	acknowledged = map[string][2]float64{}
@@ -75,11 +77,28 @@ func work(prefix string, tags []string) {
 	}
 }
 
+func connect(addresses []string) redis.UniversalClient {
+	options := redis.UniversalOptions{
+		Addrs: addresses, DialTimeout: 2 * time.Second, ReadTimeout: 2 * time.Second, WriteTimeout: 2 * time.Second,
+	}
+	if files := os.Getenv("LOAD_TLS_FILES"); files != "" {
+		pair, err := tls.LoadX509KeyPair(files+".crt", files+".key")
+		if err != nil {
+			panic(err)
+		}
+		options.Username, options.Password = os.Getenv("LOAD_USER"), os.Getenv("LOAD_PASSWORD")
+		options.TLSConfig = &tls.Config{Certificates: []tls.Certificate{pair}, RootCAs: x509.NewCertPool()}
+		options.TLSConfig.RootCAs.AddCert(pair.Leaf)
+	}
+	if os.Getenv("LOAD_WITHOUT_CLUSTER") != "" {
+		return redis.NewClient(options.Simple())
+	}
+	return redis.NewClusterClient(options.Cluster())
+}
+
 func main() {
 	tags := strings.Split(os.Args[2], ",")
-	client = redis.NewClusterClient(&redis.ClusterOptions{
-		Addrs: os.Args[3:], DialTimeout: 2 * time.Second, ReadTimeout: 2 * time.Second, WriteTimeout: 2 * time.Second,
-	})
+	client = connect(os.Args[3:])
 	var running sync.WaitGroup
 	for worker := range workers {
 		running.Go(func() { work(os.Args[1], tags[worker*len(tags)/workers:(worker+1)*len(tags)/workers]) })

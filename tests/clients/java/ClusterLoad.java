@@ -2,6 +2,7 @@ import com.google.gson.Gson;
 import io.lettuce.core.RedisURI;
 import io.lettuce.core.cluster.ClusterClientOptions;
 import io.lettuce.core.cluster.ClusterTopologyRefreshOptions;
+import java.io.File;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
@@ -10,7 +11,12 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BiConsumer;
 import java.util.function.UnaryOperator;
 import java.util.stream.Collectors;
+import redis.clients.jedis.DefaultJedisClientConfig;
 import redis.clients.jedis.HostAndPort;
+import redis.clients.jedis.RedisClient;
+import redis.clients.jedis.RedisClusterClient;
+import redis.clients.jedis.SslOptions;
+import redis.clients.jedis.UnifiedJedis;
 
 /**
  * Writes to a cluster with Jedis or Lettuce until standard input ends. ../cluster starts this program and explains its output.
@@ -51,8 +57,18 @@ public class ClusterLoad {
     }
 
     static void connectJedis(List<String> nodes) {
-        var client = redis.clients.jedis.RedisClusterClient.builder()
-            .nodes(nodes.stream().map(HostAndPort::from).collect(Collectors.toSet())).build();
+        var config = DefaultJedisClientConfig.builder();
+        String files = System.getenv("LOAD_TLS_FILES");
+        if (files != null) {
+            var store = new File(files + ".p12");
+            char[] password = System.getenv("LOAD_PASSWORD").toCharArray();
+            config.user(System.getenv("LOAD_USER")).password(new String(password))
+                .sslOptions(SslOptions.builder().keystore(store, password).truststore(store, password).build());
+        }
+        var addresses = nodes.stream().map(HostAndPort::from).collect(Collectors.toSet());
+        UnifiedJedis client = System.getenv("LOAD_WITHOUT_CLUSTER") != null
+            ? RedisClient.builder().hostAndPort(HostAndPort.from(nodes.get(0))).clientConfig(config.build()).build()
+            : RedisClusterClient.builder().nodes(addresses).clientConfig(config.build()).build();
         get = client::get;
         set = client::set;
     }

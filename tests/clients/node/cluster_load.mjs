@@ -1,6 +1,7 @@
 // Writes to a cluster with ioredis or node-redis until standard input ends. ../cluster starts this script and explains
 // its output.   node cluster_load.mjs ioredis|node-redis PREFIX TAGS HOST:PORT...
-import { Cluster } from "ioredis";
+import { readFileSync } from "node:fs";
+import { Cluster, Redis } from "ioredis";
 import { createCluster } from "redis";
 import { pause } from "./check.mjs";
 
@@ -16,10 +17,19 @@ const now = () => Date.now() / 1000;
 const print = (line) => console.log(JSON.stringify(line));
 const report = (operation, error) => print({ time: now(), operation, text: `${error.name}: ${error.message}` });
 
+function tlsOptions() {
+  const { LOAD_TLS_FILES: files, LOAD_USER: username, LOAD_PASSWORD: password } = process.env;
+  if (!files) return {};
+  const [cert, key] = ["crt", "key"].map((extension) => readFileSync(`${files}.${extension}`));
+  return { username, password, tls: { ca: cert, cert, key } };
+}
+
 async function connect() {
   if (library === "ioredis") {
     const addresses = nodes.map((node) => ({ host: node.split(":")[0], port: Number(node.split(":")[1]) }));
-    return new Cluster(addresses, { redisOptions: { commandTimeout: 2000, connectTimeout: 2000 } });
+    const redisOptions = { commandTimeout: 2000, connectTimeout: 2000, ...tlsOptions() };
+    if ("LOAD_WITHOUT_CLUSTER" in process.env) return new Redis({ ...addresses[0], ...redisOptions });
+    return new Cluster(addresses, { redisOptions });
   }
   const client = createCluster({
     rootNodes: nodes.map((node) => ({ url: `redis://${node}` })),

@@ -3,19 +3,28 @@
     cluster_load.py PREFIX TAGS HOST:PORT...
 """
 import json
+import os
 import sys
 import threading
 import time
 
+from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 
 WORKERS = 6
 
 prefix, tags, *nodes = sys.argv[1:]
 tags = tags.split(",")
-# By default, redis-py forgets the hostnames, and cannot find nodes that have new addresses.
-client = RedisCluster(startup_nodes=[ClusterNode(*node.split(":")) for node in nodes], decode_responses=True,
-                      socket_timeout=2, socket_connect_timeout=2, dynamic_startup_nodes=False)
+options = {"decode_responses": True, "socket_timeout": 2, "socket_connect_timeout": 2}
+if files := os.environ.get("LOAD_TLS_FILES"):
+    options.update(ssl=True, ssl_ca_certs=f"{files}.crt", ssl_certfile=f"{files}.crt", ssl_keyfile=f"{files}.key",
+                   username=os.environ["LOAD_USER"], password=os.environ["LOAD_PASSWORD"])
+if "LOAD_WITHOUT_CLUSTER" in os.environ:
+    client = Redis(*nodes[0].split(":"), **options)
+else:
+    # By default, redis-py forgets the hostnames, and cannot find nodes that have new addresses.
+    client = RedisCluster(startup_nodes=[ClusterNode(*node.split(":")) for node in nodes], dynamic_startup_nodes=False,
+                          **options)
 acknowledged = {}
 longest_pauses_s = [0] * WORKERS
 stopping = threading.Event()
