@@ -46,7 +46,7 @@ checks.equal("client getname", await redis.client("GETNAME"), "io-everyday");
 const rows = (await redis.client("LIST")).split("\n").filter((row) => row.includes("name=io-everyday"));
 checks.equal("client list", rows.length, 1);
 const info = await redis.info();
-checks.equal("info", /^redis_version:7\./m.test(info), true);
+checks.equal("info", /^redis_version:(7\.0|8\.8)\./m.test(info), true);
 if (!info.includes("redis_version:7.0")) { // CLIENT SETINFO came with 7.2
   checks.equal("client list: library", /lib-name=ioredis/.test(rows[0]), true);
   checks.equal("client setinfo", await redis.client("SETINFO", "LIB-VER", "1.2.3"), "OK");

@@ -72,7 +72,7 @@ async function connection(client, RESP) {
   checks.equal("clientList: protocol", Number(mine[0].resp), RESP);
   checks.equal("clientId", await client.clientId(), mine[0].id);
   const info = await client.info("server");
-  checks.equal("info", /^redis_version:7\./m.test(info), true);
+  checks.equal("info", /^redis_version:(7\.0|8\.8)\./m.test(info), true);
   if (!info.includes("redis_version:7.0")) { // CLIENT SETINFO came with 7.2
     checks.equal("client list: library", mine[0].libName, "node-redis");
     checks.equal("client setinfo", await client.sendCommand(["CLIENT", "SETINFO", "LIB-VER", "1.2.3"]), "OK");

@@ -129,7 +129,7 @@ def connection(client, protocol):
     check("client id", client.client_id(), int(mine[0]["id"]))
     check("client info", client.client_info()["name"], "py-everyday")
     info = client.info()
-    check("info: version", str(info["redis_version"]).startswith("7."), True)
+    check("info: version", str(info["redis_version"]).startswith(("7.0.", "8.8.")), True)
     if not str(info["redis_version"]).startswith("7.0"):  # CLIENT SETINFO came with 7.2
         check("client list: library", (mine[0]["lib-name"], bool(mine[0]["lib-ver"])), ("redis-py", True))
         check("client setinfo", client.execute_command("CLIENT", "SETINFO", "LIB-VER", "0.0.1"), "OK")

@@ -96,7 +96,7 @@ fn housekeeping(connection: &mut Connection, checks: &mut usize) -> Outcome {
     check(checks, "client list", mine.len(), 1)?;
     let info: InfoDict = cmd("INFO").query(connection)?;
     let version: String = info.get("redis_version").unwrap_or_default();
-    check(checks, "info", version.starts_with("7."), true)?;
+    check(checks, "info", version.starts_with("7.0.") || version.starts_with("8.8."), true)?;
     if !version.starts_with("7.0") {
         // CLIENT SETINFO is new in 7.2.
         check(checks, "client list: library", mine[0].contains("lib-name=redis-rs"), true)?;
