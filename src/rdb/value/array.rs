@@ -10,7 +10,7 @@
 use std::io::{self, Read, Write};
 use std::ops::RangeInclusive;
 
-use super::{RdbValue, item_count};
+use super::RdbValue;
 use crate::base::number::format_double;
 use crate::rdb::checksum_reader::ChecksumReader;
 use crate::rdb::error::{RdbError, RdbFault};
@@ -26,8 +26,11 @@ const DOUBLE: u64 = 2;
 const SHORT_STRING: u64 = 3;
 
 pub fn read<'a, R: Read>(source: &mut ChecksumReader<R>, value: &mut Vec<u8>) -> Result<RdbValue<'a>, RdbError> {
-    let (count, mut array) = (item_count(source)?, Array::default());
+    let (count, mut array) = (source.read_length()?, Array::default());
     array.cursor = read_cursor(source)?;
+    if count == 0 {
+        return Err(source.error(RdbFault::Empty));
+    }
     for _ in 0..count {
         let index = read_index(source)?;
         match source.read_length()? {

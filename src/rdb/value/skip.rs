@@ -100,6 +100,13 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_array_is_read_to_its_end() {
+        let mut source = ChecksumReader::from_bytes(b"\0\x01\x05", 100);
+        let error = read(&mut source, array::ELEMENTS, b"", 0, &mut ValueBuffer::default()).err().unwrap();
+        assert!(matches!(error.fault, RdbFault::Empty) && source.offset() == 3);
+    }
+
+    #[test]
     fn rare_formats_are_skipped_to_their_end() {
         let field = b"\x01\x05\x01f\x01v";
         let stream = [&[0; 4][..], b"\x01\x01g\0\0\0\x01\x01c", &[0; 9]].concat();
