@@ -1,6 +1,7 @@
-//! Handler of AROP, which combines the elements of an interval. Calculations skip values that are no numbers.
+//! Handler of AROP, which combines the elements of an interval. Calculations skip values that are not numbers.
 
 use super::{Interval, read_array};
+use crate::base::fixed_point::FixedPoint;
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::execution::{CommandResult, Cx};
@@ -32,25 +33,22 @@ fn parse_operation<'a>(cx: &Cx<'_>, args: &[&'a [u8]]) -> Result<Operation<'a>, 
     if args.len() == 5 { Ok(operation) } else { Err(ReplyError::wrong_arity(&cx.command.full_name)) }
 }
 
-/// Returns `None` unless there are values, and all of them and all partial results are integers. Integers give the same
-/// results as floats, in either direction, and are much faster.
-fn combine_integers<'a>(operation: Operation<'_>, values: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
-    let mut integers = values.map(parse_i64);
-    let first = integers.next()??;
-    match operation {
-        Operation::Sum => integers.try_fold(first, |sum, next| sum.checked_add(next?)),
-        Operation::Min => integers.try_fold(first, |min, next| Some(min.min(next?))),
-        Operation::Max => integers.try_fold(first, |max, next| Some(max.max(next?))),
-        Operation::Bits(combine) => integers.try_fold(first, |bits, next| Some(combine(bits, next?))),
-        Operation::Match(_) | Operation::Used => None,
-    }
+/// Combines the values without long doubles. Returns `None` if there are none, or if `parse` or `combine` fails once.
+#[inline]
+fn combine_exactly<'a, N>(
+    mut values: impl Iterator<Item = &'a [u8]>,
+    parse: impl Fn(&[u8]) -> Option<N>,
+    combine: impl Fn(N, N) -> Option<N>,
+) -> Option<N> {
+    let first = parse(values.next()?)?;
+    values.try_fold(first, |result, next| combine(result, parse(next)?))
 }
 
 /// AROP key start end SUM | MIN | MAX | AND | OR | XOR | MATCH value | USED
 pub fn arop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (interval, operation) = (Interval::parse(args[2], args[3])?, parse_operation(cx, args)?);
     let (array, reply) = (read_array(&mut cx.keyspace, args[1])?, &mut cx.reply);
-    let values = || array.into_iter().flat_map(|array| array.range(interval.ascending())).map(|(_, value)| value);
+    let values = || array.into_iter().flat_map(|array| array.values(interval.ascending()));
     // The direction decides how a sum of floats is rounded.
     let elements = array.into_iter().flat_map(|array| interval.elements(array));
     let mut floats = elements
@@ -59,8 +57,15 @@ pub fn arop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         move |best, next| if is_better(next, best) { next } else { best }
     };
     let to_text = LongDouble::to_significant_text;
-    let text = match (operation, combine_integers(operation, values())) {
-        (Operation::Bits(combine), bits) => {
+    let exact = match operation {
+        Operation::Sum => combine_exactly(values(), FixedPoint::parse, FixedPoint::checked_add),
+        Operation::Min => combine_exactly(values(), FixedPoint::parse, |min, next| Some(min.min(next))),
+        Operation::Max => combine_exactly(values(), FixedPoint::parse, |max, next| Some(max.max(next))),
+        Operation::Bits(_) | Operation::Match(_) | Operation::Used => None,
+    };
+    let text = match (operation, exact) {
+        (Operation::Bits(combine), _) => {
+            let bits = combine_exactly(values(), parse_i64, |bits, next| Some(combine(bits, next)));
             match bits.or_else(|| floats.filter_map(LongDouble::truncated).reduce(combine)) {
                 Some(bits) => reply.integer(bits),
                 None => reply.null(),
@@ -75,7 +80,7 @@ pub fn arop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             reply.integer(values().count() as i64);
             return Ok(());
         }
-        (_, Some(integer)) => Some(to_text(LongDouble::from_i64(integer))),
+        (_, Some(exact)) => Some(to_text(exact.to_long_double())),
         (Operation::Sum, None) => {
             floats.next().map(|first| floats.try_fold(first, LongDouble::checked_add).map_or("nan".into(), to_text))
         }

@@ -14,7 +14,7 @@ const EXPRESSION_BYTES_MAX: usize = 2048;
 /// Limits the memory of a compiled expression, and its time for each byte of a value.
 const COMPILED_BYTES_MAX: usize = 256 << 10;
 const CLASSES: &str = "alnum alpha blank cntrl digit graph lower print punct space upper xdigit";
-/// The extensions of POSIX that both Redis and the library have.
+/// The extensions of POSIX that both Redis and the crate `regex` have.
 const GROUP_STARTS: [&[u8]; 4] = [b"(?:", b"(?i)", b"(?-i)", b"(?i:"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -46,6 +46,15 @@ impl Leaf {
         self.positions(indexes).map(|at| (self.index_at(at), self.value_at(at)))
     }
 
+    /// Like [`Leaf::range`], but faster, and without the indexes.
+    #[inline]
+    pub fn values(&self, indexes: RangeInclusive<u64>) -> impl Iterator<Item = &[u8]> {
+        let positions = self.positions(indexes);
+        let (offsets, values) = (&self.offsets[positions.clone()], self.values.as_slice());
+        let inner = offsets.windows(2).map(|pair| &values[usize::from(pair[0])..usize::from(pair[1])]);
+        inner.chain(positions.last().map(|at| self.value_at(at)))
+    }
+
     /// Sets an element, and returns true if it is new. If the leaf has no room, returns a new leaf with its start
     /// instead. The new leaf follows this one, and the caller must try again.
     pub fn set_or_split(&mut self, index: u64, value: &[u8]) -> Result<bool, (u64, Leaf)> {

@@ -27,7 +27,7 @@ const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, Leaf)>();
 #[derive(Clone, Debug, Default)]
 pub struct Array {
     first: Leaf,
-    /// The other leaves by their starts.
+    /// The leaves after the first. The key is the start of the leaf.
     others: BTreeMap<u64, Leaf>,
     count: usize,
     /// Memory that the leaves have allocated.
@@ -76,6 +76,12 @@ impl Array {
     /// Iterates over the existing elements with their indexes.
     pub fn range(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = (u64, &[u8])> {
         self.leaves(indexes.clone()).flat_map(move |leaf| leaf.range(indexes.clone()))
+    }
+
+    /// Iterates over the existing elements.
+    #[inline]
+    pub fn values(&self, indexes: RangeInclusive<u64>) -> impl Iterator<Item = &[u8]> {
+        self.leaves(indexes.clone()).flat_map(move |leaf| leaf.values(indexes.clone()))
     }
 
     /// Returns true if the index had no element before.
@@ -178,6 +184,7 @@ mod tests {
                 }
                 assert_eq!(array.get(other), model.get(&other).map(Vec::as_slice));
                 let expected = model.range(indexes.clone()).map(|(index, value)| (*index, value.as_slice()));
+                assert!(array.values(indexes.clone()).eq(expected.clone().map(|(_, value)| value)), "seed {seed}");
                 assert!(array.range(indexes).rev().eq(expected.rev()), "seed {seed}");
                 assert_eq!((array.len(), array.span()), (model.len(), model.keys().last().map_or(0, |last| last + 1)));
             }
