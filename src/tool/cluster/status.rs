@@ -64,7 +64,15 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
     let stuck = handovers::find_stuck(&nodes, &reports, credentials);
     let is_held = |slot: &u16| stuck.iter().any(|handover| handover.contains(*slot));
     let served = working.flat_map(|(node, _)| node.slots()).filter(|slot| !is_held(slot)).count();
-    let state = if served >= SLOT_COUNT { Client::field(info, "cluster_state") } else { "incomplete".into() };
+    let primaries = || {
+        let answers = nodes.iter().zip(&reports).filter_map(|(node, report)| Some((node, report.as_ref().ok()?)));
+        answers.filter(|(node, _)| node.slot_count() > 0)
+    };
+    let state = match served {
+        ..SLOT_COUNT => "incomplete".into(),
+        _ if primaries().any(|(_, report)| !report.is_cluster_up) => "fail".into(),
+        _ => Client::field(info, "cluster_state"),
+    };
     let width = nodes.iter().map(|node| INDENT.len() + node.address.len()).fold(ADDRESS_WIDTH_MIN, usize::max);
     let mut text = format!(
         "cluster {state}, {served} of {SLOT_COUNT} slots, epoch {}\n\n{:<width$} {:<8} {:>6} {:>10} {:>9} {:>10}  {}\n",
@@ -100,6 +108,13 @@ fn table(info: &str, mut nodes: Vec<NodeView>, credentials: &Credentials) -> (St
     }
     for handover in &stuck {
         let _ = writeln!(text, "\n{}", handover.describe());
+    }
+    for (node, report) in primaries() {
+        if !report.is_cluster_up {
+            let _ = writeln!(text, "\n{} replies CLUSTERDOWN.", node.address);
+        } else if report.needs_acks() && Client::field(&report.info, "connected_slaves") == "0" {
+            let _ = writeln!(text, "\n{} has replica-acks and no replica, so it acknowledges no writes.", node.address);
+        }
     }
     (text, if state == "ok" { ToolStatus::Intact } else { ToolStatus::Damaged })
 }
