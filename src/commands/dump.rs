@@ -12,6 +12,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::rdb::RdbDialect;
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
+use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
@@ -147,9 +148,8 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             if !payload::is_portable(payload) {
                 rebuild_effect = Some(prepare_rebuild_effect(cx, args, entry.view(), cx.keyspace.db, key)?);
             }
-            if entry.view().needs_redis_8() {
-                cx.engine().replication.replicas.older.check_newer_write(cx.session)?;
-                cx.engine().replication.replicas.older.on_newer_write();
+            if let Some(feature) = Feature::of_entry(entry.view()) {
+                cx.engine().replication.replicas.older.begin_newer_write(feature, cx.session)?;
             }
             lazyfree::free_entry(cx.keyspace.put(entry));
             cx.keyspace.notify(GENERIC, "restore", key);

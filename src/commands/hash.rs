@@ -250,22 +250,22 @@ pub fn hdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Replaces the value of the field `args[2]` by the result of `compute`. Keeps the expiry of the field. Returns the new
-/// value, and true if the field has an expiry.
+/// value, and that expiry.
 fn update_field<T: AsRef<[u8]>>(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
     compute: impl FnOnce(Option<HashField<'_>>) -> Result<T, ReplyError>,
-) -> Result<(T, bool), ReplyError> {
+) -> Result<(T, Option<u64>), ReplyError> {
     let (key, name, limits) = (args[1], args[2], limits(cx));
     remove_expired_named(cx, key, &[name])?;
     cx.keyspace.edit_or_create(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::new(entry, limits);
         let field = hash.view().get(name);
-        let expires = field.is_some_and(|field| field.expiry_ms.is_some());
+        let expiry_ms = field.and_then(|field| field.expiry_ms);
         match compute(field) {
             Ok(value) => {
                 hash.set(name, value.as_ref(), FieldExpiry::Keep);
-                (1, Ok((value, expires)))
+                (1, Ok((value, expiry_ms)))
             }
             Err(error) => (0, Err(error)),
         }
@@ -293,7 +293,7 @@ pub fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !increment.is_finite() {
         return Err(ReplyError::new("ERR value is NaN or Infinity"));
     }
-    let (sum, expires) = update_field(cx, args, |field| {
+    let (sum, expiry_ms) = update_field(cx, args, |field| {
         let not_float = ReplyError::new("ERR hash value is not a float");
         let parse = |field: HashField<'_>| LongDouble::parse(&field.value.text()).ok_or(not_float);
         let value = field.map_or(Ok(LongDouble::ZERO), parse)?;
@@ -301,9 +301,10 @@ pub fn hincrbyfloat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Ok(sum.ok_or(ReplyError::new("ERR increment would produce NaN or Infinity"))?.to_text())
     })?;
     let (key, name, db) = (args[1], args[2], cx.keyspace.db);
-    match expires {
-        true => cx.keyspace.effect.set(db, &[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", name, sum.as_bytes()]),
-        false => cx.keyspace.effect.set(db, &[b"HSET", key, name, sum.as_bytes()]),
+    cx.keyspace.effect.set(db, &[b"HSET", key, name, sum.as_bytes()]);
+    // Redis 7.4 has fields that expire, but no HSETEX.
+    if let Some(expiry) = expiry_ms.map(|expiry_ms| DecimalText::new(expiry_ms as i64)) {
+        cx.keyspace.effect.add(db, &[b"HPEXPIREAT", key, expiry.as_bytes(), b"FIELDS", b"1", name]);
     }
     cx.keyspace.notify_fields("hincrbyfloat", key, [args[2]]);
     cx.reply.bulk_text(&sum);

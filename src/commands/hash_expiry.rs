@@ -10,6 +10,7 @@ use super::hash::{limits, remove_expired_named, remove_fields, reply_fields};
 use super::hash_options::FieldList;
 use crate::base::number::DecimalText;
 use crate::execution::context::{CommandResult, Cx};
+use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::hash::{EXPIRY_END_MS, FieldExpiry, HashMut, HashRef};
@@ -194,6 +195,9 @@ fn set_field_expiry(
 ) -> Result<Vec<i64>, ReplyError> {
     remove_expired_named(cx, key, names)?;
     let (limits, is_past) = (limits(cx), expiry_ms <= cx.keyspace.now_ms);
+    if !is_past {
+        cx.engine().replication.replicas.older.check_newer_write(Feature::FieldExpiry, cx.session)?;
+    }
     let mut codes = Vec::with_capacity(names.len());
     let mut changed: SmallVec<[&[u8]; 8]> = SmallVec::new();
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
@@ -225,6 +229,7 @@ fn set_field_expiry(
     if is_past {
         set_hdel_effect(cx, key, &changed);
     } else {
+        cx.engine().replication.replicas.older.on_newer_write(Feature::FieldExpiry);
         let expiry = DecimalText::new(expiry_ms as i64);
         set_fields_effect(cx, &[b"HPEXPIREAT", key, expiry.as_bytes()], &changed);
         cx.keyspace.track_field_expiry(key, expiry_ms);
@@ -440,6 +445,10 @@ fn remove_instead_of_set(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Comman
 
 fn set_with_expiry(cx: &mut Cx<'_>, key: &[u8], pairs: &[&[u8]], expiry: FieldExpiry) -> CommandResult {
     let limits = limits(cx);
+    if !matches!(expiry, FieldExpiry::Clear) {
+        // Each server with HSETEX also has `Feature::FieldExpiry`.
+        cx.engine().replication.replicas.older.begin_newer_write(Feature::Hsetex, cx.session)?;
+    }
     cx.keyspace.edit_or_create(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::new(entry, limits);
         for pair in pairs.chunks_exact(2) {

@@ -21,6 +21,7 @@ use crate::engine::pubsub::SubscriptionKind;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
+use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::access_clock::AccessClock;
 use crate::store::keyspace::DbStats;
@@ -522,8 +523,16 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let good = engine.replication.replicas.count_good(now_ms, u64::from(config.min_replicas_max_lag));
         text.field("min_slaves_good_slaves", good);
     }
-    if let count @ 1.. = engine.replication.replicas.older.online_count() {
+    let older = &engine.replication.replicas.older;
+    if let count @ 1.. = older.online_without(Feature::Redis8Data).len() {
         text.field("older_replicas", count);
+    }
+    let missing = Feature::ALL.into_iter().filter(|feature| !older.online_without(*feature).is_empty());
+    if let names @ [_, ..] = missing.map(Feature::name).collect::<Vec<_>>().as_slice() {
+        text.field("replicas_lack", names.join(" "));
+    }
+    if let Some(feature) = older.refused_feature() {
+        text.field("refused_replica_lacks", feature.name());
     }
     if config.replica_acks > 0 {
         text.field("clients_waiting_for_acks", engine.feeds.replication_stream.acks.waiting_count());

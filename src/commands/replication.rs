@@ -57,13 +57,10 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.in_exec {
         return Err(PsyncError::InTransaction.into());
     }
-    cx.engine().source_state().check_sync()?;
+    cx.engine().check_sync(cx.session)?;
     // Ignore a repeated SYNC or PSYNC from a connected replica.
     if cx.session.is_connected_replica() {
         return Ok(());
-    }
-    if cx.session.replica.as_ref().is_some_and(|replica| replica.options.lock().rdb_content.is_for_older_server) {
-        cx.engine().replication.replicas.older.check_sync()?;
     }
     cx.session.blocked_on = Some(BlockedOn::Psync(request));
     Ok(())
@@ -303,6 +300,7 @@ mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
     use crate::rdb::RdbDialect;
+    use crate::replication::features::Feature;
     use crate::replication::replica_options::SyncContent;
 
     #[test]
@@ -335,7 +333,7 @@ mod tests {
                 functions: true,
                 dialect: RdbDialect::Valkey,
                 moment_ms: None,
-                is_for_older_server: true
+                missing: [Feature::Redis8Data].into_iter().collect()
             }
         );
     }

@@ -86,6 +86,8 @@ pub struct Connection {
     is_waker_set: bool,
     /// If the client is a replica: sends the full sync and the replication stream.
     replica_sender: Option<ReplicaSender>,
+    /// Runs between PSYNC and its reply, if the client is a replica of an unknown version.
+    replica_probe: Option<Pin<Box<dyn Future<Output = ()>>>>,
     /// If the client is the primary, and there are several workers: applies its stream in parallel.
     catch_up: Option<Box<CatchUp>>,
     /// Only used if the client is the primary or a replica.
@@ -162,6 +164,7 @@ impl Connection {
             wait_timer: None,
             is_waker_set: false,
             replica_sender: None,
+            replica_probe: None,
             catch_up: None,
             ack_socket: AckSocket::None,
             link_end: LinkEnd::Unknown,

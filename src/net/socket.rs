@@ -83,6 +83,10 @@ impl ClientSocket {
         }
     }
 
+    pub fn has_tls(&self) -> bool {
+        matches!(self, ClientSocket::Tcp(input, _) if input.has_tls())
+    }
+
     /// Returns the estimated memory of TLS.
     #[inline]
     pub fn memory_bytes(&self) -> usize {

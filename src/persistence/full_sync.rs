@@ -23,6 +23,7 @@ use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::engine::script::library::LibrarySet;
 use crate::log::checkpoint::Pacer;
 use crate::log::tablespace::TablespaceVersion;
+use crate::replication::features::Feature;
 use crate::replication::primary::SyncMethod;
 use crate::store::DbIndex;
 
@@ -106,25 +107,39 @@ fn write_live_rdb(
 ) -> io::Result<SnapshotStats> {
     let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect);
     let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
+    check_libraries(engine, full_sync, &libraries)?;
     write_rdb(engine, full_sync, config, (cursor, &libraries, selected_db), |keys| {
         let _observer = observer;
         live_snapshot::write_keys(engine, &reader, keys, pacer, &|| {
-            check_older_server(engine, full_sync, &reader)?;
+            check_keys(engine, full_sync, &reader)?;
             full_sync.check_needed()
         })
     })
 }
 
-fn check_older_server(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
-    let Some((db, key)) = reader.newer_key.get().filter(|_| full_sync.content.is_for_older_server) else {
-        return Ok(());
-    };
-    let reason = format!(
-        "the key \"{}\" in database {db} needs a replica that is Cairn, or Redis 8.8 with repl-rdb-channel yes",
-        key[..key.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii()
-    );
-    engine.replication.replicas.older.on_refused_sync(&reason);
-    Err(io::Error::other(reason))
+/// Fails if the reader has found a key that the replicas cannot hold.
+fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
+    for feature in full_sync.content.missing.iter() {
+        if let Some((db, key)) = reader.newer_keys[feature as usize].get() {
+            let key = key[..key.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii();
+            return Err(refuse(engine, &format!("the key \"{key}\" in database {db}"), feature));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the replicas cannot load a library.
+fn check_libraries(engine: &Engine, full_sync: &FullSync, libraries: &LibrarySet) -> io::Result<()> {
+    libraries.libraries().try_for_each(|library| match Feature::of_library(&library.code.code) {
+        Some(feature) if full_sync.content.missing.contains(feature) => {
+            Err(refuse(engine, &format!("the library {}", library.code.name), feature))
+        }
+        _ => Ok(()),
+    })
+}
+
+fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
+    io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
 /// Writes the keys that the slot logs had at the Unix time `moment_ms`, and the current function libraries.

@@ -29,6 +29,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::memory::Gauge;
 use crate::log::checkpoint::Pacer;
+use crate::replication::features::Feature;
 use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
 use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::{
@@ -162,8 +163,8 @@ pub struct LiveReader {
     small_keys: Mutex<ChunkQueue>,
     large_values: Mutex<VecDeque<Arc<LargeValue>>>,
     memory: Arc<Gauge>,
-    /// The first key that needs Redis 8.8. It is set before any bytes of this key are written.
-    pub newer_key: OnceLock<(DbIndex, Vec<u8>)>,
+    /// For each feature, the first key that needs it. It is set before any bytes of this key are written.
+    pub newer_keys: [OnceLock<(DbIndex, Vec<u8>)>; Feature::ALL.len()],
 }
 
 impl LiveReader {
@@ -190,7 +191,7 @@ impl LiveReader {
             small_keys: Mutex::default(),
             large_values: Mutex::default(),
             memory,
-            newer_key: OnceLock::new(),
+            newer_keys: Default::default(),
         }
     }
 
@@ -314,8 +315,8 @@ impl LiveReader {
     fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<LargeKey> {
         let mut large_keys = Vec::new();
         entries.retain(|entry| {
-            if entry.needs_redis_8() {
-                self.newer_key.get_or_init(|| (db, entry.key().into()));
+            if let Some(feature) = Feature::of_entry(*entry) {
+                self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
             }
             let Some(head) = ValueHead::of(*entry) else { return true };
             large_keys.push(LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), head });

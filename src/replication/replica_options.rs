@@ -1,5 +1,6 @@
 //! The options that a replica announces to its primary with REPLCONF, before it sends SYNC or PSYNC.
 
+use super::features::{Feature, Features};
 use super::slot_copy;
 use crate::base::number::parse_i64;
 use crate::base::slot_set::SlotSet;
@@ -21,8 +22,8 @@ pub struct SyncContent {
     pub dialect: RdbDialect,
     /// If set, the full sync has the keys of this Unix time, from the log. REPLCONF rdb-at sets it.
     pub moment_ms: Option<u64>,
-    /// The replica is Redis 7 or Valkey, which cannot hold the data of Redis 8.8.
-    pub is_for_older_server: bool,
+    /// The features that the replica lacks. The full sync fails if the data set needs one of them.
+    pub missing: Features,
 }
 
 impl Default for SyncContent {
@@ -32,7 +33,7 @@ impl Default for SyncContent {
             functions: true,
             dialect: RdbDialect::Redis,
             moment_ms: None,
-            is_for_older_server: false,
+            missing: Features::default(),
         }
     }
 }
@@ -49,8 +50,10 @@ pub struct ReplicaOptions {
     pub supports_psync2: bool,
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
-    /// Redis 8 announces `capa rdb-channel-repl`. Nothing else tells it from Redis 7.
+    /// Redis 8 announces `capa rdb-channel-repl`.
     pub is_redis_8: bool,
+    /// Valkey 8 and later, and Cairn, announce their version.
+    pub has_version: bool,
     /// The replica wants only the data set, not the stream.
     pub rdb_only: bool,
     pub rdb_content: SyncContent,
@@ -82,6 +85,7 @@ impl ReplicaOptions {
                 let Some(major) = value.split(|byte| *byte == b'.').next().and_then(parse_i64) else {
                     return Err(ReplyError::with_quoted_bytes("ERR Unrecognized version format: ", value, ""));
                 };
+                self.has_version = true;
                 let is_new = major >= VALKEY_WITH_FIELD_EXPIRIES;
                 self.rdb_content.dialect = if is_new { RdbDialect::Valkey } else { RdbDialect::Redis };
             }
@@ -108,10 +112,30 @@ impl ReplicaOptions {
             }
             _ => return Err(ReplyError::with_quoted_bytes("ERR Unrecognized REPLCONF option: ", option, "")),
         }
-        // Tools that read the stream do not announce psync2. A Cairn with slot copies stops at a command that it lacks.
-        self.rdb_content.is_for_older_server =
-            self.supports_psync2 && !(self.is_redis_8 || self.supports_slot_copy || self.rdb_only);
+        self.rdb_content.missing = Feature::ALL.into_iter().filter(|feature| self.shows_lack_of(*feature)).collect();
         Ok(())
+    }
+
+    /// Returns true if the replica would skip a command that it lacks. Tools that read the stream do not announce psync2.
+    /// A Cairn with slot copies stops at such a command.
+    fn skips_unknown_commands(&self) -> bool {
+        self.supports_psync2 && !self.supports_slot_copy && !self.rdb_only
+    }
+
+    fn shows_lack_of(&self, feature: Feature) -> bool {
+        self.skips_unknown_commands()
+            && match feature {
+                Feature::FieldExpiry | Feature::Hsetex => {
+                    self.has_version && self.rdb_content.dialect != RdbDialect::Valkey
+                }
+                Feature::Redis8Data => !self.is_redis_8,
+                Feature::LuaServerName => !self.has_version,
+            }
+    }
+
+    /// Returns true if the replica may lack more features than its options show. Redis announces no version.
+    pub fn needs_probe(&self) -> bool {
+        self.skips_unknown_commands() && !self.has_version && self.listening_port != 0
     }
 
     /// Returns true if the replica can read a slot copy, and wants both the whole data set and the stream.

@@ -12,6 +12,7 @@ use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
 use crate::persistence::snapshot::{SnapshotFile, SnapshotSlotError, add_slot};
 use crate::rdb::RdbDialect;
+use crate::replication::features::Feature;
 use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{DbIndex, EntryRef, ValueType};
 
@@ -69,7 +70,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let (mut libraries, mut unfit) = (Vec::new(), Vec::new());
     for code in offline_log.functions.iter().flatten() {
         match arguments.peer {
-            Some(Peer::Redis7 | Peer::Redis8) if memchr::memmem::find(code, b"server.register_function").is_some() => {
+            Some(Peer::Redis7 | Peer::Redis8) if Feature::of_library(code).is_some() => {
                 let name = parse_library_header(code)?.name;
                 unfit.push(format!("the library {name} uses the Lua name \"server\", which Redis lacks"));
             }

@@ -211,6 +211,43 @@ fn clients_cannot_write_what_a_valkey_replica_cannot_hold() {
 }
 
 #[test]
+fn a_redis_7_replica_drops_no_write() {
+    const LIBRARY: &str = "#!lua name=new\nserver.register_function('f', function() end)";
+    let directories = [DataDirectory::new(), DataDirectory::new()];
+    let primary = start(Program::Cairn, &directories[0], &[]);
+    let mut client = primary.client();
+    check(&mut client, "HSETEX new EX 1000 FIELDS 1 f v\nHSET hash f v\nSAVE");
+    let payload = client.run("DUMP new");
+    assert!(!client.command(&["FUNCTION", "LOAD", LIBRARY]).is_error());
+    let replica = start(Program::Redis, &directories[1], &[]);
+    let mut reader = replica.client();
+    // The primary does not know this password.
+    check(&mut reader, &format!("CONFIG SET requirepass secret\nREPLICAOF 127.0.0.1 {}", primary.port()));
+    for (reason, feature, removal) in
+        [("the library new", "lua-server", "FUNCTION FLUSH"), ("the key \"new\"", "field-expiry", "DEL new")]
+    {
+        wait_until("the replica logs the refusal", || replica.log().contains(&format!("Can't SYNC: {reason}")));
+        assert!(client.run("INFO replication").text().contains(&format!("refused_replica_lacks:{feature}")));
+        check(&mut client, removal);
+    }
+    wait_until("the replica follows", || client.run("WAIT 1 100") == Reply::Integer(1));
+    assert!(!client.run("INFO replication").text().contains("refused_replica_lacks"));
+    let writes = ["HEXPIRE hash 100 FIELDS 1 f", "HGETEX hash EX 100 FIELDS 1 f", "HSETEX new EX 100 FIELDS 1 f v"];
+    let others = [
+        client.command(&[&b"RESTORE"[..], b"new", b"0", payload.bytes()]),
+        client.command(&["FUNCTION", "LOAD", LIBRARY]),
+    ];
+    for reply in writes.map(|write| client.run(write)).into_iter().chain(others) {
+        assert!(reply.is_error() && format!("{reply:?}").contains("cannot hold"), "{reply:?}");
+    }
+    let (file, address) = (primary.path("dump.rdb"), format!("127.0.0.1:{}", primary.port()));
+    cairn(&["restore", file.to_str().unwrap(), "--server", &address, "--replace"]).expect(2, "a replica of");
+    check(&mut client, "HSETEX hash FIELDS 1 g w => :1\nHEXPIRE hash 0 FIELDS 1 f");
+    wait_until_in_sync(&mut client, &mut reader);
+    assert_eq!(reader.run("HGETALL hash"), client.run("HGETALL hash"));
+}
+
+#[test]
 fn a_move_fails_at_once_if_a_valkey_replica_of_the_target_cannot_hold_the_data() {
     let nodes = start_cluster("cccv", 2);
     let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());

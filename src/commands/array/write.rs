@@ -6,6 +6,7 @@ use super::{Interval, parse_index, parse_position};
 use crate::base::number::parse_i64;
 use crate::engine::notify::ARRAY;
 use crate::execution::{CommandResult, Cx};
+use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::array::Array;
 use crate::store::{CollectionValue, ValueType};
@@ -19,12 +20,12 @@ fn edit_or_create_array(
     count: usize,
     write: impl FnOnce(&mut Array) -> u64,
 ) -> CommandResult {
-    cx.engine().replication.replicas.older.check_newer_write(cx.session)?;
+    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
     let make = || CollectionValue::Large(Box::<Array>::default());
     let result = cx
         .keyspace
         .edit_or_insert(key, ValueType::Array, make, |entry| (count as u64, write(entry.downcast_large_mut())))?;
-    cx.engine().replication.replicas.older.on_newer_write();
+    cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
     cx.keyspace.notify(ARRAY, event, key);
     cx.reply.unsigned(result);
     Ok(())

@@ -9,6 +9,7 @@ use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::script_engine;
 use crate::rdb::libraries::{self, LibrariesError};
+use crate::replication::features::Feature;
 use crate::resp::{ReplyError, ReplyWriter};
 
 /// Time limit for the code of a library while it registers its functions.
@@ -45,6 +46,15 @@ fn load_timeout_ms(cx: &Cx<'_>) -> u64 {
     if cx.session.must_obey() { 0 } else { LOAD_TIMEOUT_MS }
 }
 
+/// Compiles a library. Fails if a replica cannot load it.
+fn load_library(cx: &Cx<'_>, code: &[u8]) -> Result<Library, ReplyError> {
+    let library = Library::load(script_engine(cx)?, code, load_timeout_ms(cx)).map_err(ReplyError::Bytes)?;
+    if let Some(feature) = Feature::of_library(code) {
+        cx.engine().replication.replicas.older.begin_newer_write(feature, cx.session)?;
+    }
+    Ok(library)
+}
+
 /// FUNCTION LOAD [REPLACE] code
 pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let Some((code, options)) = args[2..].split_last() else { return Err(ReplyError::Syntax) };
@@ -56,7 +66,7 @@ pub fn load(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !replaces && cx.engine().scripting.libraries.current().library(&header.name).is_some() {
         return Err(to_reply_error(format!("ERR Library '{}' already exists", header.name)));
     }
-    let library = Library::load(script_engine(cx)?, code, load_timeout_ms(cx)).map_err(ReplyError::Bytes)?;
+    let library = load_library(cx, code)?;
     change_libraries(cx, args, |libraries| libraries.insert(library, replaces))?;
     cx.reply.bulk_text(&header.name);
     Ok(())
@@ -208,10 +218,9 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         LibrariesError::NoLibrary => ReplyError::new("ERR given type is not a function"),
         LibrariesError::Format => ReplyError::new("ERR failed loading the given functions payload"),
     })?;
-    let engine = script_engine(cx)?;
     let mut restored = LibrarySet::default();
     for code in codes {
-        let library = Library::load(engine, &code, load_timeout_ms(cx)).map_err(ReplyError::Bytes)?;
+        let library = load_library(cx, &code)?;
         if restored.library(&library.code.name).is_some() {
             return Err(to_reply_error(format!("ERR Library '{}' already exists", library.code.name)));
         }

@@ -5,6 +5,7 @@ use super::parse;
 use crate::base::number::parse_i64;
 use crate::commands::arguments::parse_integer;
 use crate::execution::{CommandResult, Cx};
+use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::stream::{COUNT_MAX, ConsumerGroup, PendingEntry, StreamEntries, StreamId};
 
@@ -88,13 +89,13 @@ pub fn xnack(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[1], args[2]);
     check_group(cx, key, name)?;
     let release = Release::parse(args[3], &args[4..])?;
-    cx.engine().replication.replicas.older.check_newer_write(cx.session)?;
+    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
     let released = cx.keyspace.edit_stream_state(key, |stream| {
         let released = stream.update_group(name, |entries, group| release.apply(entries, group)).unwrap_or(0);
         (released, released)
     })?;
     if released > Some(0) {
-        cx.engine().replication.replicas.older.on_newer_write();
+        cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
         cx.keyspace.serve_blocked_clients(key);
     }
     cx.reply.integer(released.unwrap_or(0) as i64);

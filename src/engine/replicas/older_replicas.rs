@@ -1,12 +1,12 @@
-//! Replicas that cannot hold the data of Redis 8.8: arrays, idempotent producers and released entries.
+//! Replicas that lack a [`Feature`], such as arrays or hash fields that expire.
 //!
 //! Such a replica ignores a command that it does not know, with its whole transaction, and still acknowledges it. So
-//! while one is online, clients and moves cannot write such data. If such a write happens anyway, for example on the primary of
-//! this server or during a full sync, the link is closed before the command reaches the stream. From then on the replica
-//! needs a full sync, which fails while a key has such data.
+//! while it is online, clients and moves cannot use the feature. A write can use it anyway, for example on the primary of
+//! this server or during a full sync. Then the link is closed before the command reaches the stream. From then on the
+//! replica needs a full sync, which fails while the data set needs the feature.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use parking_lot::Mutex;
 
@@ -14,91 +14,130 @@ use super::replica_list::Replica;
 use crate::base::clock;
 use crate::engine::Session;
 use crate::engine::clients::ClientHandle;
+use crate::replication::features::{Feature, Features};
 use crate::resp::ReplyError;
 
-/// For this time after a full sync has found a key with such data, no other one begins for an older replica.
+/// For this time after a refused full sync, no other one begins for a replica that lacks the same feature.
 const REFUSAL_MS: u64 = 3000;
-const NEWER_DATA: &str = "arrays, idempotent producers or released entries";
+/// INFO shows a refusal for this time. A replica that keeps trying is refused again sooner.
+const REPORT_MS: u64 = 60_000;
+
+struct Link {
+    replica: Arc<Replica>,
+    missing: Features,
+}
+
+struct Refusal {
+    time_ms: u64,
+    feature: Feature,
+    reason: String,
+}
 
 #[derive(Default)]
 pub struct OlderReplicas {
-    /// True if a command has written such data since the start, also during the replay of the log.
-    has_newer_writes: AtomicBool,
-    has_links: AtomicBool,
-    links: Mutex<Vec<Arc<Replica>>>,
-    /// The time of the last failed full sync, and its reason.
-    refusal: Mutex<Option<(u64, String)>>,
+    /// The [`Features`] that commands have used since the start, also during the replay of the log.
+    written: AtomicU8,
+    /// The [`Features`] that any link lacks. It changes only under the lock of `links`.
+    missing: AtomicU8,
+    links: Mutex<Vec<Link>>,
+    last_refusal: Mutex<Option<Refusal>>,
 }
 
 impl OlderReplicas {
     /// Must be called before the replica gets a position in the stream. Returns true if it can run the whole backlog.
-    pub(super) fn add(&self, replica: &Arc<Replica>) -> bool {
-        let mut links = self.links.lock();
-        links.push(replica.clone());
-        self.has_links.store(true, Ordering::SeqCst);
-        !self.has_newer_writes.load(Ordering::SeqCst)
+    pub(super) fn add(&self, replica: &Arc<Replica>, missing: Features) -> bool {
+        if !missing.is_empty() {
+            self.change_links(|links| links.push(Link { replica: replica.clone(), missing }));
+        }
+        self.written.load(Ordering::SeqCst) & missing.0 == 0
     }
 
     pub(super) fn remove(&self, client: &ClientHandle) {
-        self.links.lock().retain(|link| link.client.id != client.id);
+        self.change_links(|links| links.retain(|link| link.replica.client.id != client.id));
     }
 
-    pub fn on_refused_sync(&self, reason: &str) {
-        *self.refusal.lock() = Some((clock::steady_ms(), reason.into()));
+    fn change_links(&self, change: impl FnOnce(&mut Vec<Link>)) {
+        let mut links = self.links.lock();
+        change(&mut links);
+        self.missing.store(links.iter().fold(0, |all, link| all | link.missing.0), Ordering::SeqCst);
+    }
+
+    /// Records that a full sync has failed, because `subject` needs a feature. Returns the reason.
+    pub fn on_refused_sync(&self, subject: &str, feature: Feature) -> String {
+        let reason = format!("{subject} needs a replica that is {}", feature.servers());
+        *self.last_refusal.lock() = Some(Refusal { time_ms: clock::steady_ms(), feature, reason: reason.clone() });
+        reason
     }
 
     /// Fails soon after a refused full sync. A replica logs an error with this code, and tries again after a second.
-    pub fn check_sync(&self) -> Result<(), ReplyError> {
-        match &*self.refusal.lock() {
-            Some((time_ms, reason)) if clock::steady_ms() < time_ms + REFUSAL_MS => {
-                Err(ReplyError::Text(format!("NOMASTERLINK Can't SYNC: {reason}").into()))
-            }
-            _ => Ok(()),
+    pub fn check_sync(&self, missing: Features) -> Result<(), ReplyError> {
+        match self.refusal_within(REFUSAL_MS).filter(|(feature, _)| missing.contains(*feature)) {
+            Some((_, reason)) => Err(ReplyError::Text(format!("NOMASTERLINK Can't SYNC: {reason}").into())),
+            None => Ok(()),
         }
     }
 
-    /// A command must call this before it writes such data. A replica without its link would miss all later writes, but
+    /// Returns the feature that has caused a recent refusal, unless a replica without this feature has synced since.
+    pub fn refused_feature(&self) -> Option<Feature> {
+        let (feature, _) = self.refusal_within(REPORT_MS)?;
+        self.online_without(feature).is_empty().then_some(feature)
+    }
+
+    fn refusal_within(&self, age_ms: u64) -> Option<(Feature, String)> {
+        let refusal = self.last_refusal.lock();
+        let recent = refusal.as_ref().filter(|refusal| clock::steady_ms() < refusal.time_ms + age_ms)?;
+        Some((recent.feature, recent.reason.clone()))
+    }
+
+    pub fn online_without(&self, feature: Feature) -> Vec<Arc<Replica>> {
+        let is_match = |link: &&Link| link.missing.contains(feature) && link.replica.progress().is_online();
+        self.links.lock().iter().filter(is_match).map(|link| link.replica.clone()).collect()
+    }
+
+    /// A command must call this before it uses a feature. A replica without its link would miss all later writes, but
     /// could still take over.
     #[inline]
-    pub fn check_newer_write(&self, session: &Session) -> Result<(), ReplyError> {
-        let may_refuse = self.has_links.load(Ordering::Relaxed) && !session.has_final_writes();
-        if may_refuse { self.refuse_if_online() } else { Ok(()) }
-    }
-
-    pub fn online_count(&self) -> usize {
-        self.links.lock().iter().filter(|link| link.progress().is_online()).count()
+    pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
+        let may_refuse =
+            Features(self.missing.load(Ordering::Relaxed)).contains(feature) && !session.has_final_writes();
+        if may_refuse { self.refuse_if_online(feature) } else { Ok(()) }
     }
 
     #[cold]
-    fn refuse_if_online(&self) -> Result<(), ReplyError> {
-        let online = self.links.lock().iter().find(|link| link.progress().is_online()).cloned();
-        let Some((host, port)) = online.map(|replica| replica.address()) else { return Ok(()) };
-        let text =
-            format!("ERR the replica {host}:{port} cannot hold {NEWER_DATA}. Remove it, or use Cairn or Redis 8.8");
-        Err(ReplyError::Text(text.into()))
+    fn refuse_if_online(&self, feature: Feature) -> Result<(), ReplyError> {
+        let Some((host, port)) = self.online_without(feature).first().map(|replica| replica.address()) else {
+            return Ok(());
+        };
+        let (data, servers) = (feature.description(), feature.servers());
+        Err(ReplyError::Text(
+            format!("ERR the replica {host}:{port} cannot hold {data}. Remove it, or use {servers}").into(),
+        ))
     }
 
-    /// A command must call this if it has written such data, before its effect is propagated.
+    /// A command must call this if it has used a feature, before its effect is propagated.
     #[inline]
-    pub fn on_newer_write(&self) {
-        if !self.has_newer_writes.load(Ordering::SeqCst) {
-            self.has_newer_writes.store(true, Ordering::SeqCst);
+    pub fn on_newer_write(&self, feature: Feature) {
+        if !Features(self.written.load(Ordering::SeqCst)).contains(feature) {
+            self.written.fetch_or(feature.bit(), Ordering::SeqCst);
         }
-        if self.has_links.load(Ordering::SeqCst) {
-            self.close_links();
+        if Features(self.missing.load(Ordering::SeqCst)).contains(feature) {
+            self.close_links(feature);
         }
     }
 
+    /// Does both steps, for a command that will use the feature unless this call fails.
+    pub fn begin_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
+        self.check_newer_write(feature, session).map(|()| self.on_newer_write(feature))
+    }
+
     #[cold]
-    fn close_links(&self) {
-        let mut links = self.links.lock();
-        for link in links.drain(..) {
-            link.client.kill();
-            tracing::warn!(
-                "Closed the link to the replica {}: it cannot hold {NEWER_DATA}.",
-                link.client.peer.address()
-            );
-        }
-        self.has_links.store(false, Ordering::SeqCst);
+    fn close_links(&self, feature: Feature) {
+        self.change_links(|links| {
+            for Link { replica, .. } in links.extract_if(.., |link| link.missing.contains(feature)) {
+                replica.client.kill();
+                let (peer, data) = (replica.client.peer.address(), feature.description());
+                tracing::warn!("Closed the link to the replica {peer}: it cannot hold {data}.");
+            }
+        });
     }
 }

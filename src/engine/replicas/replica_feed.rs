@@ -19,6 +19,7 @@ use crate::replication::link_health::{LinkCondition, LinkHealth};
 use crate::replication::primary::{FullSyncProgress, LinkAction, LinkInput, ReplicaLink};
 use crate::replication::psync::{Exactness, FullSyncReason, PsyncReply, PsyncRequest};
 use crate::replication::replica_progress::ReplicaProgress;
+use crate::resp::ReplyError;
 
 pub struct ReplicaFeed {
     replica: Arc<Replica>,
@@ -67,7 +68,7 @@ impl ReplicaFeed {
             ids.clone()
         });
         let backlog = stream.backlog_info().map(|backlog| backlog.start..=backlog.end);
-        let knows_backlog = !options.rdb_content.is_for_older_server || engine.replication.replicas.older.add(&replica);
+        let knows_backlog = engine.replication.replicas.older.add(&replica, options.rdb_content.missing);
         let resumed = request
             .resume_offset(&ids, backlog, stream.end())
             .and_then(|offset| if knows_backlog { Ok(offset) } else { Err(FullSyncReason::UnknownCommands) })
@@ -191,5 +192,15 @@ impl ReplicaFeed {
                 FeedStep::Send
             }
         }
+    }
+}
+
+impl Engine {
+    /// Fails if the client cannot get the replication stream now.
+    pub fn check_sync(&self, session: &Session) -> Result<(), ReplyError> {
+        self.source_state().check_sync()?;
+        let replica = session.replica.as_ref().filter(|_| !session.is_connected_replica());
+        let missing = replica.map(|replica| replica.options.lock().rdb_content.missing);
+        self.replication.replicas.older.check_sync(missing.unwrap_or_default())
     }
 }

@@ -30,10 +30,7 @@ impl Connection {
     pub(super) fn is_blocked(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> bool {
         let waiting = match &mut self.session.blocked_on {
             None => return false,
-            Some(BlockedOn::Psync(_)) => {
-                self.handle_psync(cx, shared);
-                return false;
-            }
+            Some(BlockedOn::Psync(_)) => return self.handle_psync(cx, shared).is_pending(),
             Some(BlockedOn::AckSocket(_)) => {
                 self.run_ack_socket_step(&shared.executor.worker.engine);
                 return false;

@@ -2,7 +2,7 @@
 //! other clients, but never replies.
 
 use std::sync::atomic::Ordering;
-use std::task::Context;
+use std::task::{Context, Poll, ready};
 
 use super::{Connection, Timer, wake_at};
 use crate::base::clock;
@@ -10,7 +10,9 @@ use crate::engine::Engine;
 use crate::engine::clients::flag;
 use crate::engine::replicas::replica_feed::{FeedStep, ReplicaFeed};
 use crate::engine::session::BlockedOn;
+use crate::net::links::replica_probe::probe;
 use crate::net::worker::WorkerShared;
+use crate::resp::ReplyWriter;
 
 /// Maximum number of chunks that one poll sends. Then other connections are polled.
 const CHUNKS_PER_POLL_MAX: usize = 64;
@@ -36,17 +38,30 @@ impl ReplicaSender {
 
 impl Connection {
     /// Handles PSYNC and SYNC: starts a partial or a full sync.
-    pub(super) fn handle_psync(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) {
-        let Some(BlockedOn::Psync(request)) = self.session.blocked_on.take() else { return };
-        self.handle.set_flag(flag::BLOCKED, false);
+    pub(super) fn handle_psync(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<()> {
         shared.executor.worker.refresh();
         let (engine, mut chunk) = (&shared.executor.worker.engine, Vec::new());
+        if let Some(replica) = self.session.replica.as_ref().filter(|replica| replica.options.lock().needs_probe()) {
+            let start = || Box::pin(probe(engine.clone(), replica.clone(), self.socket.has_tls())) as _;
+            ready!(self.replica_probe.get_or_insert_with(start).as_mut().poll(cx));
+        }
+        let Some(BlockedOn::Psync(request)) = self.session.blocked_on.take() else { return Poll::Ready(()) };
+        self.handle.set_flag(flag::BLOCKED, false);
+        cx.waker().wake_by_ref();
+        // The probe has found more about the replica, and the role of this server may have changed meanwhile.
+        if self.replica_probe.take().is_some()
+            && let Err(error) = engine.check_sync(&self.session)
+        {
+            ReplyWriter::new(&mut chunk, self.session.protocol).error(&error);
+            self.queue_output(&chunk);
+            return Poll::Ready(());
+        }
         // This fails for a Unix socket, which does not need the option.
         let _ = self.socket.output_ref().set_tcp_nodelay(!engine.config.load().repl_disable_tcp_nodelay);
         let feed = ReplicaFeed::start(engine, &mut self.session, &request, self.socket.writer(), &mut chunk);
         self.send_chunk(cx, &mut chunk, shared);
         self.replica_sender = Some(ReplicaSender { feed, chunk, timer: None });
-        cx.waker().wake_by_ref();
+        Poll::Ready(())
     }
 
     /// Sends the next chunks until the socket accepts no more. Returns true if the connection must be closed.

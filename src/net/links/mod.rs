@@ -7,3 +7,4 @@ pub mod bus;
 pub mod migrate;
 mod moves;
 pub mod primary;
+pub(super) mod replica_probe;

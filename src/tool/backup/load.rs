@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::source::{REDIS_8_COMMAND, Source};
+use super::source::Source;
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
@@ -131,17 +131,15 @@ fn check_primary(client: &mut Client, address: &str, source: &Source, old_data: 
 }
 
 fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source: &Source) -> Result<(), String> {
-    for (command, keys) in &source.newer_keys {
+    for (feature, keys) in &source.newer_keys {
         let Some((_, key)) = keys.iter().find(|(slot, _)| slots.contains(**slot)) else { continue };
         let refuse =
             |who: &str| Err(format!("{who} cannot hold the key \"{}\". See docs/newer-peers.md.", key.escape_ascii()));
-        // Without arguments, the command fails on each server.
-        if client.run(&[command]).is_err_and(|error| error.contains("unknown command")) {
+        let is_unknown = |command| client.run(&[command]).is_err_and(|error| error.contains("unknown command"));
+        if feature.command().is_some_and(is_unknown) {
             return refuse(address);
         }
-        if *command == REDIS_8_COMMAND
-            && !Client::field(&client.text(&["INFO", "replication"])?, "older_replicas").is_empty()
-        {
+        if Client::field(&client.text(&["INFO", "replication"])?, "replicas_lack").contains(feature.name()) {
             return refuse(&format!("a replica of {address}"));
         }
     }

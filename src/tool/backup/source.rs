@@ -14,10 +14,9 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
+use crate::replication::features::Feature;
 use crate::tool::ToolStatus;
 
-/// Only servers with this command can hold arrays, idempotent producers and released entries.
-pub(super) const REDIS_8_COMMAND: &str = "XNACK";
 /// The list of nodes in a backup of redis-cli.
 const NODES_FILE_NAME: &str = "nodes.json";
 
@@ -38,8 +37,8 @@ pub(super) struct Source {
     /// The slots that have keys.
     pub used_slots: SlotSet,
     pub highest_db: u64,
-    /// For each command that an older server may lack, and each slot: a key that needs it.
-    pub newer_keys: BTreeMap<&'static str, BTreeMap<SlotId, Vec<u8>>>,
+    /// For each feature that an older server may lack, and each slot: a key that needs it.
+    pub newer_keys: BTreeMap<Feature, BTreeMap<SlotId, Vec<u8>>>,
     /// The code of each function library, by its name.
     pub libraries: BTreeMap<String, Vec<u8>>,
     /// The names of the libraries whose code differs between the files. The first file wins.
@@ -67,8 +66,8 @@ impl Source {
                 self.used_slots.insert(slot);
                 self.highest_db = self.highest_db.max(db);
                 let key = saved.key;
-                if let Some(command) = newer_command(saved) {
-                    self.newer_keys.entry(command).or_default().entry(slot).or_insert_with(|| key.into());
+                if let Some(feature) = needed_feature(saved) {
+                    self.newer_keys.entry(feature).or_default().entry(slot).or_insert_with(|| key.into());
                 }
                 Ok(())
             }
@@ -139,14 +138,9 @@ impl Source {
     }
 }
 
-/// Returns a command that only those servers have that can hold the key, unless Redis 7 can hold it.
-fn newer_command(saved: SavedKey<'_>) -> Option<&'static str> {
+fn needed_feature(saved: SavedKey<'_>) -> Option<Feature> {
     let RdbValue::Decoded(collection) = saved.value else { return None };
-    let entry = collection.into_entry(saved.key, None, 0);
-    match entry.view() {
-        entry if entry.needs_redis_8() => Some(REDIS_8_COMMAND),
-        entry => entry.earliest_part_expiry_ms().map(|_| "HPEXPIREAT"),
-    }
+    Feature::of_entry(collection.into_entry(saved.key, None, 0).view())
 }
 
 /// Calls `visit` with each event of an RDB file, and the selected database.

@@ -11,6 +11,8 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
 const SECOND_LOOK_DELAY: Duration = Duration::from_millis(300);
+const LINK_DOWN_ADVICE: &str =
+    "Wait for the end of its full sync. If there is none, check its masterauth, and the server logs of both.";
 
 struct Problem {
     what: String,
@@ -25,10 +27,8 @@ enum Remedy {
     Act(String),
 }
 
-impl<T: Into<String>> From<T> for Remedy {
-    fn from(text: T) -> Remedy {
-        Remedy::Act(text.into())
-    }
+fn act(advice: impl Into<String>) -> Remedy {
+    Remedy::Act(advice.into())
 }
 
 impl fmt::Display for Remedy {
@@ -78,7 +78,7 @@ fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {
         nodes.iter().find(|node| node.id == handover.target_id).map_or(&handover.target_id, |node| &node.address);
     Problem {
         what: handover.describe(),
-        remedy: Remedy::Act(format!(
+        remedy: act(format!(
             "Start the missing nodes of its shard, and of the shard of {target}. The move then ends by itself."
         )),
     }
@@ -94,7 +94,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
     if !has_majority {
         report(
             format!("The cluster is down: {silent_count} of {voter_count} primaries do not answer {any_node}."),
-            "No replica can win an election. Check the network first: these primaries may still serve clients.".into(),
+            act("No replica can win an election. Check the network first: these primaries may still serve clients."),
         );
     }
     let covered: usize = nodes.iter().filter(|node| !node.has("fail")).map(NodeView::slot_count).sum();
@@ -107,7 +107,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             }
             false => format!("redis-cli --cluster fix {any_node}"),
         };
-        report(format!("{lost} slots are not served."), Remedy::Act(remedy));
+        report(format!("{lost} slots are not served."), act(remedy));
     }
     let needs_acks = reports.iter().flatten().any(NodeReport::needs_acks);
     for (node, own) in nodes.iter().zip(reports) {
@@ -115,7 +115,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         if node.has("noaddr") && node.slot_count() == 0 {
             report(
                 format!("Another node has the address of {id}."),
-                format!("cairn cluster remove {id} {any_node}").into(),
+                act(format!("cairn cluster remove {id} {any_node}")),
             );
             continue;
         }
@@ -135,14 +135,14 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 ),
                 _ => "Start it again. If that is impossible, start one of its replicas and check again.".into(),
             };
-            report(format!("{name} does not answer the other nodes."), Remedy::Act(remedy));
+            report(format!("{name} does not answer the other nodes."), act(remedy));
             continue;
         }
         // Use the node's own report, because other nodes do not list its migrating and importing slots.
         for slot in own.iter().filter_map(NodeReport::myself).flat_map(|myself| &myself.moving) {
             report(
                 format!("{name} has an unfinished move: {slot}."),
-                format!("cairn cluster finish-moves {any_node}").into(),
+                act(format!("cairn cluster finish-moves {any_node}")),
             );
         }
         if node.slot_count() > 0 && replicas_of(nodes, node).next().is_none() {
@@ -152,7 +152,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             };
             report(
                 format!("{name} has no replica. {result}"),
-                format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}").into(),
+                act(format!("cairn cluster add NEW_NODE {any_node} --replica-of {id}")),
             );
         }
         if let Some(replica) = replicas_of(nodes, node).next()
@@ -160,7 +160,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         {
             report(
                 format!("No replica of {name} may take over."),
-                format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address).into(),
+                act(format!("On {}: CONFIG SET cluster-replica-no-failover no", replica.address)),
             );
         }
         for replica in replicas_of(nodes, node) {
@@ -176,8 +176,9 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
         for NodeView { id, .. } in own.iter().flat_map(|own| &own.view).filter(is_unknown) {
             report(
                 format!("{name} knows the node {id}, but {any_node} does not."),
-                format!("If that node is new, wait some seconds. If it was removed: cairn cluster remove {id} {name}")
-                    .into(),
+                act(format!(
+                    "If that node is new, wait some seconds. If it was removed: cairn cluster remove {id} {name}"
+                )),
             );
         }
         let has_silent_primary =
@@ -188,24 +189,27 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             owners.sort();
             owners
         };
+        let primary = nodes.iter().zip(reports).find(|(other, _)| node.primary.as_ref() == Some(&other.id));
+        let refusal = primary.and_then(|(_, report)| report.as_ref().ok()?.refusal());
         match own {
-            Err(error) => report(error.clone(), "Check that this node runs, and its port and password.".into()),
+            Err(error) => report(error.clone(), act("Check that this node runs, and its port and password.")),
             Ok(own) if !node.has("myself") && owners(&own.view) != owners(nodes) => {
                 report(format!("{name} sees other owners of slots than {any_node}."), Remedy::Wait)
             }
             Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
                 format!("{name} cannot write to its disk."),
-                "Check its free disk space and its server log.".into(),
+                act("Check its free disk space and its server log."),
             ),
             Ok(own) if !matches!(Client::field(&own.info, "log_refused_slots").as_str(), "" | "0") => report(
                 format!("{name} has damaged slots and does not serve them. Full syncs from this node fail."),
-                "If a replica has their keys, send CLUSTER FAILOVER FORCE to it. This loses the writes since its link \
-                 went down. See \"A slot is damaged\" in docs/cluster.md."
-                    .into(),
+                act(
+                    "If a replica has their keys, send CLUSTER FAILOVER FORCE to it. This loses the writes since its link \
+                 went down. See \"A slot is damaged\" in docs/cluster.md.",
+                ),
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
-                "Wait for the end of its full sync. If there is none, check its masterauth, and the server logs of both.".into(),
+                act(refusal.as_deref().unwrap_or(LINK_DOWN_ADVICE)),
             ),
             Ok(_) => {}
         }

@@ -114,6 +114,11 @@ pub fn add(
             );
         }
         println!("To give it slots: cairn cluster rebalance {}", node.node);
+    } else if NodeReport::read(&mut new).ok().is_none_or(|report| report.is_link_down()) {
+        println!(
+            "It has no copy of the data yet. To see if its full sync has succeeded: cairn cluster check {}",
+            node.node
+        );
     }
     Ok(ToolStatus::Intact)
 }

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
-use super::view::{self, NodeView, is_valkey};
+use super::view::{NodeReport, NodeView, is_valkey};
 use super::{Credentials, moves};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
@@ -51,9 +51,10 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     let mut run = Run { credentials, pace, interrupt, progress, began_ms: clock::steady_ms(), moved: 0 };
     let outcome = transfers.iter().try_for_each(|transfer| run.transfer(transfer));
     let moved = run.moved;
+    let advice = if run.interrupt.check().is_err() { "Run" } else { "Remove the cause, and run" };
     drop(run);
     outcome.map_err(|reason| {
-        format!("{reason}\n{moved} of {total} slots have moved. Run the command again for the rest.")
+        format!("{reason}\n{moved} of {total} slots have moved. {advice} the command again for the rest.")
     })?;
     println!("{total} slots have moved.");
     Ok(ToolStatus::Intact)
@@ -104,8 +105,13 @@ impl Run<'_> {
 /// A replica that misses a move would lose its keys if it took over. Cairn refuses such an atomic move itself, but
 /// Valkey and moves with MIGRATE do not.
 fn require_working_replicas(client: &mut Client, target: &NodeView) -> Result<(), String> {
-    let is_missing = |node: &NodeView| node.primary.as_ref() == Some(&target.id) && node.is_silent();
-    view::read(client)?.into_iter().find(is_missing).map_or(Ok(()), |NodeView { id, address, .. }| {
+    let report = NodeReport::read(client)?;
+    let replicas = || report.view.iter().filter(|node| node.primary.as_ref() == Some(&target.id));
+    if let Some(refusal) = report.refusal().filter(|_| report.info.matches("state=online").count() < replicas().count())
+    {
+        return Err(format!("a replica of the target {} is refused. {refusal}", target.address));
+    }
+    replicas().find(|replica| replica.is_silent()).map_or(Ok(()), |NodeView { id, address, .. }| {
         Err(format!(
             "the replica {address} of the target does not answer. Start it, or run: cairn cluster remove {id} {}",
             target.address

@@ -6,6 +6,7 @@ use super::Credentials;
 use super::client::{Client, in_parallel, split_address};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::replication::features::Feature;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -141,6 +142,17 @@ impl NodeReport {
     /// Returns true if `replica-acks` is above 0 on the node. Only then does its INFO have this field.
     pub fn needs_acks(&self) -> bool {
         !Client::field(&self.info, "clients_waiting_for_acks").is_empty()
+    }
+
+    /// Returns an explanation with its remedy, if this node has recently refused a full sync to an older replica.
+    pub fn refusal(&self) -> Option<String> {
+        let name = Client::field(&self.info, "refused_replica_lacks");
+        let feature = Feature::ALL.into_iter().find(|feature| feature.name() == name)?;
+        let (data, servers) = (feature.description(), feature.servers());
+        Some(format!(
+            "It cannot hold {data}, and could take over without the later writes. Replace it by {servers}, or \
+             delete the data that the server log of its primary names."
+        ))
     }
 
     pub fn myself(&self) -> Option<&NodeView> {
