@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench`: measures cairn-server and redis-server in one run, and writes docs/benchmarks.md and its pictures.
+"""`make bench-details`: measures stalls, replication, clusters and more, and writes a report to benches/.work.
 
     python3 benches/compare.py --server target/release/cairn-server
 
@@ -17,7 +17,7 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import background, cluster, collections, disk, families, full_sync, machine, memory, moves, publish, replication, restart, rows, speed, stall
+from harness import background, cluster, collections, disk, families, full_sync, machine, memory, moves, publish, replication, restart, rows, stall
 from harness.load import Load, LoadOptions
 from harness.server import HarnessError, Program, Server, pin_self, stop_all, stop_all_at_exit
 
@@ -42,14 +42,9 @@ def main() -> int:
     from harness import report
 
     arguments = _arguments()
-    findings = HERE / "findings.md"
     stem = "quick" if arguments.quick or arguments.only or arguments.match else "last"
     results_path = WORK / f"{stem}.json"
-    if stem == "last":
-        page, plots = ROOT / "docs" / "benchmarks.md", ROOT / "docs" / "plots"
-    else:
-        # The committed page is replaced only after a full run.
-        page, plots = WORK / "quick.md", WORK / "plots"
+    page, plots = WORK / f"{stem}.md", WORK / "plots"
     failed: list[str] = []
     try:
         if arguments.report_only:
@@ -61,8 +56,7 @@ def main() -> int:
             results = comparison.run()
             failed = comparison.failed_sections
             results_path.write_text(json.dumps(results, indent=1) + "\n")
-        report.write(results, page, plots, findings)
-        speed.write(results, page.with_name("speed.svg"))
+        report.write(results, page, plots)
     except (HarnessError, FileNotFoundError) as error:
         print(f"compare.py: {error}", file=sys.stderr)
         return 1
@@ -458,10 +452,10 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument("--server-cpus", default="0")
     parser.add_argument("--load-cpus", default="1")
     parser.add_argument("--worker-cpus", default="0-1", help="cores of server and load in tests with two workers")
-    parser.add_argument("--quick", action="store_true", help="3 rounds of the rows with targets; does not change docs/")
+    parser.add_argument("--quick", action="store_true", help="3 rounds of the rows with targets")
     parser.add_argument("--rounds", type=int, help="rounds of each row (default: 5, or 3 with --quick)")
     parser.add_argument("--prefer", action="store_true", help="run all sections with high priority, not only the stalls")
-    parser.add_argument("--only", help=f"sections, separated by commas: {','.join(SECTIONS)}; does not change docs/")
+    parser.add_argument("--only", help=f"sections, separated by commas: {','.join(SECTIONS)}")
     parser.add_argument("--match", default="", help="only rows whose key matches this pattern, like get-p32-v64")
     parser.add_argument("--report-only", action="store_true", help="write the page from the last results again")
     return parser.parse_args()

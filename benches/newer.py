@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import cpu
+from harness.peer_rows import data_bytes
 from harness.server import Program, Server, stop_all_at_exit
 
 PEERS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work"
@@ -88,13 +89,6 @@ def fill(server: Server, row: Row) -> None:
     server.command("FLUSHALL", "SYNC")
     code = f"for i = 0, {KEYS - 1} do local n = string.format('%012d', i) {row.fill} end"
     server.command("EVAL", code, "0")
-
-
-def data_bytes(server: Server) -> int:
-    """Removes the data, and returns the freed bytes. The growth during a fill would also count Lua's memory."""
-    before = int(server.info("memory")["used_memory"])
-    server.command("FLUSHALL", "SYNC")
-    return before - int(server.info("memory")["used_memory"])
 
 
 def cpu_us(server: Server, row: Row, requests: int) -> float:

@@ -120,6 +120,20 @@ EXPECTATIONS = (
         ),
     ),
     Expectation(
+        "tests/unit/memefficiency.tcl",
+        "Cairn loads one slot after another, and needs no defragmentation meanwhile. The test still checks the fragmentation",
+        "unit/memefficiency",
+        ("Active defrag",),
+        (("                assert {$hits > 100000}\n", ""),),
+    ),
+    Expectation(
+        "tests/unit/memefficiency.tcl",
+        "defragmentation can end between two polls, so the tests wait until it has moved something",
+        "unit/memefficiency",
+        ("Active defrag", "Active defrag big list", "Active defrag edge case"),
+        (("[s active_defrag_running] ne 0", "[s active_defrag_hits] ne 0"),),
+    ),
+    Expectation(
         "tests/unit/introspection.tcl",
         "Redis 7 lacks some directives that cannot be changed at run time, so the test must skip them",
         "unit/introspection",

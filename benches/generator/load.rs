@@ -86,6 +86,9 @@ struct LoadArguments {
     /// Operations to warm up before READY; they are not measured
     #[arg(long, default_value_t = 0)]
     warmup_operations: u64,
+    /// Send this many batches a second (0: no limit). A latency then begins at the planned time of its batch
+    #[arg(long, default_value_t = 0)]
+    rate: u32,
     /// Number of connections that subscribe to the channel of `publish` and read the messages
     #[arg(long, default_value_t = 0)]
     subscribers: usize,
@@ -111,6 +114,8 @@ struct LoadRun {
     /// Number of connections that still send commands. The probe stops when it is 0.
     active_connections: Cell<usize>,
     deadline: Instant,
+    /// With `--rate`: the planned time of the next batch, and the time between two batches.
+    schedule: Option<(Cell<Instant>, Duration)>,
     sent_operations: Cell<u64>,
     /// Number of phases that the harness has ended.
     finished_phases: Arc<AtomicUsize>,
@@ -131,6 +136,16 @@ impl LoadRun {
         self.remaining_operations.set(self.remaining_operations.get() - commands);
         self.sent_operations.set(self.sent_operations.get() + commands);
         commands as usize
+    }
+
+    /// Waits for the planned time of a batch, and returns this time. Timers are too coarse, so it polls the clock.
+    async fn wait_for_turn(&self) -> Instant {
+        let Some((next, interval)) = &self.schedule else { return Instant::now() };
+        let planned = next.replace(next.get() + *interval);
+        while Instant::now() < planned {
+            tokio::task::yield_now().await;
+        }
+        planned
     }
 
     fn is_over(&self) -> bool {
@@ -196,7 +211,7 @@ impl LoadConnection {
             }
             self.request.clear();
             run.workload.append_batch(&mut self.request, commands);
-            let start = Instant::now();
+            let start = run.wait_for_turn().await;
             self.exchange(commands, &run.buffer).await?;
             now = Instant::now();
             run.record_latency(&mut run.histograms.borrow_mut(), start, now);
@@ -328,6 +343,7 @@ fn new_run(
     Ok(LoadRun {
         workload: new_workload(arguments, &arguments.mix, seed)?,
         pipeline: arguments.pipeline,
+        schedule: Duration::from_secs(1).checked_div(arguments.rate).map(|interval| (Cell::new(now), interval)),
         remaining_operations: Cell::new(operations),
         active_connections: Cell::new(arguments.clients),
         deadline: now + Duration::from_secs_f64(arguments.seconds),

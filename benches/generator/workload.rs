@@ -19,6 +19,8 @@ const RANK_DIGITS: usize = 6;
 const COMMANDS: &[(&str, &str)] = &[
     ("get", "GET {key}"),
     ("set", "SET {key} {value}"),
+    ("setex", "SET {key} {value} EX 10000"),
+    ("del", "DEL {key}"),
     ("incr", "INCR {key}"),
     ("mget10", "MGET {key} {key} {key} {key} {key} {key} {key} {key} {key} {key}"),
     ("ping", "PING"),

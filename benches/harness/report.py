@@ -1,4 +1,4 @@
-"""Writes docs/benchmarks.md from the results of a run. The explanations come from benches/findings.md."""
+"""Writes the report of benches/compare.py from the results of a run."""
 
 import os
 from pathlib import Path
@@ -22,7 +22,7 @@ METHOD = """\
 CLUSTER_SIDES = ("first", "third", "second")
 
 
-def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> None:
+def write(results: dict, path: Path, plots_directory: Path) -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     pictures = plots.draw(results, plots_directory)
     parts = [_head(results), _targets(results), _pictures(pictures, path, plots_directory)]
@@ -31,7 +31,7 @@ def write(results: dict, path: Path, plots_directory: Path, findings: Path) -> N
     parts += [_log(results), _always(results), _restart(results), _disk(results), _background(results), _stall(results)]
     parts += [_collections(results), full_sync.page(results), replication.page(results), moves.page(results)]
     parts += [_clusters(results), _bus(results), _publish(results), _cluster_mode(results)]
-    parts += [_control(results), _findings(findings)]
+    parts += [_control(results)]
     path.write_text("\n".join(part for part in parts if part))
 
 
@@ -40,8 +40,6 @@ def _head(results: dict) -> str:
     virtual = "virtual" if machine["virtual"] else "physical"
     lines = [
         "# Benchmarks",
-        "",
-        "`make bench` writes this page; do not edit it. The text under Findings comes from `benches/findings.md`.",
         "",
         f"- Machine: {virtual}, {machine['cores']} cores of {machine['cpu']} ({machine['cpu_model']}), "
         f"{machine['memory_gib']} GiB, Linux {machine['kernel']}",
@@ -377,11 +375,6 @@ def _cluster_mode(results: dict) -> str:
         return ""
     text = [f"## Cluster mode on against off ({results['second_name']})", "The server with cluster mode has all slots.\n"]
     return "\n".join(text + _pair_table(rows, {"first_name": "off", "second_name": "on"}))
-
-
-def _findings(findings: Path) -> str:
-    text = findings.read_text().strip() if findings.exists() else "None written yet."
-    return f"## Findings\n{text}\n"
 
 
 def _table_head(*names: str) -> list[str]:

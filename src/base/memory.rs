@@ -9,6 +9,9 @@
 //! ends or its gauge is dropped. So counting errors cannot accumulate.
 //!
 //! Values that jemalloc does not report are zero: the server only displays them.
+//!
+//! The allocator uses no huge pages. They save little CPU time, and the first access to a page waits until 2 MB are
+//! zeroed.
 
 #![allow(unsafe_code)]
 
@@ -191,7 +194,7 @@ pub fn thread_bytes() -> i64 {
 
 /// Size of background memory that belongs to no single thread. [`used_bytes`] ignores this many bytes until the gauge
 /// is dropped.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Gauge {
     bytes: AtomicI64,
 }

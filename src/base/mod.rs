@@ -26,6 +26,7 @@ pub mod quoting;
 pub mod random;
 #[cfg(test)]
 pub(crate) mod register_history;
+pub mod relocator;
 pub mod sha1;
 pub mod slot_set;
 pub mod supervisor;

@@ -137,7 +137,6 @@ pub fn populate(cx: &mut Cx<'_>, count: &[u8], rest: &[&[u8]]) -> CommandResult 
 /// Adds a string if the key does not exist.
 fn add_string(cx: &mut Cx<'_>, index: DbIndex, key: &[u8], value: &[u8]) {
     let (location, now_ms, access) = (cx.keyspace.locate(key), cx.keyspace.now_ms, cx.keyspace.new_key_lru());
-    let hasher = cx.engine().keyspace.hasher();
     let keyspace = cx.keyspace.shared_keyspace();
     let immediate_propagator = cx.keyspace.pending_effects.propagator().filter(|_| !cx.keyspace.slots.has_any_locked());
     let (mut added, mut has_blocked_clients) = (false, false);
@@ -147,7 +146,7 @@ fn add_string(cx: &mut Cx<'_>, index: DbIndex, key: &[u8], value: &[u8]) {
             return;
         }
         let entry = Entry::new_string(key, value, None, StringEncoding::Auto, access);
-        db.insert(location.hash, entry, hasher);
+        db.insert(location.hash, entry, keyspace);
         (added, has_blocked_clients) = (true, slot.touch_watched_key(index, key));
         keyspace.number_unlogged_change(slot);
         if let Some(propagator) = immediate_propagator {

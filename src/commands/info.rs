@@ -326,7 +326,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     // `used_memory_rss` and the ratios exclude these pages.
     text.field("mem_mapped_files", stats.mapped_bytes);
     text.field("mem_allocator", memory::allocator_name());
-    text.field("active_defrag_running", 0);
+    text.field("active_defrag_running", cx.engine().memory.defrag_cpu_percent.load(Ordering::Relaxed));
     text.field("lazyfree_pending_objects", LAZYFREE_QUEUE.pending_count());
     text.field("lazyfreed_objects", LAZYFREE_QUEUE.freed_count());
 }
@@ -466,15 +466,13 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
         "migrate_cached_sockets",
         engine.migrate_transport.get().map_or(0, |transport| transport.idle_connections()),
     );
-    text.zeros(&[
-        "slave_expires_tracked_keys",
-        "active_defrag_hits",
-        "active_defrag_misses",
-        "active_defrag_key_hits",
-        "active_defrag_key_misses",
-        "total_active_defrag_time",
-        "current_active_defrag_time",
-    ]);
+    text.zeros(&["slave_expires_tracked_keys"]);
+    text.field("active_defrag_hits", shared.defrag_hits.get());
+    text.field("active_defrag_misses", shared.defrag_misses.get());
+    text.zeros(&["active_defrag_key_hits", "active_defrag_key_misses"]);
+    let pass_ms = engine.memory.defrag_pass_ms.load(Ordering::Relaxed);
+    text.field("total_active_defrag_time", shared.defrag_ms.get() + pass_ms);
+    text.field("current_active_defrag_time", pass_ms);
     text.field("tracking_total_keys", engine.tracking.key_count());
     text.field("tracking_total_items", engine.tracking.item_count());
     text.field("tracking_total_prefixes", engine.tracking.prefix_count());

@@ -112,6 +112,9 @@ fn set_with_options(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Adds a SET without conditions as the effect. Replicas with Redis 6.2 or later understand this form of SET.
 pub(super) fn add_set_effect(cx: &mut Cx<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
+    if !cx.keyspace.pending_effects.are_needed() {
+        return;
+    }
     let (db, effect) = (cx.keyspace.db, &mut cx.keyspace.effect);
     match expiry {
         Expiry::Clear => effect.add(db, &[b"SET", key, value]),

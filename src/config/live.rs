@@ -335,7 +335,6 @@ mod tests {
         assert_eq!(error(&[("hz", "1"), ("hz", "2")]), failed("hz", "duplicate parameter"));
         assert_eq!(error(&[("TIMEOUT", "x")]), failed("timeout", "argument couldn't be parsed into an integer"));
         assert_eq!(error(&[("slave-read-only", "x")]), failed("slave-read-only", "argument must be 'yes' or 'no'"));
-        assert!(error(&[("activedefrag", "yes")]).contains("Active defragmentation cannot be enabled"));
         // A name and its alias count as two parameters. The last value is used.
         assert!(set(&live, &[("slave-read-only", "no"), ("replica-read-only", "yes")]).is_ok());
     }

@@ -30,8 +30,8 @@ const OWN_HANDSHAKES: Support = NoEffect("Handshakes run on the main thread, whi
 const NO_REWRITE: Support =
     NoEffect("Cairn writes no append-only file. It compacts the log of each slot in the background.");
 const NO_FORK: Support = NoEffect("Cairn does not fork, so there is no child process to pin.");
-const NO_DEFRAG: Support = NoEffect("Cairn does not defragment memory.");
-const ALWAYS_LAZYFREE: Support = NoEffect("Values of 64 KiB or more are always freed in the background.");
+const FIXED_STEPS: Support = NoEffect("A step of defragmentation has a fixed size. It runs beside the workers.");
+const ALWAYS_LAZYFREE: Support = NoEffect("Removed values of 64 KiB or more are always freed in the background.");
 const TEST_ONLY: Support = NoEffect("Only tests of Redis use it.");
 const NO_RDMA: Support = NoEffect("Cairn does not support RDMA.");
 const NO_MPTCP: Support = NoEffect("Cairn uses TCP with one path.");
@@ -776,24 +776,24 @@ section "Encodings" {
 
 section "Defragmentation" {
     /// Defragment memory, so that unused memory can be returned to the system.
-    activedefrag: bool = false, "activedefrag", Bool, [MUTABLE],
-        NoEffect("CONFIG SET activedefrag yes is an error, as in a Redis that is built without jemalloc.");
+    /// It does not move the items of large sorted sets, of streams or of arrays. In Redis, the default is no.
+    activedefrag: bool = true, "activedefrag", Bool, [MUTABLE], Supported;
     /// Minimum fragmentation in bytes that starts defragmentation.
     active_defrag_ignore_bytes: u64 = 100 << 20, "active-defrag-ignore-bytes", Memory(1, LONG_MAX), [MUTABLE],
-        NO_DEFRAG;
+        Supported;
     /// Minimum fragmentation in percent that starts defragmentation.
-    active_defrag_threshold_lower: u32 = 10, "active-defrag-threshold-lower", Integer(0, 1000), [MUTABLE], NO_DEFRAG;
+    active_defrag_threshold_lower: u32 = 10, "active-defrag-threshold-lower", Integer(0, 1000), [MUTABLE], Supported;
     /// Fragmentation in percent at which defragmentation uses its maximum CPU time.
-    active_defrag_threshold_upper: u32 = 100, "active-defrag-threshold-upper", Integer(0, 1000), [MUTABLE], NO_DEFRAG;
+    active_defrag_threshold_upper: u32 = 100, "active-defrag-threshold-upper", Integer(0, 1000), [MUTABLE], Supported;
     /// Minimum CPU time for defragmentation, in percent.
-    active_defrag_cycle_min: u32 = 1, "active-defrag-cycle-min", Integer(1, 99), [MUTABLE], NO_DEFRAG;
+    active_defrag_cycle_min: u32 = 1, "active-defrag-cycle-min", Integer(1, 99), [MUTABLE], Supported;
     /// Maximum CPU time for defragmentation, in percent.
-    active_defrag_cycle_max: u32 = 25, "active-defrag-cycle-max", Integer(1, 99), [MUTABLE], NO_DEFRAG;
+    active_defrag_cycle_max: u32 = 25, "active-defrag-cycle-max", Integer(1, 99), [MUTABLE], Supported;
     /// Microseconds that one step of the defragmentation takes.
-    active_defrag_cycle_us: u32 = 500, "active-defrag-cycle-us", Integer(0, 100_000), [MUTABLE], NO_DEFRAG;
+    active_defrag_cycle_us: u32 = 500, "active-defrag-cycle-us", Integer(0, 100_000), [MUTABLE], FIXED_STEPS;
     /// Collections with more elements than this are defragmented in several steps.
     active_defrag_max_scan_fields: u64 = 1000, "active-defrag-max-scan-fields", Integer(1, LONG_MAX), [MUTABLE],
-        NO_DEFRAG;
+        FIXED_STEPS;
 }
 
 }

@@ -58,7 +58,7 @@ pub fn single_argument<T: Copy>(arguments: &[T]) -> Result<T, String> {
 }
 
 impl DirectiveValue for bool {
-    fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
+    fn assign(&mut self, _: &Directive, arguments: &[&str], _: &mut ParseState) -> Result<(), String> {
         let word = single_argument(arguments)?;
         let value = if word.eq_ignore_ascii_case("yes") {
             true
@@ -67,14 +67,6 @@ impl DirectiveValue for bool {
         } else {
             return Err("argument must be 'yes' or 'no'".to_string());
         };
-        // Only CONFIG SET returns this error. In a configuration file, the line is accepted, so that the server starts.
-        if directive.name == "activedefrag" && value && !state.from_file {
-            return Err(
-                "Active defragmentation cannot be enabled: it requires a Redis server compiled with a modified \
-                        Jemalloc like the one shipped by default with the Redis source distribution"
-                    .to_string(),
-            );
-        }
         *self = value;
         Ok(())
     }

@@ -380,7 +380,7 @@ impl<'a> CommandKeyspace<'a> {
         encoding: StringEncoding,
     ) -> Option<ValueType> {
         let (location, at) = self.find(key);
-        let (clock, hasher) = (self.access_clock, self.shared_keyspace.hasher());
+        let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
         let db = self.db_for_change(location);
         let old_type = at.map(|at| db.entry(at).value_type());
         match at {
@@ -398,7 +398,7 @@ impl<'a> CommandKeyspace<'a> {
                 db.insert(
                     location.hash,
                     Entry::new_string(key, value, expiry_ms, encoding, clock.for_new_key()),
-                    hasher,
+                    keyspace,
                 );
                 self.notify(notify::NEW, "new", key);
             }
@@ -420,7 +420,7 @@ impl<'a> CommandKeyspace<'a> {
         rewrite: impl FnOnce(Option<&[u8]>) -> Result<T, ReplyError>,
     ) -> Result<T, ReplyError> {
         let (location, at) = self.find(key);
-        let (clock, hasher) = (self.access_clock, self.shared_keyspace.hasher());
+        let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
         let db = self.db_for_change(location);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
@@ -436,7 +436,7 @@ impl<'a> CommandKeyspace<'a> {
                 db.insert(
                     location.hash,
                     Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()),
-                    hasher,
+                    keyspace,
                 );
                 self.notify(notify::NEW, "new", key);
             }
@@ -465,7 +465,7 @@ impl<'a> CommandKeyspace<'a> {
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
         let (location, at) = self.find(key);
-        let (clock, hasher, index, mut len) = (self.access_clock, self.shared_keyspace.hasher(), self.db, 0);
+        let (clock, keyspace, index, mut len) = (self.access_clock, self.shared_keyspace, self.db, 0);
         for range in ranges {
             len = len.max(range.end);
             self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range });
@@ -481,7 +481,7 @@ impl<'a> CommandKeyspace<'a> {
             db.insert(
                 location.hash,
                 Entry::new_string(key, b"", None, StringEncoding::Raw, clock.for_new_key()),
-                hasher,
+                keyspace,
             )
         });
         let (changes, result) = db.update(at, |entry| edit(entry.resize_value(len.max(old_len)), grew));
@@ -509,10 +509,10 @@ impl<'a> CommandKeyspace<'a> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
         let (location, at) = self.find(&key);
-        let hasher = self.shared_keyspace.hasher();
+        let keyspace = self.shared_keyspace;
         let db = self.db_for_change(location);
-        let replaced = at.map(|at| db.remove(at, hasher));
-        db.insert(location.hash, entry, hasher);
+        let replaced = at.map(|at| db.remove(at, keyspace.hasher()));
+        db.insert(location.hash, entry, keyspace);
         for expiry_ms in expiries_ms.into_iter().flatten() {
             self.track_expiry(&key, expiry_ms);
         }

@@ -2,8 +2,8 @@
 //! thread.
 //!
 //! The keyspace stores a lower bound of its expiry times. If this bound is in the future, the cycle ends at once. Each
-//! database of each slot has such a bound too, so the cycle skips most slots. It scans the other slots in short steps,
-//! and unlocks the slot between steps. After the scan, the earliest remaining expiry is the new bound.
+//! database of each slot has such a bound too, so the cycle skips most slots. In a large table, it also skips most keys:
+//! see `store/expiry_ranges.rs`. It unlocks the slot after each step. The bounds are right whenever the slot is unlocked.
 //!
 //! The server can become a replica or pause its writes between two steps. So each step checks [`may_expire`] after it
 //! has taken the global lock.
@@ -11,7 +11,7 @@
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::time_slice::TimeSlice;
-use crate::store::entry_table::CURSOR_END;
+use crate::store::entry_table::scan_position;
 use crate::store::hash::{HashMut, HashRef, earliest_field_expiry_ms};
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
@@ -27,11 +27,9 @@ use super::global_lock::SharedGuard;
 use super::notify;
 use super::state::Engine;
 
-/// Number of entries that are scanned before the slot is unlocked. That takes about 50 microseconds.
-const ENTRIES_PER_LOCK: usize = 500;
 /// Number of hash fields that are removed before the slot is unlocked.
 const FIELDS_PER_LOCK: usize = 200;
-/// The clock is read once for this many slots, because reading it takes longer than skipping a slot.
+/// The Unix time is read once for this many slots, because reading it takes longer than skipping a slot.
 const SLOTS_PER_CLOCK_READ: usize = 64;
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -56,23 +54,21 @@ impl ExpiryCycle {
             return;
         }
         let (mut events, mut time_slice) = (BackgroundEvents::new(engine), TimeSlice::start());
-        let slots = SlotId::all().count();
         let mut earliest_ms = NO_EXPIRY_MS;
-        for step in 0..slots {
-            let number = (self.next_slot + step) % slots;
-            let Some(id) = SlotId::new(number as u16) else { continue };
+        for (step, id) in engine.keyspace.occupied.iter_wrapping(self.next_slot).enumerate() {
+            let number = id.index();
             if step % SLOTS_PER_CLOCK_READ == 0 {
                 now_ms = clock::unix_ms();
+                time_slice.yield_if_due();
             }
             let slot_earliest_ms = expire_slot(engine, sink.as_deref(), &mut events, &mut time_slice, id, now_ms);
-            time_slice.yield_if_due();
             earliest_ms = earliest_ms.min(slot_earliest_ms);
             if must_stop() {
                 self.next_slot = number;
                 earliest_ms = 0;
                 break;
             }
-            if step % SLOTS_PER_CLOCK_READ == 0 && clock::ticks().nanos_since(started) > budget_us * 1000 {
+            if clock::ticks().nanos_since(started) > budget_us * 1000 {
                 self.next_slot = number + 1;
                 engine.statistics.totals.time_limited_expire_cycles.add(1);
                 // The remaining slots may have expired keys.
@@ -126,6 +122,13 @@ fn lock_slot(engine: &Engine, id: SlotId) -> (SharedGuard<'_>, SlotGuard<'_>) {
     (engine.global_lock.lock_shared(engine.background_lane()), engine.keyspace.lock(id))
 }
 
+/// Like [`lock_slot`]. Returns `None` if a long command holds the slot, because waiting would delay other background work.
+pub(super) fn try_lock_slot(engine: &Engine, id: SlotId) -> Option<(SharedGuard<'_>, SlotGuard<'_>)> {
+    let (shared_guard, mut began) = (engine.global_lock.lock_shared(engine.background_lane()), None);
+    let keep_waiting = || clock::ticks().nanos_since(*began.get_or_insert_with(clock::ticks)) < NANOS_PER_MS;
+    Some((shared_guard, engine.keyspace.slot(id).try_lock_while(keep_waiting)?))
+}
+
 /// Returns the receivers of effects, or `None` if there are none. The caller must have locked the slot of the effects.
 fn current_propagator<'e>(engine: &'e Engine, sink: Option<&'e dyn EffectSink>) -> Option<Propagator<'e>> {
     Propagator::for_engine(engine, sink, engine.background_lane(), true)
@@ -140,52 +143,28 @@ fn expire_slot(
     id: SlotId,
     now_ms: u64,
 ) -> u64 {
-    let shared_guard = engine.global_lock.lock_shared(engine.background_lane());
-    let Some(slot) = engine.keyspace.slot(id).try_lock() else {
-        // A long command may hold the slot. The next cycle tries again. Waiting for the slot would delay other
-        // background work.
-        return now_ms;
-    };
+    let Some((shared_guard, slot)) = try_lock_slot(engine, id) else { return now_ms };
     if slot.is_hidden() {
         // The source of the move may still change the expiry times.
         return slot.dbs().map(|(_, db)| db.earliest_expiry_ms()).min().unwrap_or(NO_EXPIRY_MS);
     }
-    let mut guards = (shared_guard, slot);
+    engine.keyspace.occupied.remove_if_empty(id, &slot);
+    let (mut guards, hasher) = ((shared_guard, slot), engine.keyspace.hasher());
     let due: smallvec::SmallVec<[DbIndex; 4]> =
         guards.1.dbs().filter(|(_, db)| db.earliest_expiry_ms() < now_ms).map(|(index, _)| index).collect();
     for index in due {
-        // Reset the bound before the scan. Commands may set expiries between two steps, and they lower the bound
-        // themselves.
-        guards.1.db_mut(index).set_earliest_expiry_ms(NO_EXPIRY_MS);
-        let (mut cursor, mut earliest_ms) = (0u64, NO_EXPIRY_MS);
-        while cursor < CURSOR_END {
-            let (mut expired, mut with_fields, mut with_producers) = (Vec::new(), Vec::new(), Vec::new());
-            let mut seen = 0;
-            while cursor < CURSOR_END && seen < ENTRIES_PER_LOCK {
-                let Some(db) = guards.1.db(index) else {
-                    // FLUSHDB has removed the database while the slot was unlocked.
-                    cursor = CURSOR_END;
-                    break;
-                };
-                cursor = db.table().scan(cursor as u32, engine.keyspace.hasher(), |entry: EntryRef<'_>| {
-                    seen += 1;
-                    if entry.is_expired(now_ms) {
-                        expired.push(entry.key().to_vec());
-                        return;
-                    }
-                    let field_expiry_ms = entry.earliest_part_expiry_ms();
-                    if field_expiry_ms.is_some_and(|expiry_ms| expiry_ms < now_ms) {
-                        let is_stream = entry.value_type() == ValueType::Stream;
-                        if is_stream { &mut with_producers } else { &mut with_fields }.push(entry.key().to_vec());
-                    }
-                    let expiries_ms = [entry.expiry_ms(), field_expiry_ms].into_iter().flatten();
-                    earliest_ms = expiries_ms.filter(|expiry_ms| *expiry_ms >= now_ms).fold(earliest_ms, u64::min);
-                });
-            }
+        let mut cursor = 0;
+        // FLUSHDB can remove the database while the slot is unlocked.
+        while guards.1.db(index).is_some() {
+            let mut due = DueKeys::default();
+            let db = guards.1.db_mut(index);
+            let Some(next) = db.scan_expiring(cursor, now_ms, hasher, |entry| due.visit(entry, now_ms)) else { break };
+            let DueKeys { expired, with_fields, with_producers } = due;
+            cursor = next;
             let bytes: usize = expired.iter().map(|key| del_effect_bytes(key)).sum();
             let propagator = current_propagator(engine, sink);
             if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
-                guards.1.db_mut(index).set_earliest_expiry_ms(0);
+                expired.iter().for_each(|key| db.update_earliest_expiry(scan_position(hasher.hash(key)), 0));
                 return 0;
             }
             // Counted while the slot is locked, so that clients see the count together with the removal.
@@ -195,20 +174,17 @@ fn expire_slot(
                 events.key_changed(notify::EXPIRED, "expired", index, key);
             }
             for key in &with_producers {
-                let next_ms = sweep_producers(engine, guards.1.db_mut(index), key, now_ms);
-                earliest_ms = earliest_ms.min(next_ms.unwrap_or(NO_EXPIRY_MS));
+                sweep_producers(engine, guards.1.db_mut(index), key, now_ms);
             }
             for key in &with_fields {
                 loop {
                     let propagator = current_propagator(engine, sink);
                     if !may_expire(engine) || propagator.is_some_and(|propagator| !propagator.is_running()) {
-                        guards.1.db_mut(index).set_earliest_expiry_ms(0);
                         return 0;
                     }
                     let hash = ExpiringHash { engine, propagator, id, index, key, now_ms };
                     let left_ms = hash.expire_fields(&mut guards.1, events);
                     if left_ms.is_none_or(|left_ms| left_ms >= now_ms) {
-                        earliest_ms = earliest_ms.min(left_ms.unwrap_or(NO_EXPIRY_MS));
                         break;
                     }
                     drop(guards);
@@ -216,28 +192,44 @@ fn expire_slot(
                     guards = lock_slot(engine, id);
                 }
             }
-            if cursor < CURSOR_END {
-                drop(guards);
-                time_slice.yield_if_due();
-                guards = lock_slot(engine, id);
-            }
+            drop(guards);
+            time_slice.yield_if_due();
+            let Some(relocked) = try_lock_slot(engine, id) else { return now_ms };
+            guards = relocked;
         }
-        let bound_ms = guards.1.db_mut(index).earliest_expiry_ms().min(earliest_ms);
-        guards.1.db_mut(index).set_earliest_expiry_ms(bound_ms);
     }
     let earliest_ms = guards.1.dbs().map(|(_, db)| db.earliest_expiry_ms()).min();
     earliest_ms.unwrap_or(NO_EXPIRY_MS)
 }
 
-/// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate. Returns the time of
-/// the next sweep.
-fn sweep_producers(engine: &Engine, db: &mut Db, key: &[u8], now_ms: u64) -> Option<u64> {
+/// The keys with work for one step of the cycle.
+#[derive(Default)]
+struct DueKeys {
+    expired: Vec<Vec<u8>>,
+    with_fields: Vec<Vec<u8>>,
+    with_producers: Vec<Vec<u8>>,
+}
+
+impl DueKeys {
+    /// Returns the time of the next visit. A key with expired parts stays due, and the next cycle finds its new time.
+    fn visit(&mut self, entry: EntryRef<'_>, now_ms: u64) -> u64 {
+        if entry.is_expired(now_ms) {
+            self.expired.push(entry.key().to_vec());
+            return NO_EXPIRY_MS;
+        }
+        let next_ms = entry.next_expiry_ms();
+        if next_ms < now_ms {
+            let is_stream = entry.value_type() == ValueType::Stream;
+            if is_stream { &mut self.with_producers } else { &mut self.with_fields }.push(entry.key().to_vec());
+        }
+        next_ms
+    }
+}
+
+/// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate.
+fn sweep_producers(engine: &Engine, db: &mut Db, key: &[u8], now_ms: u64) {
     let at = db.find(engine.keyspace.hasher().hash(key), key).expect("the slot was locked since the key was found");
-    db.update(at, |entry| {
-        let producers = entry.downcast_large_mut::<Stream>().producers.as_mut()?;
-        producers.sweep(now_ms);
-        producers.next_sweep_ms()
-    })
+    db.update(at, |entry| entry.downcast_large_mut::<Stream>().producers.iter_mut().for_each(|all| all.sweep(now_ms)));
 }
 
 /// A hash that has expired fields.
@@ -375,13 +367,24 @@ mod tests {
     }
 
     #[test]
+    fn a_cycle_without_time_continues_with_the_next_slot() {
+        let (mut server, mut cycle) = (TestServer::new(), ExpiryCycle::default());
+        ["a", "b", "c"].iter().for_each(|key| server.insert_expired(0, key));
+        for count in 1..=3 {
+            server.engine.keyspace.update_earliest_expiry(1);
+            cycle.run(&server.engine, 0);
+            assert_eq!(server.engine.statistics.totals.actively_expired_keys.get(), count);
+        }
+    }
+
+    #[test]
     fn an_interrupted_cycle_leaves_the_other_slots() {
         expect_one_step(3, 1, |server| ["a", "b", "c"].iter().for_each(|key| server.insert_expired(0, key)));
     }
 
     #[test]
     fn an_interrupted_cycle_leaves_the_rest_of_a_slot() {
-        let total = 4 * ENTRIES_PER_LOCK;
+        let total = 2000;
         expect_one_step(total, total / 2, |server| {
             (0..total).for_each(|number| server.insert_expired(0, &format!("{{tag}}{number}")));
         });

@@ -33,6 +33,9 @@ const COPIED_BYTES_MAX: usize = 1024;
 /// Maximum number of client sockets to which a batch writes messages directly. With more clients, the batch only wakes
 /// their connections, so that all workers share the work.
 const DIRECT_WRITES_MAX: usize = 16;
+/// A batch with this many PUBLISH commands also only wakes the connections. Then the messages of several batches can
+/// share one system call.
+const BURST_PUBLISHES_MIN: usize = 16;
 /// An emptied buffer keeps at most this much memory.
 const KEPT_BUFFER_BYTES_MAX: usize = 4 * 1024;
 
@@ -239,7 +242,8 @@ impl Mailbox {
             return false;
         }
         state.messages.push(message.type_byte(protocol), &message.rest);
-        !self.has_new.swap(true, Ordering::AcqRel)
+        // Only a holder of the lock clears the flag.
+        !self.has_messages() && !self.has_new.swap(true, Ordering::AcqRel)
     }
 
     /// Like [`Mailbox::enqueue`], for a background message.
@@ -385,12 +389,18 @@ pub struct PendingWakes {
     /// An empty buffer, kept to reuse its memory.
     buffer: MessageBuffer,
     is_background: bool,
+    /// Number of PUBLISH commands with short messages since the last delivery.
+    publish_count: usize,
 }
 
 impl PendingWakes {
     /// Returns an empty list that sends background messages.
     pub fn for_background() -> PendingWakes {
-        PendingWakes { clients: Vec::new(), buffer: MessageBuffer::default(), is_background: true }
+        PendingWakes { clients: Vec::new(), buffer: MessageBuffer::default(), is_background: true, publish_count: 0 }
+    }
+
+    pub fn count_publish(&mut self, payload: &[u8]) {
+        self.publish_count += usize::from(payload.len() <= COPIED_BYTES_MAX);
     }
 
     /// Puts a message into the mailbox of a client. The client is woken later, if needed.
@@ -412,7 +422,8 @@ impl PendingWakes {
     /// slots or other locks, because this can take some time.
     #[inline]
     pub fn deliver(&mut self, stats: &WorkerStats) {
-        if self.clients.is_empty() || self.clients.len() > DIRECT_WRITES_MAX {
+        let is_burst = std::mem::take(&mut self.publish_count) >= BURST_PUBLISHES_MIN;
+        if self.clients.is_empty() || self.clients.len() > DIRECT_WRITES_MAX || is_burst {
             return self.wake_all();
         }
         for client in self.clients.drain(..).filter(|client| client.has_messages()) {

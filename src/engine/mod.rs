@@ -8,6 +8,7 @@ pub mod client_memory;
 pub mod clients;
 pub mod cluster;
 pub mod command_keyspace;
+pub(crate) mod defrag;
 mod durable_offset;
 pub mod effect;
 pub mod eviction;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use super::blocking::MultiSlotWaits;
 use super::clients::{Clients, flag};
 use super::cluster::Cluster;
-use super::eviction::{self, OverLimitTimer, SharedKeyCounts};
+use super::eviction::{self, OverLimitTimer, SharedSlotWeights};
 use super::failover::Failover;
 use super::feeds::Feeds;
 use super::global_lock::GlobalLock;
@@ -119,8 +119,11 @@ pub struct MemoryUsage {
     pub used_bytes: AtomicU64,
     /// Value of `used_bytes` when the server started to accept clients.
     pub startup_bytes: AtomicU64,
+    /// Share of a core that the running pass of defragmentation may use, and its duration so far. Both are 0 without one.
+    pub defrag_cpu_percent: AtomicU64,
+    pub defrag_pass_ms: AtomicU64,
     pub over_limit_timer: OverLimitTimer,
-    pub key_counts: SharedKeyCounts,
+    pub slot_weights: SharedSlotWeights,
 }
 
 /// Switches of the command DEBUG.
@@ -175,8 +178,10 @@ impl Engine {
             memory: MemoryUsage {
                 used_bytes: AtomicU64::new(0),
                 startup_bytes: AtomicU64::new(memory::used_bytes()),
+                defrag_cpu_percent: AtomicU64::new(0),
+                defrag_pass_ms: AtomicU64::new(0),
                 over_limit_timer: OverLimitTimer::default(),
-                key_counts: SharedKeyCounts::default(),
+                slot_weights: SharedSlotWeights::default(),
             },
             shutdown: Shutdown::default(),
             debug: DebugOptions {

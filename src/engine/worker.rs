@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use super::effect::EffectSink;
-use super::eviction::{EvictionResult, Evictor};
+use super::eviction::{EvictionResult, Evictor, Headroom};
 use super::mailbox::PendingWakes;
 use super::notify;
 use super::script::ScriptCache;
@@ -63,6 +63,7 @@ pub struct Worker {
     effect_sink_generation: u64,
     has_propagated: Cell<bool>,
     evictor: RefCell<Evictor>,
+    headroom: Cell<Headroom>,
     out_of_memory: Cell<bool>,
     /// Time of the last eviction, if it was for a read. Otherwise 0.
     read_eviction_ms: Cell<u64>,
@@ -99,6 +100,7 @@ impl Worker {
             effect_sink_generation: effects_generation,
             has_propagated: Cell::new(false),
             evictor: RefCell::default(),
+            headroom: Cell::default(),
             out_of_memory: Cell::new(false),
             read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
@@ -120,6 +122,7 @@ impl Worker {
             effect_sink_generation: 0,
             has_propagated: Cell::new(false),
             evictor: RefCell::default(),
+            headroom: Cell::default(),
             out_of_memory: Cell::new(false),
             read_eviction_ms: Cell::new(0),
             unserved_keys: RefCell::default(),
@@ -144,8 +147,10 @@ impl Worker {
     pub fn refresh(&mut self) {
         self.now_ms = clock::unix_ms();
         self.access_clock = self.engine.keyspace.access_clock(self.now_ms);
+        self.headroom.get_mut().is_from_this_batch = false;
         let generation = self.engine.config.generation();
         if generation != self.config_generation {
+            self.headroom.take();
             self.config_generation = generation;
             self.config = self.engine.config.load();
             self.enabled_events = notify::enabled_events(self.config.notify_keyspace_events);
@@ -221,10 +226,18 @@ impl Worker {
     /// Evicts keys before a command runs if memory is over its limit. The caller holds the global lock, and no slot.
     #[inline]
     pub fn evict(&self) {
+        if !self.headroom.get().allows_write() {
+            self.check_memory();
+        }
+    }
+
+    fn check_memory(&self) {
         // Do not evict during loading, because the deletions would not reach the log.
         let out_of_memory = self.config.maxmemory > 0 && !self.engine.persistence.is_loading() && {
             let (effects, mut evictor) = (self.effect_sink.as_deref(), self.evictor.borrow_mut());
-            evictor.run(&self.engine, &self.config, effects, self.index, self.now_ms) == EvictionResult::Failed
+            let result = evictor.run(&self.engine, &self.config, effects, self.index, self.now_ms);
+            self.headroom.set(Headroom::new(evictor.free_bytes, self.engine.statistics.workers.len(), self.now_ms));
+            result == EvictionResult::Failed
         };
         self.out_of_memory.set(out_of_memory);
         self.read_eviction_ms.set(0);
@@ -232,9 +245,11 @@ impl Worker {
 
     /// Like [`Worker::evict`], for a command that only reads. A search that finds no key visits all slots, so reads
     /// repeat it at most once a millisecond.
+    #[inline]
     pub fn evict_for_read(&self) {
-        if !self.is_out_of_memory() || self.read_eviction_ms.get() != self.now_ms {
-            self.evict();
+        let has_just_failed = self.is_out_of_memory() && self.read_eviction_ms.get() == self.now_ms;
+        if !has_just_failed && !self.headroom.get().allows_read(self.now_ms) {
+            self.check_memory();
             self.read_eviction_ms.set(self.now_ms);
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! The hash uses the first and the last eight bytes of the name, in lower case. A `HashMap` would need a copy of the
 //! whole name in lower case for each lookup. Names with the same hash follow each other in the table (linear probing).
+//!
+//! A `HashMap` or the crate `phf` needs several times as many instructions.
 
 /// Mask that converts eight ASCII letters to lower case with a bitwise OR. It also changes bytes that are not letters,
 /// so `NameEntry::matches` compares names with such bytes in full.

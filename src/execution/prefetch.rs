@@ -3,6 +3,9 @@
 //! the cache misses overlap.
 //!
 //! Prefetching never changes a result. It skips slots that another thread has locked.
+//!
+//! A bucket is prefetched without the lock, because only its address is needed. Entries need the lock, because another
+//! thread can free the array with their addresses.
 
 use smallvec::SmallVec;
 

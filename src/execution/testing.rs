@@ -217,7 +217,7 @@ impl TestServer {
         if let Some(at) = db.find(hash, key) {
             drop(db.remove(at, hasher));
         }
-        db.insert(hash, Entry::new_string(key, b"v", Some(1), StringEncoding::Auto, 0), hasher);
+        db.insert(hash, Entry::new_string(key, b"v", Some(1), StringEncoding::Auto, 0), keyspace);
     }
 
     /// Returns all keys of all databases.

@@ -116,6 +116,11 @@ pub struct SharedStats {
     pub evicted_keys: SharedCounter,
     pub evicted_clients: SharedCounter,
     pub evicted_scripts: SharedCounter,
+    /// Allocations that defragmentation has moved, and those that it has left in place.
+    pub defrag_hits: SharedCounter,
+    pub defrag_misses: SharedCounter,
+    /// Duration of the completed passes of defragmentation.
+    pub defrag_ms: SharedCounter,
     /// Total time with memory above its limit. A period is added only when it ends.
     pub eviction_exceeded_us: SharedCounter,
     pub full_syncs: SharedCounter,
@@ -146,6 +151,9 @@ impl SharedStats {
             &self.evicted_keys,
             &self.evicted_clients,
             &self.evicted_scripts,
+            &self.defrag_hits,
+            &self.defrag_misses,
+            &self.defrag_ms,
             &self.eviction_exceeded_us,
             &self.full_syncs,
             &self.partial_syncs,

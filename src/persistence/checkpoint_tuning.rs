@@ -6,6 +6,10 @@
 //! CPU share of the checkpoint:     12% ............................ more and more ............. 100%
 //! ```
 //! If the disk has little free space, all of this happens earlier.
+//!
+//! Checkpoints are most of the CPU time that the log adds to a SET, because they read each record in random order.
+//! Larger checkpoints cost less for each record, because more records are superseded. A small constant CPU share delays
+//! clients less than a large share for a short time.
 
 use crate::config::Config;
 use crate::engine::persistence_state::{LogStatus, SCARCE_BYTES_MIN};

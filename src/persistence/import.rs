@@ -604,7 +604,7 @@ impl<'e> Importer<'e> {
         if let Some(at) = db.find(hash, saved.key) {
             drop(db.remove(at, keyspace.hasher()));
         }
-        db.insert(hash, entry, keyspace.hasher());
+        db.insert(hash, entry, keyspace);
         drop(slot);
         for expiry_ms in expiries_ms.into_iter().flatten() {
             keyspace.update_earliest_expiry(expiry_ms);

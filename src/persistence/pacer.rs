@@ -62,6 +62,41 @@ impl Pacer for CpuSharePacer {
     }
 }
 
+/// Runs the work at full speed while it has a core to itself. If another thread wants the core, the work keeps to its share.
+pub(super) struct IdleCorePacer {
+    pacer: CpuSharePacer,
+    /// Number of pauses before the next check for other threads.
+    pauses_left: u32,
+}
+
+impl IdleCorePacer {
+    /// A longer yield means that another thread has run.
+    const IDLE_YIELD_NANOS_MAX: u64 = 20_000;
+    const PAUSES_ON_BUSY_CORE: u32 = 16;
+
+    pub fn new(share: CpuShare) -> IdleCorePacer {
+        IdleCorePacer { pacer: CpuSharePacer::new(share), pauses_left: 0 }
+    }
+}
+
+impl Pacer for IdleCorePacer {
+    fn pause(&mut self) {
+        let now = clock::ticks();
+        if now.nanos_since(self.pacer.started) < WORK_NANOS_MAX {
+            return;
+        }
+        if let Some(pauses_left) = self.pauses_left.checked_sub(1) {
+            self.pauses_left = pauses_left;
+            return self.pacer.pause();
+        }
+        std::thread::yield_now();
+        self.pacer.started = clock::ticks();
+        if self.pacer.started.nanos_since(now) > Self::IDLE_YIELD_NANOS_MAX {
+            self.pauses_left = Self::PAUSES_ON_BUSY_CORE;
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -29,7 +29,7 @@ use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
-use super::pacer::{CpuShare, CpuSharePacer};
+use super::pacer::{CpuShare, CpuSharePacer, IdleCorePacer};
 use super::snapshot::SnapshotStats;
 use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, offline_log, restore, snapshot};
 use crate::base::clock;
@@ -64,7 +64,7 @@ const CHECKPOINT_RETRY_MS: u64 = 1000;
 const IDLE_MS: u64 = 5000;
 /// Minimum CPU share of a checkpoint while a save waits for it, in percent.
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
-/// CPU share of a snapshot, in percent.
+/// CPU share of a snapshot on a busy core, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
 
 pub struct PersistenceService {
@@ -610,7 +610,8 @@ impl PersistenceService {
         PathBuf::from(&config.dbfilename)
     }
 
-    /// Starts the requested save on a new thread.
+    /// Starts the requested save on a new thread. It reads the log if it can. Reading the memory is faster, but then
+    /// FLUSHDB, SWAPDB and full syncs wait for the save.
     fn start_save(self: &Arc<PersistenceService>) {
         if self.is_shutting_down() {
             return self.finish_save(Err("the server is shutting down".into()), 0);
@@ -769,12 +770,12 @@ impl Pacer for MonitoringPacer<'_> {
 /// Limits the CPU share of a background save. Cancels the save at a shutdown or BGSAVE CANCEL.
 struct SnapshotPacer<'s> {
     service: &'s PersistenceService,
-    pacer: CpuSharePacer,
+    pacer: IdleCorePacer,
 }
 
 impl SnapshotPacer<'_> {
     fn new(service: &PersistenceService) -> SnapshotPacer<'_> {
-        SnapshotPacer { service, pacer: CpuSharePacer::new(CpuShare::new(SNAPSHOT_PERCENT)) }
+        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(SNAPSHOT_PERCENT)) }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Background work that runs `hz` times per second: expiry, eviction, idle clients, replicas that time out, and
-//! statistics.
+//! Background work that runs `hz` times per second: expiry, eviction, defragmentation, idle clients, replicas that
+//! time out, and statistics.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,6 +9,7 @@ use crate::base::{clock, memory, supervisor, time_slice};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::flag;
+use crate::engine::defrag::Defragmenter;
 use crate::engine::eviction::{self, Evictor};
 use crate::engine::expiry::{self, ExpiryCycle};
 use crate::replication::primary::{self, PrimaryStatus};
@@ -25,6 +26,7 @@ const CLIENT_CHECK_MS: u64 = 1000;
 pub fn run(engine: &Arc<Engine>) {
     let mut cycle = ExpiryCycle::default();
     let mut evictor = Evictor::default();
+    let mut defragmenter = Defragmenter::default();
     let mut clients_checked_ms = 0;
     loop {
         let period_ms = 1000 / u64::from(engine.config.load().hz.max(1));
@@ -41,6 +43,7 @@ pub fn run(engine: &Arc<Engine>) {
             }
             expiry::expire_local_keys(engine);
             eviction::run_in_background(engine, &mut evictor);
+            defragmenter.run(engine, &config, period_ms);
         }
         engine.registration_cleanup.remove_deferred(&engine.keyspace);
         replication_cron(engine, &config);

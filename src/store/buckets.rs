@@ -23,6 +23,7 @@ use memmap2::MmapMut;
 use super::entry::{Entry, EntryRef};
 use super::lazyfree;
 use crate::base::memory;
+use crate::base::relocator::Relocator;
 
 pub(super) const BUCKET_WORDS: usize = 8;
 pub(super) const CACHE_LINE_BYTES: usize = 64;
@@ -41,6 +42,25 @@ const _: () = assert!(size_of::<Bucket>() == 64);
 #[repr(C, align(64))]
 #[derive(Clone, Copy)]
 pub(super) struct Bucket([u64; BUCKET_WORDS]);
+
+impl Bucket {
+    /// Returns one bit for each word that has the tag of this hash. A loop with an early exit would cause a wrong branch
+    /// prediction for most keys.
+    #[inline(always)]
+    fn tag_matches(&self, hash: u64) -> u32 {
+        let mut matches = 0;
+        for (offset, word) in self.0.iter().enumerate() {
+            matches |= u32::from((word >> 48) as u16 == hash as u16) << offset;
+        }
+        matches
+    }
+
+    /// Returns the first word with the tag of this hash, if that word is live.
+    #[inline(always)]
+    fn probable_word(&self, hash: u64) -> Option<&u64> {
+        self.0.get(self.tag_matches(hash).trailing_zeros() as usize).filter(|word| is_live(**word))
+    }
+}
 
 /// Returns the position of a key: the upper half of its hash. Buckets are ordered by position.
 #[inline]
@@ -70,7 +90,7 @@ fn is_live(word: u64) -> bool {
 pub(super) struct Buckets {
     /// Pointer to the array, or null. This field and `bucket_count` are atomic, because
     /// [`Buckets::prefetch_home_bucket`] reads them without the lock. Once other threads can read them, only
-    /// [`Buckets::replace`] may change them.
+    /// atomic stores may change them, as in [`Buckets::replace`].
     first: AtomicPtr<Bucket>,
     bucket_count: AtomicU32,
     /// Number of words that are not empty: live words and tombstones.
@@ -169,7 +189,7 @@ impl Buckets {
     ///
     /// # Safety
     /// `buckets` must point to a value that lives during the call. Other threads may change this value during the call,
-    /// but only with [`Buckets::replace`].
+    /// but only with atomic stores.
     #[inline]
     pub unsafe fn prefetch_home_bucket(buckets: *const Buckets, hash: u64) {
         // SAFETY: the caller guarantees that the value lives. Only its two atomics are borrowed, and other threads
@@ -179,18 +199,14 @@ impl Buckets {
         prefetch(first.load(Ordering::Relaxed).wrapping_add(home).cast());
     }
 
-    /// Prefetches each entry of the home bucket whose tag matches the hash.
+    /// Prefetches [`Buckets::probable_entry`].
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
-        if self.bucket_count() == 0 {
-            return;
-        }
-        let bucket = &self.slice()[self.home_bucket(hash_position(hash))];
-        for word in bucket.0 {
-            if word >> 48 == hash & 0xffff && is_live(word) {
-                // The key and the value of a small entry are in its first two cache lines.
-                prefetch_two_lines((word & ADDRESS_MASK) as *const u8);
-            }
+        match self.probable_entry(hash) {
+            None if self.bucket_count() <= 1 => {}
+            // The key and the value of a small entry are in its first two cache lines.
+            Some(entry) => prefetch_two_lines(entry.address() as *const u8),
+            None => self.prefetch_bucket(self.next_bucket(self.home_bucket(hash_position(hash))) as u32),
         }
     }
 
@@ -201,7 +217,7 @@ impl Buckets {
             return None;
         }
         let bucket = &self.slice()[self.home_bucket(hash_position(hash))];
-        bucket.0.iter().find(|word| **word >> 48 == hash & 0xffff && is_live(**word)).map(entry_of_word)
+        bucket.probable_word(hash).map(entry_of_word)
     }
 
     /// Returns the index of the word that points to the entry of `key`.
@@ -214,10 +230,13 @@ impl Buckets {
         let mut at = self.home_bucket(hash_position(hash));
         loop {
             let bucket = &buckets[at];
-            for (offset, &word) in bucket.0.iter().enumerate() {
-                if word >> 48 == hash & 0xffff && is_live(word) && entry_of_word(&word).has_key(key) {
+            let mut matches = bucket.tag_matches(hash);
+            while matches != 0 {
+                let offset = matches.trailing_zeros() as usize % BUCKET_WORDS;
+                if is_live(bucket.0[offset]) && entry_of_word(&bucket.0[offset]).has_key(key) {
                     return Some(at * BUCKET_WORDS + offset);
                 }
+                matches &= matches - 1;
             }
             if bucket.0.contains(&EMPTY) {
                 return None;
@@ -303,11 +322,39 @@ impl Buckets {
         }
     }
 
+    #[inline]
+    pub fn prefetch_bucket(&self, bucket: u32) {
+        prefetch(self.slice().as_ptr().wrapping_add(bucket as usize).cast());
+    }
+
+    /// Returns the entries of a bucket, each with the offset of its word.
+    #[inline]
+    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (usize, EntryRef<'_>)> {
+        let words = self.slice().get(bucket as usize).map_or(&[][..], |bucket| &bucket.0);
+        words.iter().enumerate().filter(|(_, word)| is_live(**word)).map(|(offset, word)| (offset, entry_of_word(word)))
+    }
+
+    #[inline]
+    pub fn try_entry(&self, index: usize) -> Option<EntryRef<'_>> {
+        let word = &self.slice().get(index / BUCKET_WORDS)?.0[index % BUCKET_WORDS];
+        is_live(*word).then(|| entry_of_word(word))
+    }
+
+    pub fn defragment(&mut self, relocator: &mut Relocator) {
+        let bytes = self.memory_bytes();
+        if let Some(first) = NonNull::new(*self.first.get_mut()).filter(|_| bytes < MMAP_BYTES_MIN) {
+            // SAFETY: `with_count` allocated the array with this layout. Other threads only prefetch the old address.
+            let moved = unsafe { relocator.relocate(first.cast(), heap_layout(bytes)) };
+            self.first.store(moved.as_ptr().cast(), Ordering::Relaxed);
+        }
+    }
+
     /// Prefetches the entries of a bucket. Call this before [`Buckets::drain_bucket`].
     pub fn prefetch_bucket_entries(&self, bucket: u32) {
         if let Some(bucket) = self.slice().get(bucket as usize) {
             for word in bucket.0 {
-                prefetch((word & ADDRESS_MASK) as *const u8);
+                // A prefetch of an unmapped address would walk the page tables each time.
+                prefetch(if is_live(word) { (word & ADDRESS_MASK) as *const u8 } else { bucket.0.as_ptr().cast() });
             }
         }
     }
@@ -331,7 +378,7 @@ impl Buckets {
         }
         let last = self.home_bucket((to - 1) as u32);
         let mut at = self.home_bucket(from);
-        let mut passed_last = false;
+        let (mut passed_last, is_whole) = (false, from == 0 && to > u64::from(u32::MAX));
         self.prefetch_bucket_entries(at as u32);
         for _ in 0..self.bucket_count() {
             // This call or the next step of the scan reads the next bucket.
@@ -339,7 +386,7 @@ impl Buckets {
             let bucket = &self.slice()[at];
             for word in bucket.0.iter().filter(|word| is_live(**word)) {
                 let entry = entry_of_word(word);
-                if (u64::from(from)..to).contains(&u64::from(hash_position(hash(entry.key())))) {
+                if is_whole || (u64::from(from)..to).contains(&u64::from(hash_position(hash(entry.key())))) {
                     visit(entry);
                 }
             }

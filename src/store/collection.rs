@@ -7,6 +7,7 @@
 
 use super::entry::Entry;
 use super::{listpack, member};
+use crate::base::relocator::Relocator;
 
 /// The type of a value. Its name is the reply of TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +85,12 @@ pub unsafe trait LargeCollection: Send {
     fn memory_bytes(&self) -> usize;
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection>;
+
+    /// Moves one part of the collection to fuller pages. A part has at most about a thousand allocations. Parts are
+    /// counted from 0. Returns false if this part does not exist.
+    fn defragment_part(&mut self, _part: usize, _relocator: &mut Relocator) -> bool {
+        false
+    }
 
     /// Prefetches a part of the memory that a command will access. Steps are counted from 0. Each step reads what the
     /// previous steps prefetched, and prefetches the next part. Returns true if another step is needed.

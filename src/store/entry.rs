@@ -26,6 +26,7 @@ use std::ops::Range;
 use std::ptr::{self, NonNull};
 
 use crate::base::memory::{round_up_size, size_class};
+use crate::base::relocator::Relocator;
 
 use super::buckets::{CACHE_LINE_BYTES, prefetch, prefetch_two_lines};
 use super::collection::{Encoding, LargeCollection, ValueType};
@@ -531,9 +532,27 @@ impl Entry {
             self.write(6, &(value.len() as u16).to_ne_bytes());
             self.set_meta(self.view().meta() & !(TYPE_MASK | ENCODING_MASK) | type_bits);
         } else {
-            let view = self.view();
+            self.replace_other_value(type_bits, value);
+        }
+    }
+
+    fn replace_other_value(&mut self, type_bits: u8, value: &[u8]) {
+        let view = self.view();
+        let capacity = if view.meta() & EXTERNAL != 0 { view.external_parts().2 } else { 0 };
+        if (INLINE_VALUE_BYTES_MAX + 1..=capacity).contains(&value.len())
+            && size_class(value.len()) == size_class(capacity)
+        {
+            let mut buffer = self.take_external();
+            value.clone_into(&mut buffer);
+            self.set_external(buffer);
+            self.set_meta(self.view().meta() & !(TYPE_MASK | ENCODING_MASK) | type_bits);
+        } else {
             let replacing = Entry::build(view.key(), type_bits, value, view.expiry_ms(), view.lru());
-            super::lazyfree::free_entry(std::mem::replace(self, replacing));
+            let old = std::mem::replace(self, replacing);
+            // Waking the lazyfree thread costs more than freeing a buffer that is about as long as the copied value.
+            if old.view().is_large() || capacity > 4 * value.len() {
+                super::lazyfree::free_entry(old);
+            }
         }
     }
 
@@ -708,6 +727,23 @@ impl Entry {
         // SAFETY: `new_large` made the pointer from a box. The entry's type is now `String`, so the pointer is not used
         // again.
         unsafe { Box::from_raw(pointer) }
+    }
+
+    /// Moves the entry and its string or packed collection to fuller pages.
+    pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
+        // SAFETY: the entry owns this memory, which has this layout. `self` is borrowed uniquely.
+        self.0 = unsafe { relocator.relocate(self.0, layout(self.view().inline_bytes())) };
+        if self.view().meta() & EXTERNAL != 0 {
+            let mut value = self.take_external();
+            relocator.relocate_vec(&mut value);
+            self.set_external(value);
+        }
+    }
+
+    /// Calls [`LargeCollection::defragment_part`]. Returns false for other values.
+    pub fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
+        // SAFETY: the pointer comes from a box that the entry owns, and the entry is borrowed uniquely.
+        self.view().is_large() && unsafe { &mut *self.view().large_pointer() }.defragment_part(part, relocator)
     }
 
     /// Frees the entry's own allocation, but not the memory that it points to.

@@ -10,9 +10,11 @@
 use std::ptr::addr_of;
 
 use crate::base::hash::KeyHasher;
+use crate::base::relocator::Relocator;
 
 use super::buckets::{BUCKET_WORDS, Buckets, hash_position};
 use super::entry::{Entry, EntryRef};
+use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
 
 /// Average number of used words per bucket at which a table grows. A bucket has 8 words.
@@ -36,12 +38,25 @@ pub const SHORT_CURSOR_BITS: u32 = 17;
 pub struct EntryPosition {
     index: usize,
     in_old_buckets: bool,
+    /// The [`scan_position`] of the key.
+    pub(super) scan_position: u32,
 }
+
+/// A word of the bucket arrays. It stays safe to use when the table changes, but may then have another entry or none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WordIndex(usize);
 
 #[derive(Default)]
 pub struct EntryTable {
     current: Buckets,
-    rehash: Option<Box<Rehash>>,
+    extra: Option<Box<LargeTableData>>,
+}
+
+/// Data that only large tables have.
+#[derive(Default)]
+struct LargeTableData {
+    rehash: Option<Rehash>,
+    expiry_ranges: ExpiryRanges,
 }
 
 /// The old bucket array during a rehash, and the next bucket to move.
@@ -52,8 +67,13 @@ struct Rehash {
 
 impl EntryTable {
     #[inline]
+    fn rehash(&self) -> Option<&Rehash> {
+        self.extra.as_ref()?.rehash.as_ref()
+    }
+
+    #[inline]
     pub fn len(&self) -> usize {
-        let old_len = self.rehash.as_ref().map_or(0, |rehash| rehash.old.live_words());
+        let old_len = self.rehash().map_or(0, |rehash| rehash.old.live_words());
         self.current.live_words() as usize + old_len as usize
     }
 
@@ -63,21 +83,18 @@ impl EntryTable {
 
     /// Returns the size of the bucket arrays in bytes.
     pub fn memory_bytes(&self) -> usize {
-        self.current.memory_bytes() + self.rehash.as_ref().map_or(0, |rehash| rehash.old.memory_bytes())
+        self.current.memory_bytes() + self.rehash().map_or(0, |rehash| rehash.old.memory_bytes())
     }
 
     /// Returns the number of words in the current bucket array, and during a rehash also in the old one.
     pub fn capacity(&self) -> (usize, Option<usize>) {
         let words = |buckets: &Buckets| buckets.bucket_count() as usize * BUCKET_WORDS;
-        (words(&self.current), self.rehash.as_ref().map(|rehash| words(&rehash.old)))
+        (words(&self.current), self.rehash().map(|rehash| words(&rehash.old)))
     }
 
     /// Replaces the content of this table by `new` and returns the old content.
     pub fn replace(&mut self, new: EntryTable) -> EntryTable {
-        EntryTable {
-            current: self.current.replace(new.current),
-            rehash: std::mem::replace(&mut self.rehash, new.rehash),
-        }
+        EntryTable { current: self.current.replace(new.current), extra: std::mem::replace(&mut self.extra, new.extra) }
     }
 
     /// Returns the address of the current bucket array, for [`Buckets::prefetch_home_bucket`].
@@ -104,15 +121,19 @@ impl EntryTable {
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPosition> {
         if let Some(index) = self.current.find(hash, key) {
-            return Some(EntryPosition { index, in_old_buckets: false });
+            return Some(EntryPosition { index, in_old_buckets: false, scan_position: scan_position(hash) });
         }
-        let rehash = self.rehash.as_ref()?;
-        rehash.old.find(hash, key).map(|index| EntryPosition { index, in_old_buckets: true })
+        let rehash = self.rehash()?;
+        rehash.old.find(hash, key).map(|index| EntryPosition {
+            index,
+            in_old_buckets: true,
+            scan_position: scan_position(hash),
+        })
     }
 
     #[inline]
     fn buckets(&self, at: EntryPosition) -> &Buckets {
-        match &self.rehash {
+        match self.rehash() {
             Some(rehash) if at.in_old_buckets => &rehash.old,
             _ => &self.current,
         }
@@ -120,7 +141,7 @@ impl EntryTable {
 
     #[inline]
     fn buckets_mut(&mut self, at: EntryPosition) -> &mut Buckets {
-        match &mut self.rehash {
+        match self.extra.as_mut().and_then(|extra| extra.rehash.as_mut()) {
             Some(rehash) if at.in_old_buckets => &mut rehash.old,
             _ => &mut self.current,
         }
@@ -148,7 +169,11 @@ impl EntryTable {
         if self.current.used_words() >= self.current.bucket_count() * USED_WORDS_MAX {
             self.grow(hasher);
         }
-        EntryPosition { index: self.current.insert(hash, entry), in_old_buckets: false }
+        EntryPosition {
+            index: self.current.insert(hash, entry),
+            in_old_buckets: false,
+            scan_position: scan_position(hash),
+        }
     }
 
     /// Removes an entry and returns it.
@@ -156,7 +181,7 @@ impl EntryTable {
         let entry = self.buckets_mut(at).remove(at.index);
         self.rehash_step(hasher);
         let count = self.current.bucket_count();
-        if self.rehash.is_none()
+        if self.rehash().is_none()
             && count > 1
             && self.current.live_words() < count * BUCKET_WORDS as u32 / SHRINK_DIVISOR
         {
@@ -167,14 +192,14 @@ impl EntryTable {
 
     /// Moves a few buckets if a rehash is running.
     fn rehash_step(&mut self, hasher: &KeyHasher) {
-        if self.rehash.is_some() {
+        if self.rehash().is_some() {
             self.rehash_buckets(REHASH_BUCKETS_PER_CHANGE, hasher);
         }
     }
 
     #[cold]
     fn rehash_buckets(&mut self, count: u32, hasher: &KeyHasher) -> bool {
-        let Some(rehash) = &mut self.rehash else { return false };
+        let Some(rehash) = self.extra.as_mut().and_then(|extra| extra.rehash.as_mut()) else { return false };
         let end = (rehash.next_bucket + count).min(rehash.old.bucket_count());
         rehash.old.prefetch_bucket_entries(end);
         for bucket in rehash.next_bucket..end {
@@ -186,7 +211,8 @@ impl EntryTable {
         if end < rehash.old.bucket_count() {
             return true;
         }
-        if let Some(done) = self.rehash.take() {
+        if let Some(done) = self.extra.as_mut().and_then(|extra| extra.rehash.take()) {
+            self.extra.take_if(|extra| extra.expiry_ranges.is_empty());
             // Unmapping a large array takes long, so a background thread does it.
             LAZYFREE_QUEUE.push(Box::new(done.old));
         }
@@ -196,28 +222,47 @@ impl EntryTable {
     #[cold]
     fn grow(&mut self, hasher: &KeyHasher) {
         // Finishes a running rehash first. Its new array may have filled up before all entries were moved.
-        while self.rehash.is_some() && self.rehash_buckets(u32::MAX / 2, hasher) {}
+        while self.rehash().is_some() && self.rehash_buckets(u32::MAX / 2, hasher) {}
         let (live, count) = (self.current.live_words(), self.current.bucket_count());
         let many_tombstones = live < count * USED_WORDS_MAX / 4 * 3;
         self.resize(if many_tombstones { count } else { next_bucket_count(count) }, hasher);
     }
 
     fn resize(&mut self, count: u32, hasher: &KeyHasher) {
-        let old = self.current.replace(Buckets::with_count(count));
-        let at_once = old.bucket_count() <= FULL_REHASH_BUCKETS_MAX;
-        if old.bucket_count() == 0 {
+        let mut old = self.current.replace(Buckets::with_count(count));
+        if old.bucket_count() > FULL_REHASH_BUCKETS_MAX {
+            self.extra.get_or_insert_default().rehash = Some(Rehash { old, next_bucket: 0 });
             return;
         }
-        self.rehash = Some(Box::new(Rehash { old, next_bucket: 0 }));
-        if at_once {
-            let Some(mut rehash) = self.rehash.take() else { return };
-            for bucket in 0..rehash.old.bucket_count() {
-                rehash.old.prefetch_bucket_entries(bucket + 2);
-                rehash.old.drain_bucket(bucket, |entry| {
-                    self.current.insert(hasher.hash(entry.view().key()), entry);
-                });
-            }
+        for bucket in 0..old.bucket_count() {
+            old.prefetch_bucket_entries(bucket + 2);
+            old.drain_bucket(bucket, |entry| {
+                self.current.insert(hasher.hash(entry.view().key()), entry);
+            });
         }
+        self.drop_needless_expiry_ranges();
+    }
+
+    fn drop_needless_expiry_ranges(&mut self) {
+        if !ExpiryRanges::are_needed(self.len()) {
+            self.extra.take_if(|extra| extra.rehash.is_none());
+            self.extra.iter_mut().for_each(|extra| extra.expiry_ranges = ExpiryRanges::default());
+        }
+    }
+
+    /// Returns ranges that suit the size of the table, or `None` for a small table. New ranges get `bound_ms`.
+    pub(super) fn fit_expiry_ranges(&mut self, bound_ms: u64) -> Option<&ExpiryRanges> {
+        self.drop_needless_expiry_ranges();
+        let len = Some(self.len()).filter(|len| ExpiryRanges::are_needed(*len))?;
+        let ranges = &mut self.extra.get_or_insert_default().expiry_ranges;
+        ranges.fit(len, bound_ms);
+        Some(ranges)
+    }
+
+    /// Returns the bound of the range with this position, or `None` if the table has no ranges.
+    #[inline]
+    pub(super) fn expiry_bound_ms(&mut self, scan_position: u32) -> Option<&mut u64> {
+        self.extra.as_mut()?.expiry_ranges.bound_ms(scan_position)
     }
 
     /// Runs one step of a scan: visits about one bucket of entries, starting at `cursor`. Returns the next cursor, or
@@ -226,28 +271,98 @@ impl EntryTable {
     ///
     /// The cursor is a position in hash order. So an entry that stays in the table during the whole scan is visited
     /// exactly once, even if the table grows or shrinks meanwhile.
-    pub fn scan<'a>(&'a self, cursor: u32, hasher: &KeyHasher, mut visit: impl FnMut(EntryRef<'a>)) -> u64 {
+    pub fn scan<'a>(&'a self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(EntryRef<'a>)) -> u64 {
         let mut end = self.current.home_bucket_end(cursor);
         if self.current.bucket_count() <= 1 << SHORT_CURSOR_BITS {
             end = end.next_multiple_of(1 << (u32::BITS - SHORT_CURSOR_BITS));
         }
         let end = end.min(CURSOR_END);
-        let hash = |key: &[u8]| hasher.hash(key);
-        self.current.visit_range(cursor, end, hash, &mut visit);
-        if let Some(rehash) = &self.rehash {
-            rehash.old.visit_range(cursor, end, hash, &mut visit);
-        }
+        self.visit_range(cursor, end, hasher, visit);
         end
+    }
+
+    /// Visits the entries whose [`scan_position`] is in `from..to`.
+    pub fn visit_range<'a>(&'a self, from: u32, to: u64, hasher: &KeyHasher, mut visit: impl FnMut(EntryRef<'a>)) {
+        let hash = |key: &[u8]| hasher.hash(key);
+        self.current.visit_range(from, to, hash, &mut visit);
+        if let Some(rehash) = self.rehash() {
+            rehash.old.visit_range(from, to, hash, &mut visit);
+        }
+    }
+
+    // ---- access by bucket. The numbers of the old buckets of a rehash follow those of the current buckets ----------
+
+    #[inline]
+    pub fn bucket_count(&self) -> u32 {
+        self.current.bucket_count() + self.rehash().map_or(0, |rehash| rehash.old.bucket_count())
+    }
+
+    /// Returns the array of a bucket, and the number of the bucket in this array.
+    #[inline]
+    fn array_of(&self, bucket: u32) -> (&Buckets, u32) {
+        match (self.rehash(), bucket.checked_sub(self.current.bucket_count())) {
+            (Some(rehash), Some(bucket)) => (&rehash.old, bucket),
+            _ => (&self.current, bucket),
+        }
+    }
+
+    #[inline]
+    pub fn prefetch_bucket(&self, bucket: u32) {
+        let (array, bucket) = self.array_of(bucket);
+        array.prefetch_bucket(bucket);
+    }
+
+    #[inline]
+    pub fn prefetch_bucket_entries(&self, bucket: u32) {
+        let (array, bucket) = self.array_of(bucket);
+        array.prefetch_bucket_entries(bucket);
+    }
+
+    /// Returns the entries of a bucket. A bucket that does not exist has none.
+    #[inline]
+    pub fn bucket_entries(&self, bucket: u32) -> impl Iterator<Item = (WordIndex, EntryRef<'_>)> {
+        let ((array, in_array), first) = (self.array_of(bucket), bucket as usize * BUCKET_WORDS);
+        array.bucket_entries(in_array).map(move |(offset, entry)| (WordIndex(first + offset), entry))
+    }
+
+    #[inline]
+    pub fn entry_of_word(&self, word: WordIndex) -> Option<EntryRef<'_>> {
+        let (array, bucket) = self.array_of((word.0 / BUCKET_WORDS) as u32);
+        array.try_entry(bucket as usize * BUCKET_WORDS + word.0 % BUCKET_WORDS)
+    }
+
+    pub fn word_of(&self, at: EntryPosition) -> WordIndex {
+        WordIndex(at.index + if at.in_old_buckets { self.capacity().0 } else { 0 })
+    }
+
+    /// Moves the entries of a bucket to fuller pages, and visits them. With bucket 0, it also moves the array.
+    pub(super) fn defragment_bucket(
+        &mut self,
+        bucket: u32,
+        relocator: &mut Relocator,
+        mut visit: impl FnMut(EntryRef<'_>),
+    ) {
+        self.prefetch_bucket_entries(bucket + 1);
+        let old = self.extra.as_mut().and_then(|extra| extra.rehash.as_mut()).map(|rehash| &mut rehash.old);
+        let (array, bucket) =
+            old.zip(bucket.checked_sub(self.current.bucket_count())).unwrap_or((&mut self.current, bucket));
+        if bucket == 0 {
+            array.defragment(relocator);
+        }
+        for index in array.live_indexes(bucket) {
+            array.update(index, |entry| entry.defragment(relocator));
+            visit(array.entry(index));
+        }
     }
 
     /// Returns a random entry, selected by the random number `random`. Every entry can be selected.
     pub fn sample(&self, random: u64) -> Option<EntryRef<'_>> {
-        let old_live = self.rehash.as_ref().map_or(0, |rehash| rehash.old.live_words());
+        let old_live = self.rehash().map_or(0, |rehash| rehash.old.live_words());
         let total = u64::from(self.current.live_words()) + u64::from(old_live);
         if total == 0 {
             return None;
         }
-        let buckets = match &self.rehash {
+        let buckets = match self.rehash() {
             Some(rehash) if (random >> 32) % total < u64::from(old_live) => &rehash.old,
             _ => &self.current,
         };
@@ -262,6 +377,7 @@ impl EntryTable {
 }
 
 /// Returns the cursor at which [`EntryTable::scan`] reaches the keys with this hash.
+#[inline]
 pub fn scan_position(hash: u64) -> u32 {
     hash_position(hash)
 }

@@ -1,55 +1,56 @@
-//! A pool of the best keys to evict, as in Redis. Each random sample has only a few keys, so the pool keeps the best
-//! keys across samples. The result is nearly as good as a search of the whole data set.
+//! A pool of the best keys to evict. Each random sample has only a few keys, so the pool keeps the best keys across
+//! samples. The result is nearly as good as a search of the whole data set.
 
+use super::entry_table::WordIndex;
 use super::slot::DbIndex;
 use crate::base::key_slot::SlotId;
 
-const CANDIDATES_MAX: usize = 16;
+const CANDIDATES_MAX: usize = 48;
 
-/// A key and its eviction score. Keys with a larger score are evicted first.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The place of a key, and its eviction score. Keys with a larger score are evicted first. The pool copies no keys, so
+/// the evictor must check the entry that it finds in this place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EvictionCandidate {
     pub score: u64,
     pub slot: SlotId,
     pub db: DbIndex,
-    pub hash: u64,
-    pub key: Vec<u8>,
+    pub word: WordIndex,
 }
 
-#[derive(Default)]
 pub struct EvictionPool {
-    /// Candidates sorted by score, the best one last.
+    /// After [`EvictionPool::sort`], the best candidate is last.
     candidates: Vec<EvictionCandidate>,
 }
 
+impl Default for EvictionPool {
+    /// Allocates all memory now, because eviction runs when memory is full.
+    fn default() -> EvictionPool {
+        EvictionPool { candidates: Vec::with_capacity(4 * CANDIDATES_MAX) }
+    }
+}
+
 impl EvictionPool {
-    /// Returns true if the pool would keep a key with this score.
-    pub fn accepts(&self, score: u64) -> bool {
-        self.candidates.len() < CANDIDATES_MAX || score > self.candidates[0].score
-    }
-
-    /// Adds a candidate. A full pool drops the worst candidate, which can be the new one. If the key is in the pool
-    /// already, its score is replaced.
+    #[inline]
     pub fn add(&mut self, candidate: EvictionCandidate) {
-        let same = |known: &EvictionCandidate| {
-            known.hash == candidate.hash && known.db == candidate.db && known.key == candidate.key
-        };
-        if let Some(at) = self.candidates.iter().position(same) {
-            self.candidates.remove(at);
+        if self.candidates.len() == self.candidates.capacity() {
+            self.sort();
         }
-        if !self.accepts(candidate.score) {
-            return;
-        }
-        if self.candidates.len() == CANDIDATES_MAX {
-            self.candidates.remove(0);
-        }
-        let at = self.candidates.partition_point(|known| known.score < candidate.score);
-        self.candidates.insert(at, candidate);
+        self.candidates.push(candidate);
     }
 
-    /// Removes and returns the best candidate.
+    /// Keeps only the best candidates. Must be called between `add` and `pop_best`.
+    pub fn sort(&mut self) {
+        self.candidates.sort_unstable_by_key(|candidate| candidate.score);
+        self.candidates.dedup();
+        self.candidates.drain(..self.candidates.len().saturating_sub(CANDIDATES_MAX));
+    }
+
     pub fn pop_best(&mut self) -> Option<EvictionCandidate> {
         self.candidates.pop()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.candidates.is_empty()
     }
 
     /// Removes all candidates. Needed after a change of the eviction policy, because scores of different policies
@@ -63,22 +64,14 @@ impl EvictionPool {
 mod tests {
     use super::*;
 
-    fn candidate(key: u32, score: u64) -> EvictionCandidate {
-        let key = key.to_string().into_bytes();
-        EvictionCandidate { score, slot: SlotId::of_key(&key), db: 0, hash: u64::from(key[0]), key }
-    }
-
     #[test]
-    fn best_candidates_are_kept() {
+    fn the_best_candidates_leave_first_and_once() {
         let mut pool = EvictionPool::default();
-        for number in 0..100 {
-            pool.add(candidate(number, u64::from(number * 37 % 100)));
+        for score in (0..2000).map(|number| number * 7 % 1000) {
+            pool.add(EvictionCandidate { score, slot: SlotId::of_key(b""), db: 0, word: WordIndex::default() });
         }
-        pool.add(candidate(0, 99));
-        pool.add(candidate(0, 98));
-        assert!(!pool.accepts(83) && pool.accepts(90));
-        let scores: Vec<u64> = std::iter::from_fn(|| pool.pop_best()).map(|best| best.score).collect();
-        assert_eq!(scores, [99, 98, 98, 97, 96, 95, 94, 93, 92, 91, 90, 89, 88, 87, 86, 85]);
-        assert!(pool.accepts(0));
+        pool.sort();
+        let scores = std::iter::from_fn(|| pool.pop_best()).map(|candidate| candidate.score);
+        assert!(scores.eq((0..1000).rev().take(CANDIDATES_MAX)));
     }
 }

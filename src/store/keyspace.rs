@@ -8,12 +8,14 @@ use parking_lot::RwLock;
 
 use super::access_clock::{AccessClock, LfuConfig};
 use super::entry_table::EntryPosition;
+use super::occupied_slots::OccupiedSlots;
 use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 
 pub struct Keyspace {
     slots: Box<[Slot]>,
+    pub occupied: Box<OccupiedSlots>,
     hasher: KeyHasher,
     database_count: DbIndex,
     /// Lower bound of all expiry times: no key and no hash field expires before this Unix time in milliseconds.
@@ -98,6 +100,7 @@ impl Keyspace {
     pub fn new(database_count: DbIndex, hasher: KeyHasher) -> Keyspace {
         Keyspace {
             slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
+            occupied: Box::new(OccupiedSlots::new()),
             hasher,
             database_count,
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
@@ -219,10 +222,10 @@ impl Keyspace {
     /// the key's slot.
     ///
     /// This order makes a concurrent expiry scan safe. The scan first resets `earliest_expiry_ms` and then visits the
-    /// slots. So either the scan sees the new expiry, or this call comes after the reset.
+    /// occupied slots. So either the scan sees the new expiry, or this call comes after the reset.
     #[inline]
     pub fn update_earliest_expiry(&self, expiry_ms: u64) {
-        if expiry_ms < self.earliest_expiry_ms.load(Ordering::Relaxed) {
+        if expiry_ms < self.earliest_expiry_ms.load(Ordering::SeqCst) {
             self.earliest_expiry_ms.fetch_min(expiry_ms, Ordering::Relaxed);
         }
     }
@@ -231,7 +234,7 @@ impl Keyspace {
     /// must then scan all slots and report the remaining expiries to [`Keyspace::update_earliest_expiry`].
     pub fn begin_expiry_scan(&self, now_ms: u64) -> bool {
         self.earliest_expiry_ms.load(Ordering::Relaxed) < now_ms && {
-            self.earliest_expiry_ms.store(NO_EXPIRY_MS, Ordering::Relaxed);
+            self.earliest_expiry_ms.store(NO_EXPIRY_MS, Ordering::SeqCst);
             true
         }
     }

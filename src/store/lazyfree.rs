@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex};
 
+use super::db::Db;
 use super::entry::Entry;
 use super::entry_table::CURSOR_END;
-use super::slot::Db;
 use crate::base::hash::KeyHasher;
 use crate::base::memory;
 use crate::base::time_slice::TimeSlice;

@@ -14,12 +14,14 @@
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::num::NonZeroUsize;
+use std::ptr::NonNull;
 use std::sync::LazyLock;
 
 use super::buckets::prefetch;
 use super::member_table::TableItem;
 use crate::base::hash::KeyHasher;
 use crate::base::memory::size_class;
+use crate::base::relocator::Relocator;
 
 /// Length of the longest string that is stored in the word, in bytes.
 const INLINE_BYTES_MAX: usize = size_of::<usize>() - 1;
@@ -132,6 +134,13 @@ impl Member {
     #[inline]
     pub fn hash(&self) -> u64 {
         hash(self.as_bytes())
+    }
+
+    pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
+        let Some(old) = NonNull::new(self.address()).filter(|_| !self.is_inline()) else { return };
+        // SAFETY: the string is not inline, so `new` allocated it with this layout. `self` is borrowed uniquely.
+        let new = unsafe { relocator.relocate(old, layout(self.heap_len())) };
+        self.0 = new.expose_provenance() | (self.0.get() & !ADDRESS_MASK);
     }
 
     /// Returns the allocated bytes outside the word.

@@ -25,6 +25,7 @@
 use super::buckets::prefetch_two_lines;
 use super::lazyfree;
 use crate::base::random::Rng;
+use crate::base::relocator::Relocator;
 
 /// Maximum number of items in a group. 14 items of 8 bytes, their one-byte tags and the overflow count fill exactly two
 /// cache lines.
@@ -378,6 +379,19 @@ impl<T: TableItem> MemberTable<T> {
         self.len -= 1;
         self.shrink_if_sparse(at.segment, hash_of);
         removed
+    }
+
+    /// Moves a segment to fuller pages, and its items with `move_item`. Returns false if the segment does not exist.
+    pub(super) fn defragment(
+        &mut self,
+        segment: usize,
+        relocator: &mut Relocator,
+        move_item: impl Fn(&mut T, &mut Relocator),
+    ) -> bool {
+        let Some(TableSegment { groups, .. }) = self.segments.get_mut(segment) else { return false };
+        relocator.relocate_slice(groups);
+        groups.iter_mut().flat_map(|group| &mut group.items).flatten().for_each(|item| move_item(item, relocator));
+        true
     }
 
     // ---- growing and shrinking ----------------------------------------------------------------------------------

@@ -22,6 +22,7 @@ use super::member::{self, Member};
 use super::member_table::MemberTable;
 use super::value_reader::{Readers, Table};
 use crate::base::digest::Digest;
+use crate::base::relocator::Relocator;
 
 pub use edit::{SetMut, StandaloneSet};
 
@@ -104,6 +105,10 @@ unsafe impl LargeCollection for LargeSet {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
+    }
+
+    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
+        self.members.defragment(part, relocator, Member::defragment)
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {

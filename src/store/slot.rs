@@ -22,11 +22,10 @@ use smallvec::SmallVec;
 
 use super::blocked_clients::{BlockedClients, QueuedClient};
 use super::buckets::{Buckets, prefetch};
-use super::change_guard::ChangeGuard;
-use super::entry::{Entry, EntryRef};
-use super::entry_table::{EntryPosition, EntryTable};
+use super::db::Db;
+use super::entry::EntryRef;
+use super::entry_table::EntryTable;
 use super::spin_lock::SpinLock;
-use crate::base::hash::KeyHasher;
 use crate::base::lock_order::{self, LockRank};
 
 /// The number of a database, below the value of the `databases` directive.
@@ -71,146 +70,6 @@ impl std::ops::BitOr for SlotState {
     #[inline(always)]
     fn bitor(self, other: SlotState) -> SlotState {
         SlotState(self.0 | other.0)
-    }
-}
-
-/// The keys of one database inside one slot.
-pub struct Db {
-    table: EntryTable,
-    /// Lower bound of the expiry times of the keys and hash fields in this table, in Unix milliseconds. The expiry
-    /// cycle skips slots in which nothing can have expired.
-    earliest_expiry_ms: u64,
-    expiring_keys: u32,
-    /// The number of the database. This field uses padding bytes, so it does not enlarge the struct.
-    index: DbIndex,
-    /// State of the whole slot. Only valid in database 0. It is stored here because it fits into the padding of this
-    /// struct.
-    slot_state: SlotState,
-}
-
-impl Default for Db {
-    fn default() -> Db {
-        Db {
-            table: EntryTable::default(),
-            earliest_expiry_ms: NO_EXPIRY_MS,
-            expiring_keys: 0,
-            index: 0,
-            slot_state: SlotState::default(),
-        }
-    }
-}
-
-impl Db {
-    fn with_index(index: DbIndex) -> Db {
-        Db { index, ..Db::default() }
-    }
-
-    /// Replaces this database by `new` and returns the old one. Only this function may replace the table, because
-    /// [`Slot::prefetch_home_bucket`] reads the table without the lock.
-    fn replace(&mut self, new: Db) -> Db {
-        Db {
-            table: self.table.replace(new.table),
-            earliest_expiry_ms: std::mem::replace(&mut self.earliest_expiry_ms, new.earliest_expiry_ms),
-            expiring_keys: std::mem::replace(&mut self.expiring_keys, new.expiring_keys),
-            index: std::mem::replace(&mut self.index, new.index),
-            // The state belongs to the slot, so the returned database gets the default state.
-            slot_state: SlotState::default(),
-        }
-    }
-
-    #[inline]
-    pub fn table(&self) -> &EntryTable {
-        &self.table
-    }
-
-    #[inline]
-    pub fn len(&self) -> usize {
-        self.table.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.table.is_empty()
-    }
-
-    /// Returns the number of keys that have an expiry.
-    pub fn expiring_count(&self) -> usize {
-        self.expiring_keys as usize
-    }
-
-    pub fn earliest_expiry_ms(&self) -> u64 {
-        self.earliest_expiry_ms
-    }
-
-    /// Sets the lower bound of the expiry times. The expiry cycle resets the bound before a scan, and sets the new
-    /// bound afterwards.
-    pub fn set_earliest_expiry_ms(&mut self, bound_ms: u64) {
-        self.earliest_expiry_ms = bound_ms;
-    }
-
-    #[inline]
-    pub fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPosition> {
-        self.table.find(hash, key)
-    }
-
-    #[inline]
-    pub fn entry(&self, at: EntryPosition) -> EntryRef<'_> {
-        self.table.entry(at)
-    }
-
-    fn update_expiry_stats(&mut self, before: Option<u64>, after: Option<u64>) {
-        self.expiring_keys += u32::from(after.is_some());
-        self.expiring_keys -= u32::from(before.is_some());
-        if let Some(after_ms) = after {
-            self.earliest_expiry_ms = self.earliest_expiry_ms.min(after_ms);
-        }
-    }
-
-    /// Lowers `earliest_expiry_ms` if needed. Must be called for every new expiry of a hash field.
-    pub fn update_earliest_expiry(&mut self, expiry_ms: u64) {
-        self.earliest_expiry_ms = self.earliest_expiry_ms.min(expiry_ms);
-    }
-
-    /// Adds an entry. The table must not contain its key.
-    #[inline]
-    pub fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryPosition {
-        let change = ChangeGuard;
-        self.update_expiry_stats(None, entry.view().expiry_ms());
-        if let Some(expiry_ms) = entry.view().earliest_part_expiry_ms() {
-            self.update_earliest_expiry(expiry_ms);
-        }
-        let at = self.table.insert(hash, entry, hasher);
-        change.complete();
-        at
-    }
-
-    pub fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
-        let change = ChangeGuard;
-        let entry = self.table.remove(at, hasher);
-        self.update_expiry_stats(entry.view().expiry_ms(), None);
-        change.complete();
-        entry
-    }
-
-    /// Changes the value or the expiry of an entry. `edit` must not change the key.
-    #[inline]
-    pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
-        let change = ChangeGuard;
-        let (before, after, result) = self.table.update(at, |entry| {
-            let before = entry.view().expiry_ms();
-            let result = edit(entry);
-            (before, entry.view().expiry_ms(), result)
-        });
-        if before != after {
-            self.update_expiry_stats(before, after);
-        }
-        change.complete();
-        result
-    }
-
-    /// Sets the access clock of an entry. The entry keeps its address.
-    #[inline]
-    pub fn set_lru(&mut self, at: EntryPosition, lru: u32) {
-        self.table.set_lru(at, lru);
     }
 }
 
@@ -279,7 +138,7 @@ impl SlotData {
             0 => Some(&self.db0),
             _ => {
                 let others = &self.extra.as_ref()?.other_dbs;
-                others.iter().find(|db| db.index == index)
+                others.binary_search_by_key(&index, |db| db.index).ok().map(|at| &others[at])
             }
         }
     }
@@ -330,9 +189,11 @@ impl SlotData {
         taken
     }
 
-    pub fn put_db(&mut self, index: DbIndex, db: Db) {
+    /// If the keys come from another keyspace, the caller must add this slot to [`super::Keyspace::occupied`].
+    pub fn put_db(&mut self, index: DbIndex, mut db: Db) {
+        db.index = index;
         if index == 0 || self.db(index).is_some() || db.table.memory_bytes() > 0 {
-            drop(self.db_mut(index).replace(Db { index, ..db }));
+            drop(self.db_mut(index).replace(db));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Questions about a value whose answers depend on its type.
 
 use super::hash::earliest_field_expiry_ms;
+use super::slot::NO_EXPIRY_MS;
 use super::stream::Stream;
 use super::{EntryRef, ValueType};
 
@@ -12,6 +13,12 @@ impl EntryRef<'_> {
             ValueType::Stream => self.downcast_large::<Stream>().needs_redis_8(),
             _ => false,
         }
+    }
+
+    /// Returns the earliest expiry of the key or of its parts, or [`NO_EXPIRY_MS`].
+    #[inline]
+    pub fn next_expiry_ms(self) -> u64 {
+        self.expiry_ms().unwrap_or(NO_EXPIRY_MS).min(self.earliest_part_expiry_ms().unwrap_or(NO_EXPIRY_MS))
     }
 
     /// Returns the time at which the expiry cycle must next look at the fields of a hash, or the producers of a stream.

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use rustls::Connection;
 
 use super::certificate::Certificate;
+use super::stream::WriteWith;
 use super::trust::certificate_fault;
 
 /// Estimated memory of the keys and the input buffer of rustls.
@@ -20,6 +21,8 @@ struct SessionState {
     connection: Connection,
     /// Number of bytes that are encrypted, but that no write has reported yet.
     unreported_bytes: usize,
+    /// Estimated part of these bytes that the socket has not taken yet.
+    unsent_bytes: usize,
     /// An error that came after some input. The next read returns it.
     read_error: Option<io::Error>,
 }
@@ -27,7 +30,7 @@ struct SessionState {
 impl Session {
     pub fn new(connection: Connection) -> Session {
         debug_assert!(!connection.is_handshaking());
-        Session(Mutex::new(SessionState { connection, unreported_bytes: 0, read_error: None }))
+        Session(Mutex::new(SessionState { connection, unreported_bytes: 0, unsent_bytes: 0, read_error: None }))
     }
 
     /// Passes up to `limit` decrypted bytes to `take`, and returns their number. 0 means that the peer has closed its side.
@@ -74,6 +77,7 @@ impl Session {
         if state.unreported_bytes == 0 {
             state.flush(socket)?;
             state.unreported_bytes = state.connection.writer().write(bytes)?;
+            state.unsent_bytes = state.unreported_bytes;
         }
         state.flush(socket)?;
         let count = state.unreported_bytes.min(bytes.len());
@@ -99,7 +103,7 @@ impl Session {
 
     /// Returns the estimated memory, with the records that the socket has not taken yet.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Session>() + KEYS_AND_INPUT_BYTES + self.0.lock().unreported_bytes
+        size_of::<Session>() + KEYS_AND_INPUT_BYTES + self.0.lock().unsent_bytes
     }
 
     pub fn peer_certificate(&self) -> Option<Certificate> {
@@ -116,7 +120,8 @@ impl SessionState {
     }
 
     fn flush(&mut self, socket: &mut dyn Write) -> io::Result<()> {
-        flush(&mut self.connection, socket)
+        let mut count_sent = |sent: &usize| self.unsent_bytes = self.unsent_bytes.saturating_sub(*sent);
+        flush(&mut self.connection, &mut WriteWith(|bytes: &[u8]| socket.write(bytes).inspect(&mut count_sent)))
     }
 }
 

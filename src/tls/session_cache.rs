@@ -1,5 +1,6 @@
 //! The sessions that clients can resume. The cache of rustls has no time limit, and allocates its whole table at once.
-//! This one grows with its content.
+//! This one grows with its content. A session includes the certificates of its client. This memory does not count for
+//! `maxmemory`, so that new connections evict no keys.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +8,7 @@ use parking_lot::Mutex;
 use rustls::server::StoresServerSessions;
 
 use crate::base::clock;
+use crate::base::memory::Gauge;
 use crate::config::Config;
 
 /// The size of the cache if the directive sets no limit or a higher one.
@@ -15,6 +17,7 @@ const SESSIONS_MAX: u32 = 100_000;
 #[derive(Debug)]
 pub(super) struct SessionCache {
     sessions: Mutex<Sessions>,
+    memory: Gauge,
     size: usize,
     lifetime_ms: u64,
 }
@@ -59,19 +62,27 @@ impl SessionCache {
     pub fn new(config: &Config) -> SessionCache {
         let size = Some(config.tls_session_cache_size).filter(|size| (1..SESSIONS_MAX).contains(size));
         let lifetime_ms = u64::from(config.tls_session_cache_timeout) * 1000;
-        SessionCache { sessions: Mutex::default(), size: size.unwrap_or(SESSIONS_MAX) as usize, lifetime_ms }
+        SessionCache {
+            sessions: Mutex::default(),
+            memory: Gauge::default(),
+            size: size.unwrap_or(SESSIONS_MAX) as usize,
+            lifetime_ms,
+        }
     }
 }
 
 impl StoresServerSessions for SessionCache {
     fn put(&self, key: Vec<u8>, bytes: Vec<u8>) -> bool {
         let mut sessions = self.sessions.lock();
-        sessions.remove(&key);
-        sessions.last_number += 1;
-        let (number, deadline_ms) = (sessions.last_number, clock::steady_ms() + self.lifetime_ms);
-        sessions.keys.insert(number, key.clone());
-        sessions.by_key.insert(key, StoredSession { number, deadline_ms, bytes });
-        sessions.trim(self.size);
+        // The copies have no spare capacity, and the gauge sees their allocation.
+        self.memory.measure(|| {
+            sessions.remove(&key);
+            sessions.last_number += 1;
+            let (number, deadline_ms) = (sessions.last_number, clock::steady_ms() + self.lifetime_ms);
+            sessions.keys.insert(number, key.clone());
+            sessions.by_key.insert(key.clone(), StoredSession { number, deadline_ms, bytes: bytes.clone() });
+            sessions.trim(self.size);
+        });
         true
     }
 
@@ -80,7 +91,9 @@ impl StoresServerSessions for SessionCache {
     }
 
     fn take(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.sessions.lock().remove(key).filter(StoredSession::is_current).map(|session| session.bytes)
+        let bytes = self.get(key);
+        // Only one caller may get a session.
+        self.memory.measure(|| self.sessions.lock().remove(key).map(drop)).and(bytes)
     }
 
     fn can_cache(&self) -> bool {
@@ -103,5 +116,13 @@ mod tests {
         let expired = SessionCache { lifetime_ms: 0, ..cache };
         expired.put(vec![4], vec![40]);
         assert_eq!([expired.get(&[4]), expired.take(&[4])], [None, None]);
+    }
+
+    #[test]
+    fn the_gauge_has_the_memory_of_the_sessions() {
+        let cache = SessionCache::new(&Config::default());
+        cache.put(vec![1], vec![0; 100_000]);
+        assert!(cache.memory.bytes() >= 100_000);
+        assert!(cache.take(&[1]).is_some() && cache.memory.bytes() < 10_000);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of maxmemory: which commands fail when the memory is full, which still work, and which keys are evicted.
 
+mod defrag;
 mod jobs;
 mod large_slots;
 mod overhead;

@@ -69,8 +69,8 @@ fn settings_that_cannot_be_ignored_stop_the_start() {
 
 #[test]
 fn the_check_of_a_configuration_covers_users_and_ignored_directives() {
-    let exit = run_to_exit(&["-", "--check-config"], "activedefrag yes\nuser a on +@all -vadd -@json\n");
-    assert!(exit.code == Some(0) && exit.output.contains("activedefrag has no effect"), "{}", exit.output);
+    let exit = run_to_exit(&["-", "--check-config"], "dynamic-hz no\nuser a on +@all -vadd -@json\n");
+    assert!(exit.code == Some(0) && exit.output.contains("dynamic-hz has no effect"), "{}", exit.output);
     let exit = run_to_exit(&["-", "--check-config"], "user a on +nosuch\n");
     assert!(exit.code == Some(1) && exit.output.contains("+nosuch"), "{}", exit.output);
 }

@@ -9,7 +9,7 @@
 
 use super::CommandKeyspace;
 use crate::base::hash::KeyHasher;
-use crate::base::key_slot::SlotId;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::engine::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
@@ -49,10 +49,22 @@ fn sample_ttls(db: &Db, now_ms: u64, hasher: &KeyHasher, counts: &mut DbStats) {
 impl CommandKeyspace<'_> {
     // ---- the whole database ---------------------------------------------------------------------------------------
 
+    /// Visits each slot that has keys, and perhaps some empty slots.
+    fn visit_occupied_slots(&mut self, mut visit: impl FnMut(SlotId, &SlotData)) {
+        let occupied = &self.shared_keyspace.occupied;
+        for id in occupied.iter() {
+            self.slots.with_slot(id, |slot| {
+                occupied.remove_if_empty(id, slot);
+                visit(id, slot);
+            });
+        }
+    }
+
     /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
     pub fn key_count(&mut self) -> u64 {
-        let index = self.db;
-        SlotId::all().map(|id| self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len)) as u64).sum()
+        let (index, mut count) = (self.db, 0);
+        self.visit_occupied_slots(|_, slot| count += slot.visible_db(index).map_or(0, Db::len));
+        count as u64
     }
 
     /// Returns the number of keys in one slot, in all databases.
@@ -87,19 +99,17 @@ impl CommandKeyspace<'_> {
     pub fn db_counts(&mut self) -> Vec<DbStats> {
         let mut counts = vec![DbStats::default(); usize::from(self.shared_keyspace.database_count())];
         let (now_ms, hasher) = (self.now_ms, self.shared_keyspace.hasher());
-        for id in SlotId::all() {
-            self.slots.with_slot(id, |slot| {
-                for (index, db) in slot.dbs() {
-                    let counts = &mut counts[usize::from(index)];
-                    counts.keys += db.len() as u64;
-                    counts.expiring_keys += db.expiring_count() as u64;
-                    counts.table_bytes += db.table().memory_bytes() as u64;
-                    if db.expiring_count() > 0 && counts.ttl_sample_count < TTL_SAMPLES {
-                        sample_ttls(db, now_ms, hasher, counts);
-                    }
+        self.visit_occupied_slots(|_, slot| {
+            for (index, db) in slot.dbs() {
+                let counts = &mut counts[usize::from(index)];
+                counts.keys += db.len() as u64;
+                counts.expiring_keys += db.expiring_count() as u64;
+                counts.table_bytes += db.table().memory_bytes() as u64;
+                if db.expiring_count() > 0 && counts.ttl_sample_count < TTL_SAMPLES {
+                    sample_ttls(db, now_ms, hasher, counts);
                 }
-            });
-        }
+            }
+        });
         counts
     }
 
@@ -123,8 +133,9 @@ impl CommandKeyspace<'_> {
         mut visit: impl FnMut(EntryRef<'_>),
     ) -> Option<u32> {
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());
-        let limit = limit.min(ENTRIES_PER_LOCK);
+        let (limit, occupied) = (limit.min(ENTRIES_PER_LOCK), &self.shared_keyspace.occupied);
         self.slots.with_slot(id, |slot| {
+            occupied.remove_if_empty(id, slot);
             let db = slot.visible_db(index).filter(|db| !db.is_empty())?;
             let (mut seen, mut next) = (0, u64::from(cursor));
             while next < CURSOR_END && seen < limit {
@@ -207,22 +218,20 @@ impl CommandKeyspace<'_> {
     fn random_slot(&mut self) -> Option<SlotId> {
         let index = self.db;
         let (mut total, mut chosen) = (0, None);
-        for id in SlotId::all() {
-            let count = self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len)) as u64;
+        self.visit_occupied_slots(|id, slot| {
+            let count = slot.visible_db(index).map_or(0, Db::len) as u64;
             total += count;
             if count > 0 && random::below(total) < count {
                 chosen = Some(id);
             }
-        }
+        });
         chosen
     }
 
     /// Returns the first key that has not expired. Starts at a random slot.
     fn first_live_key(&mut self) -> Option<Vec<u8>> {
         let now_ms = self.now_ms;
-        let slots: Vec<SlotId> = SlotId::all().collect();
-        let first = random::below(slots.len() as u64) as usize;
-        for &id in slots[first..].iter().chain(&slots[..first]) {
+        for id in self.shared_keyspace.occupied.iter_wrapping(random::below(SLOT_COUNT as u64) as usize) {
             let mut cursor = Some(0);
             while let Some(from) = cursor {
                 let (mut live, mut expired) = (None, Vec::new());

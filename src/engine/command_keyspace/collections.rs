@@ -85,9 +85,9 @@ impl CommandKeyspace<'_> {
                 at
             }
             None => {
-                let (access, hasher) = (self.new_key_lru(), self.shared_keyspace.hasher());
+                let (access, keyspace) = (self.new_key_lru(), self.shared_keyspace);
                 let entry = make().into_entry(key, None, access);
-                let at = self.db_for_change(location).insert(location.hash, entry, hasher);
+                let at = self.db_for_change(location).insert(location.hash, entry, keyspace);
                 self.notify(notify::NEW, "new", key);
                 at
             }

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use super::CommandKeyspace;
 use crate::engine::effect::hdel_effect_bytes;
 use crate::engine::notify;
+use crate::store::entry_table::scan_position;
 use crate::store::hash::HashMut;
 use crate::store::lazyfree;
 
@@ -45,7 +46,7 @@ impl CommandKeyspace<'_> {
     /// Records a new expiry of a hash field or of the producers of a stream, so that the expiry cycle finds it.
     pub fn track_field_expiry(&mut self, key: &[u8], expiry_ms: u64) {
         let location = self.locate(key);
-        self.db_for_item_change(location).update_earliest_expiry(expiry_ms);
+        self.db_for_item_change(location).update_earliest_expiry(scan_position(location.hash), expiry_ms);
         self.track_expiry(key, expiry_ms);
     }
 }

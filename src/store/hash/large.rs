@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::FieldExpiry;
+use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
 use crate::store::member;
 use crate::store::member_table::{MemberTable, TableItem};
@@ -77,6 +78,10 @@ unsafe impl LargeCollection for LargeHash {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
+    }
+
+    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
+        self.fields.defragment(part, relocator, |pair, relocator| pair.0.defragment(relocator))
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {

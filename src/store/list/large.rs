@@ -17,6 +17,7 @@ use std::ops::Range;
 
 use super::node::ListNode;
 use super::{ListLimits, Side};
+use crate::base::relocator::Relocator;
 use crate::store::buckets::{CACHE_LINE_BYTES, prefetch};
 use crate::store::collection::{LargeCollection, PrefetchHint, PrefetchTarget, ValueType};
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
@@ -671,6 +672,12 @@ unsafe impl LargeCollection for LargeList {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
+    }
+
+    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
+        let Some(chunk) = self.chunks.get_mut(part) else { return false };
+        chunk.nodes.iter_mut().for_each(|node| node.defragment(relocator));
+        true
     }
 
     /// Prefetches the end of the list that the command uses, or both ends.

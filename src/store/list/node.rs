@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use super::Side;
 use crate::base::lzf;
+use crate::base::relocator::Relocator;
 use crate::store::listpack::edit::{self, PackedBytes};
 use crate::store::listpack::{self, Element, FRAME_BYTES, HEADER_BYTES, Listpack};
 
@@ -73,6 +74,10 @@ impl NodeContent<'_> {
 }
 
 impl ListNode {
+    pub fn defragment(&mut self, relocator: &mut Relocator) {
+        relocator.relocate_slice(&mut self.buffer);
+    }
+
     /// Returns a packed node without elements.
     pub fn empty() -> ListNode {
         ListNode::packed(&listpack::EMPTY, 0)

@@ -240,7 +240,6 @@ const DIRECTIVES: &[&str] = &[
     "hll-sparse-max-bytes",
     "junk",
     "dynamic-hz",
-    "activedefrag",
     "replica-serve-stale-data",
     "slave-read-only",
     "notify-keyspace-events",

@@ -1,0 +1,216 @@
+//! Chooses the keys to evict. As in Redis, it samples `maxmemory-samples` keys for each victim.
+//!
+//! It samples for several victims at once, and prefetches each step for all draws. So the cache misses overlap. It never
+//! waits for a slot, because a command on the same thread may hold this slot.
+
+use smallvec::SmallVec;
+
+use super::slot_weights::{is_sparse, weight};
+use super::{EvictionResult, EvictionRun};
+use crate::base::key_slot::SlotId;
+use crate::base::random;
+use crate::config::choices::MaxmemoryPolicy;
+use crate::store::entry_table::CURSOR_END;
+use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
+use crate::store::slot::NO_EXPIRY_MS;
+use crate::store::{Db, DbIndex, SlotData};
+
+const DRAWS_PER_BATCH: usize = 16;
+/// After this many batches without a key, the search counts the slots again. The second time, it gives up.
+const EMPTY_BATCHES_MAX: u32 = 4;
+/// Unused samples count for this long. Then the next victim needs new samples, which can find newer keys.
+const SAMPLE_AGE_MS_MAX: u64 = 10;
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    pool: EvictionPool,
+    policy: Option<MaxmemoryPolicy>,
+    /// Number of sampled keys that no victim has used yet.
+    unused_samples: u32,
+    sampled_ms: u64,
+}
+
+impl Sampler {
+    /// Returns a key to evict. If there is none, the error is `Failed`. It is `Running` if the search was incomplete, for
+    /// example because it skipped locked slots.
+    pub fn choose_key(&mut self, run: &EvictionRun<'_>) -> Result<EvictionCandidate, EvictionResult> {
+        let policy = run.config.maxmemory_policy;
+        if self.policy.replace(policy) != Some(policy) {
+            self.pool.clear();
+        }
+        if self.pool.is_empty() || run.now_ms.abs_diff(self.sampled_ms) > SAMPLE_AGE_MS_MAX {
+            self.unused_samples = 0;
+        }
+        let wanted = if run.is_random() { 1 } else { run.config.maxmemory_samples };
+        if self.unused_samples < wanted {
+            self.sample(run, wanted);
+        }
+        self.unused_samples = self.unused_samples.saturating_sub(wanted);
+        self.pool.pop_best().ok_or_else(|| {
+            let weights = run.engine.memory.slot_weights.current();
+            if weights.is_empty() && weights.has_policy_of(run) {
+                EvictionResult::Failed
+            } else {
+                EvictionResult::Running
+            }
+        })
+    }
+
+    fn sample(&mut self, run: &EvictionRun<'_>, wanted: u32) {
+        let weights = &run.engine.memory.slot_weights;
+        if weights.current().is_outdated(run) {
+            weights.count(run, false);
+        }
+        let (mut empty_batches, mut has_counted) = (0, false);
+        while self.unused_samples < wanted {
+            let before = self.unused_samples;
+            self.sample_batch(run);
+            empty_batches += u32::from(self.unused_samples == before);
+            if empty_batches == EMPTY_BATCHES_MAX {
+                if has_counted {
+                    break;
+                }
+                // Keys were removed since the last count, or there is nothing to evict.
+                weights.count(run, true);
+                (empty_batches, has_counted) = (0, true);
+            }
+        }
+        self.pool.sort();
+        self.sampled_ms = run.now_ms;
+    }
+
+    fn sample_batch(&mut self, run: &EvictionRun<'_>) {
+        let (keyspace, weights) = (&run.engine.keyspace, run.engine.memory.slot_weights.current());
+        let slots = [(); DRAWS_PER_BATCH].map(|()| weights.random_slot().inspect(|id| keyspace.slot(*id).prefetch()));
+        drop(weights);
+        let lock = |id| keyspace.slot(id).try_lock_while(|| false).filter(|slot| !slot.is_hidden());
+        let mut buckets = SmallVec::<[(SlotId, DbIndex, u32); DRAWS_PER_BATCH]>::new();
+        for id in slots.into_iter().flatten() {
+            let Some(mut slot) = lock(id) else { continue };
+            let Some((index, bucket)) = random_draw(&slot, run.is_volatile()) else { continue };
+            let db = slot.db_mut(index);
+            if is_sparse(db, run.is_volatile()) {
+                self.sample_range(run, id, index, db);
+            } else {
+                db.table().prefetch_bucket(bucket);
+                buckets.push((id, index, bucket));
+            }
+        }
+        for &(id, index, bucket) in &buckets {
+            if let Some(db) = lock(id).as_ref().and_then(|slot| slot.db(index)) {
+                db.table().prefetch_bucket_entries(bucket);
+            }
+        }
+        for &(id, index, bucket) in &buckets {
+            let slot = lock(id);
+            let Some(db) = slot.as_ref().and_then(|slot| slot.db(index)) else { continue };
+            for (word, entry) in db.table().bucket_entries(bucket) {
+                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db: index, word }));
+            }
+        }
+    }
+
+    /// Samples a random range of the table that has expiry times.
+    #[cold]
+    fn sample_range(&mut self, run: &EvictionRun<'_>, id: SlotId, index: DbIndex, db: &mut Db) {
+        let (hasher, mut found) = (run.engine.keyspace.hasher(), Vec::new());
+        [random::below(CURSOR_END), 0].into_iter().find_map(|cursor| {
+            db.scan_expiring(cursor, NO_EXPIRY_MS, hasher, |entry| {
+                found.extend(run.score(entry).map(|score| (score, entry.key().to_vec())));
+                entry.next_expiry_ms()
+            })
+        });
+        for (score, key) in found {
+            let word = db.find(hasher.hash(&key), &key).map(|at| db.table().word_of(at));
+            self.add(word.map(|word| EvictionCandidate { score, slot: id, db: index, word }));
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, candidate: Option<EvictionCandidate>) {
+        if let Some(candidate) = candidate {
+            self.pool.add(candidate);
+            self.unused_samples += 1;
+        }
+    }
+}
+
+/// Returns a random database of the slot by weight, and a random number below this weight.
+#[inline]
+fn random_draw(slot: &SlotData, is_volatile: bool) -> Option<(DbIndex, u32)> {
+    let weights = || slot.dbs().map(|(index, db)| (index, u64::from(weight(db, is_volatile))));
+    let mut drawn = random::below(weights().map(|(_, weight)| weight).sum::<u64>().max(1));
+    for (index, weight) in weights() {
+        match drawn.checked_sub(weight) {
+            Some(rest) => drawn = rest,
+            None => return Some((index, drawn as u32)),
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::clock;
+    use crate::config::Config;
+    use crate::engine::Engine;
+    use crate::engine::background_events::BackgroundEvents;
+    use crate::execution::testing::TestServer;
+
+    /// Evicts up to `count` keys, and returns their number.
+    fn evict(engine: &Engine, policy: MaxmemoryPolicy, count: usize) -> usize {
+        let (config, now_ms) = (Config { maxmemory_policy: policy, ..Config::default() }, clock::unix_ms());
+        let run = EvictionRun {
+            engine,
+            config: &config,
+            propagator: None,
+            now_ms,
+            clock: engine.keyspace.access_clock(now_ms),
+        };
+        let (mut sampler, mut events) = (Sampler::default(), BackgroundEvents::new(engine));
+        random::seed_this_thread(1);
+        let chosen = (0..20 * count).map(|_| sampler.choose_key(&run));
+        let victims = chosen.take_while(|victim| *victim != Err(EvictionResult::Failed)).flatten();
+        victims.filter(|victim| run.evict_key(*victim, &mut events).is_ok()).take(count).count()
+    }
+
+    #[test]
+    fn eviction_does_not_fail_while_another_thread_counts_the_keys() {
+        let mut server = TestServer::new();
+        server.run("SET key value");
+        let engine = &*server.engine;
+        let counting = engine.memory.slot_weights.next.lock();
+        std::thread::scope(|scope| {
+            scope.spawn(|| assert_eq!(evict(engine, MaxmemoryPolicy::AllkeysLru, 1), 1));
+            std::thread::sleep(std::time::Duration::from_millis(50));
+            drop(counting);
+        });
+    }
+
+    #[test]
+    fn few_keys_with_an_expiry_are_found_among_many() {
+        for prefix in ["", "{tag}"] {
+            let mut server = TestServer::new();
+            for number in 0..10_000 {
+                server.run(&format!("SET {prefix}{number} v{}", if number < 10 { " EX 1000" } else { "" }));
+            }
+            assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileLru, 11), 10);
+            assert_eq!(server.run("DBSIZE"), ":9990\r\n");
+        }
+    }
+
+    #[test]
+    fn the_victims_are_among_the_best_whatever_their_slots_are() {
+        for (early, late) in [("a", "b"), ("{tag}", "b"), ("a", "{tag}")] {
+            let mut server = TestServer::new();
+            for number in 0..2000 {
+                server.run(&format!("SET {early}{number} v EX 1000"));
+                server.run(&format!("SET {late}{number} v EX 2000"));
+            }
+            assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileTtl, 1000), 1000);
+            let lost = (0..2000).filter(|number| server.run(&format!("EXISTS {late}{number}")) == ":0\r\n").count();
+            assert!(lost < 50, "{early} {late}: {lost}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Chooses random slots for eviction, so that each key has about the same chance to be sampled.
+//!
+//! One *draw* samples the keys of a bucket. If few keys of a table can be evicted, it samples a range with expiry times
+//! instead. The *weight* of a table is the number of different draws. The weights of all slots are added up once a
+//! second, so a choice needs only a binary search.
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+
+use super::EvictionRun;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::random;
+use crate::store::Db;
+use crate::store::expiry_ranges::RANGE_ENTRIES;
+
+const AGE_MS_MAX: u64 = 1000;
+
+/// Returns true if a random bucket of this table would rarely have a key that can be evicted.
+#[inline]
+pub(super) fn is_sparse(db: &Db, is_volatile: bool) -> bool {
+    is_volatile && db.expiring_count() * 16 < db.len()
+}
+
+#[inline]
+pub(super) fn weight(db: &Db, is_volatile: bool) -> u32 {
+    match is_sparse(db, is_volatile) {
+        _ if db.is_empty() => 0,
+        true => db.expiring_count().min(db.len().div_ceil(RANGE_ENTRIES)) as u32,
+        false => db.table().bucket_count(),
+    }
+}
+
+pub(super) struct SlotWeights {
+    /// The slots with a weight, in ascending order.
+    slots: Vec<SlotId>,
+    /// For each of `slots`, the sum of its weight and all earlier weights.
+    sums: Vec<u32>,
+    is_volatile: bool,
+    counted_ms: u64,
+}
+
+impl Default for SlotWeights {
+    fn default() -> SlotWeights {
+        let (slots, sums) = (Vec::with_capacity(SLOT_COUNT), Vec::with_capacity(SLOT_COUNT));
+        SlotWeights { slots, sums, is_volatile: false, counted_ms: 0 }
+    }
+}
+
+impl SlotWeights {
+    pub fn is_outdated(&self, run: &EvictionRun<'_>) -> bool {
+        !self.has_policy_of(run) || run.now_ms.abs_diff(self.counted_ms) > AGE_MS_MAX
+    }
+
+    pub fn has_policy_of(&self, run: &EvictionRun<'_>) -> bool {
+        self.is_volatile == run.is_volatile()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Returns a random slot. The probability is proportional to its weight.
+    #[inline]
+    pub fn random_slot(&self) -> Option<SlotId> {
+        let drawn = random::below(u64::from(*self.sums.last()?)) as u32;
+        Some(self.slots[self.sums.partition_point(|sum| *sum <= drawn)])
+    }
+
+    fn count(&mut self, run: &EvictionRun<'_>, previous: &SlotWeights) {
+        let (keyspace, is_volatile, mut sum) = (&run.engine.keyspace, run.is_volatile(), 0u32);
+        self.slots.clear();
+        self.sums.clear();
+        for id in keyspace.occupied.iter() {
+            let weight = match keyspace.slot(id).try_lock_while(|| false) {
+                Some(slot) if slot.is_hidden() => 0,
+                Some(slot) => slot.dbs().map(|(_, db)| weight(db, is_volatile)).fold(0, u32::saturating_add),
+                // A locked slot may have keys.
+                None => previous.of_slot(id).unwrap_or(1),
+            };
+            if weight > 0 {
+                sum = sum.saturating_add(weight);
+                self.slots.push(id);
+                self.sums.push(sum);
+            }
+        }
+        (self.is_volatile, self.counted_ms) = (is_volatile, run.now_ms);
+    }
+
+    fn of_slot(&self, id: SlotId) -> Option<u32> {
+        let at = self.slots.binary_search(&id).ok()?;
+        Some(self.sums[at] - self.sums[..at].last().unwrap_or(&0))
+    }
+}
+
+/// The weights that all evictors share. One evictor at a time writes new weights into `next`, while the others read
+/// `current`. Both buffers are allocated at startup, because eviction runs when memory is full.
+#[derive(Default)]
+pub struct SharedSlotWeights {
+    current: RwLock<SlotWeights>,
+    pub(super) next: Mutex<SlotWeights>,
+}
+
+impl SharedSlotWeights {
+    pub(super) fn current(&self) -> RwLockReadGuard<'_, SlotWeights> {
+        self.current.read()
+    }
+
+    /// Counts again. If another thread is counting, returns at once, unless `must_count` is true. The wait is short,
+    /// because counting never waits for a slot.
+    pub(super) fn count(&self, run: &EvictionRun<'_>, must_count: bool) {
+        if let Some(mut next) = if must_count { Some(self.next.lock()) } else { self.next.try_lock() } {
+            next.count(run, &self.current.read());
+            std::mem::swap(&mut *next, &mut *self.current.write());
+        }
+    }
+}
