@@ -529,6 +529,9 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
     if let names @ [_, ..] = missing.map(Feature::name).collect::<Vec<_>>().as_slice() {
         text.field("replicas_lack", names.join(" "));
     }
+    if let count @ 1.. = replicas.iter().filter(|replica| replica.options.lock().is_unchecked).count() {
+        text.field("unchecked_replicas", count);
+    }
     if let Some(feature) = older.refused_feature() {
         text.field("refused_replica_lacks", feature.name());
     }

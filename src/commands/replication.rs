@@ -333,7 +333,7 @@ mod tests {
                 functions: true,
                 dialect: RdbDialect::Valkey,
                 moment_ms: None,
-                missing: [Feature::Redis8Data].into_iter().collect()
+                missing: [Feature::Redis8Data, Feature::Redis8Commands].into_iter().collect()
             }
         );
     }

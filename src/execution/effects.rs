@@ -8,6 +8,7 @@ use super::registry::Command;
 use crate::base::key_slot::SlotId;
 use crate::engine::effect::{Effect, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
+use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
 
@@ -16,6 +17,11 @@ use crate::store::DbIndex;
 #[inline(never)]
 pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     cx.worker.stats.dirty.add(changes);
+    if cx.session.relay_buffer.is_some()
+        && let Some(feature) = Feature::of_command(&cx.command.full_name, args)
+    {
+        cx.engine().replication.replicas.older.on_newer_write(feature);
+    }
     let effect = std::mem::take(&mut cx.keyspace.effect);
     if !cx.keyspace.pending_effects.are_needed() {
         return Ok(());

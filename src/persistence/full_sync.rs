@@ -130,7 +130,7 @@ fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io:
 
 /// Fails if the replicas cannot load a library.
 fn check_libraries(engine: &Engine, full_sync: &FullSync, libraries: &LibrarySet) -> io::Result<()> {
-    libraries.libraries().try_for_each(|library| match Feature::of_library(&library.code.code) {
+    libraries.libraries().try_for_each(|library| match library.code.feature {
         Some(feature) if full_sync.content.missing.contains(feature) => {
             Err(refuse(engine, &format!("the library {}", library.code.name), feature))
         }

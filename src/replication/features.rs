@@ -11,10 +11,19 @@ pub enum Feature {
     Hsetex,
     Redis8Data,
     LuaServerName,
+    Msetex,
+    Redis8Commands,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 4] = [Feature::FieldExpiry, Feature::Hsetex, Feature::Redis8Data, Feature::LuaServerName];
+    pub const ALL: [Feature; 6] = [
+        Feature::FieldExpiry,
+        Feature::Hsetex,
+        Feature::Redis8Data,
+        Feature::LuaServerName,
+        Feature::Msetex,
+        Feature::Redis8Commands,
+    ];
 
     /// Returns the feature that a server needs to hold this key.
     #[inline]
@@ -25,9 +34,29 @@ impl Feature {
         }
     }
 
-    /// Returns the feature that a server needs to load this library of functions.
-    pub fn of_library(code: &[u8]) -> Option<Feature> {
-        memchr::memmem::find(code, b"server.register_function").map(|_| Feature::LuaServerName)
+    /// Returns the feature that a server needs to run this write unchanged, whatever data it writes. A primary of
+    /// Cairn sends older commands instead, but a replica passes on the commands of its primary.
+    pub fn of_command(name: &str, args: &[&[u8]]) -> Option<Feature> {
+        let is_any = |words: &[&str], arg: &[u8]| words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
+        let has_option = |words: &[&str]| args.iter().skip(3).any(|arg| is_any(words, arg));
+        // The options of XADD end at the id, which is the first argument with a hyphen that follows no MINID.
+        let has_stream_option = || {
+            let is_id = |pair: &[&[u8]]| pair[1].contains(&b'-') && !is_any(&["minid", "=", "~"], pair[0]);
+            let mut options = args[1..].windows(2).take_while(|pair| !is_id(pair));
+            options.any(|pair| is_any(&["keepref", "delref", "acked"], pair[1]))
+        };
+        match name {
+            "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist" => Some(Feature::FieldExpiry),
+            "hsetex" | "hgetex" | "hgetdel" => Some(Feature::Hsetex),
+            "msetex" | "delifeq" => Some(Feature::Msetex),
+            "set" if has_option(&["ifeq"]) => Some(Feature::Msetex),
+            "set" if has_option(&["ifne", "ifdeq", "ifdne"]) => Some(Feature::Redis8Commands),
+            "increx" => Some(Feature::Redis8Data),
+            "delex" | "xdelex" | "xackdel" => Some(Feature::Redis8Commands),
+            "bitop" if !is_any(&["and", "or", "xor", "not"], args[1]) => Some(Feature::Redis8Commands),
+            "xadd" | "xtrim" if has_stream_option() => Some(Feature::Redis8Commands),
+            _ => None,
+        }
     }
 
     /// Returns a command that only servers with this feature know. Without arguments, it fails on each server.
@@ -37,6 +66,8 @@ impl Feature {
             Feature::Hsetex => Some("HSETEX"),
             Feature::Redis8Data => Some("XNACK"),
             Feature::LuaServerName => None,
+            Feature::Msetex => Some("MSETEX"),
+            Feature::Redis8Commands => Some("DELEX"),
         }
     }
 
@@ -47,15 +78,19 @@ impl Feature {
             Feature::Hsetex => "hsetex",
             Feature::Redis8Data => "redis8-data",
             Feature::LuaServerName => "lua-server",
+            Feature::Msetex => "msetex",
+            Feature::Redis8Commands => "redis8-commands",
         }
     }
 
     pub fn description(self) -> &'static str {
         match self {
             Feature::FieldExpiry => "hash fields that expire",
-            Feature::Hsetex => "the expiry times of HSETEX",
+            Feature::Hsetex => "the writes of HSETEX",
             Feature::Redis8Data => "arrays, idempotent producers or released entries",
-            Feature::LuaServerName => "libraries that call server.register_function",
+            Feature::LuaServerName => "libraries that use the Lua name server",
+            Feature::Msetex => "the writes of MSETEX or IFEQ",
+            Feature::Redis8Commands => "the writes of newer commands of Redis 8",
         }
     }
 
@@ -66,6 +101,8 @@ impl Feature {
             Feature::Hsetex => "Cairn, Redis 8 or Valkey 9",
             Feature::Redis8Data => "Cairn, or Redis 8.8 with repl-rdb-channel yes",
             Feature::LuaServerName => "Cairn or Valkey 8",
+            Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
+            Feature::Redis8Commands => "Cairn or Redis 8.4",
         }
     }
 
@@ -97,5 +134,26 @@ impl Features {
 impl FromIterator<Feature> for Features {
     fn from_iter<I: IntoIterator<Item = Feature>>(features: I) -> Features {
         Features(features.into_iter().map(Feature::bit).fold(0, BitOr::bitor))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_options_make_an_old_command_need_a_feature() {
+        for (line, expected) in [
+            ("set ifeq ifeq PXAT 1", None),
+            ("set k v IFEQ old", Some(Feature::Msetex)),
+            ("xadd acked 1-1 state acked", None),
+            ("xadd s MINID = 1-0 ACKED 2-0 f v", Some(Feature::Redis8Commands)),
+            ("xtrim s MAXLEN = 5 DELREF", Some(Feature::Redis8Commands)),
+            ("bitop XOR diff a b", None),
+            ("bitop DIFF to a b", Some(Feature::Redis8Commands)),
+        ] {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            assert_eq!(Feature::of_command(str::from_utf8(args[0]).unwrap(), &args), expected, "{line}");
+        }
     }
 }

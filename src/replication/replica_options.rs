@@ -54,6 +54,8 @@ pub struct ReplicaOptions {
     pub is_redis_8: bool,
     /// Valkey 8 and later, and Cairn, announce their version.
     pub has_version: bool,
+    /// The replica needs a probe, and has given no clear answer to it.
+    pub is_unchecked: bool,
     /// The replica wants only the data set, not the stream.
     pub rdb_only: bool,
     pub rdb_content: SyncContent,
@@ -128,7 +130,8 @@ impl ReplicaOptions {
                 Feature::FieldExpiry | Feature::Hsetex => {
                     self.has_version && self.rdb_content.dialect != RdbDialect::Valkey
                 }
-                Feature::Redis8Data => !self.is_redis_8,
+                Feature::Msetex => !self.is_redis_8 && self.rdb_content.dialect != RdbDialect::Valkey,
+                Feature::Redis8Data | Feature::Redis8Commands => !self.is_redis_8,
                 Feature::LuaServerName => !self.has_version,
             }
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use mlua::Value;
 use parking_lot::Mutex;
 
-use super::analysis::find_isolation;
+use super::analysis::{find_isolation, loads_with_server_name};
 use super::budget::room_bytes;
 use super::c_interface::{RunTarget, shared_state};
 use super::lua_state::{LuaState, error_message};
@@ -81,6 +81,16 @@ impl ScriptEngine for LuaEngine {
             Isolation::Serial | Isolation::Exclusive if self.allow_deprecated => Isolation::Stateful,
             isolation => isolation,
         })
+    }
+
+    fn loads_with_server_name(&self, code: &[u8]) -> bool {
+        let contains = |text: &[u8]| memchr::memmem::find(code, text).is_some();
+        let analyze = || {
+            loads_with_server_name(
+                &self.state_for_loading().ok()?.compile_chunk(code, CodeKind::Library).ok()?.dump(true),
+            )
+        };
+        contains(b"server") && analyze().unwrap_or_else(|| contains(b"server.register_function"))
     }
 
     fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>> {

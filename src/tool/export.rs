@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use super::ToolStatus;
 use super::progress::ProgressBar;
 use crate::base::quoting::{one_line, quote};
+use crate::engine::script::ScriptEngine;
 use crate::engine::script::flags::parse_library_header;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::NoPacer;
@@ -12,7 +13,7 @@ use crate::log::journal_recovery::RecoveryMode;
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
 use crate::persistence::snapshot::{SnapshotFile, SnapshotSlotError, add_slot};
 use crate::rdb::RdbDialect;
-use crate::replication::features::Feature;
+use crate::scripting::LuaEngine;
 use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{DbIndex, EntryRef, ValueType};
 
@@ -67,10 +68,12 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
         }
         missing.push(reason.clone());
     }
-    let (mut libraries, mut unfit) = (Vec::new(), Vec::new());
+    let (mut libraries, mut unfit, lua) = (Vec::new(), Vec::new(), LuaEngine::new(false));
     for code in offline_log.functions.iter().flatten() {
         match arguments.peer {
-            Some(Peer::Redis7 | Peer::Redis8) if Feature::of_library(code).is_some() => {
+            Some(Peer::Redis7 | Peer::Redis8)
+                if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
+            {
                 let name = parse_library_header(code)?.name;
                 unfit.push(format!("the library {name} uses the Lua name \"server\", which Redis lacks"));
             }

@@ -26,6 +26,10 @@ fn start(program: Program, directory: &DataDirectory, options: &[&str]) -> Serve
     Server::start_program_on(program, directory, &[&["--repl-diskless-sync-delay", "0"], options].concat())
 }
 
+fn follow(program: Program, directory: &DataDirectory, source: &Server) -> Server {
+    start(program, directory, &["--replicaof", "127.0.0.1", &source.port().to_string()])
+}
+
 /// Returns the value of a key, without the times of deliveries.
 fn describe(client: &mut Client, key: &[u8]) -> Vec<Reply> {
     let key = str::from_utf8(key).unwrap();
@@ -162,12 +166,9 @@ fn an_export_names_the_keys_that_older_servers_cannot_hold() {
 #[test]
 fn a_valkey_replica_is_refused_while_it_cannot_hold_the_data() {
     let directories = [(); 3].map(|()| DataDirectory::new());
-    let follow = |program, at: usize, source: &Server| {
-        start(program, &directories[at], &["--replicaof", "127.0.0.1", &source.port().to_string()])
-    };
     let primary = start(Program::Cairn, &directories[0], &[]);
-    let middle = follow(Program::Cairn, 1, &primary);
-    let replica = follow(Program::Valkey, 2, &middle);
+    let middle = follow(Program::Cairn, &directories[1], &primary);
+    let replica = follow(Program::Valkey, &directories[2], &middle);
     let (mut client, mut reader) = (primary.client(), replica.client());
     let reason = "Can't SYNC: the key \"new\" in database 0";
     for write in ["ARSET new 0 x", "XADD new IDMP p t * f v"] {
@@ -245,6 +246,22 @@ fn a_redis_7_replica_drops_no_write() {
     check(&mut client, "HSETEX hash FIELDS 1 g w => :1\nHEXPIRE hash 0 FIELDS 1 f");
     wait_until_in_sync(&mut client, &mut reader);
     assert_eq!(reader.run("HGETALL hash"), client.run("HGETALL hash"));
+}
+
+#[test]
+fn newer_commands_of_redis_8_reach_redis_7_and_valkey_behind_cairn() {
+    let directories = [(); 4].map(|()| DataDirectory::new());
+    let primary = start(Program::Redis8, &directories[0], &[]);
+    let middle = follow(Program::Cairn, &directories[1], &primary);
+    wait_for_link(&mut middle.client());
+    let replicas =
+        [follow(Program::Redis, &directories[2], &middle), follow(Program::Valkey, &directories[3], &middle)];
+    let (mut client, mut readers) = (primary.client(), replicas.each_ref().map(Server::client));
+    for write in ["SET k v\nXADD s 1-1 f v", "HINCRBYFLOAT h f 1.5", "SET k w IFEQ v", "XDELEX s IDS 1 1-1"] {
+        check(&mut client, &format!("MULTI\nINCR plain\n{write}\nEXEC"));
+        let expected = client.run("GET plain");
+        wait_until(write, || readers.iter_mut().all(|reader| reader.run("GET plain") == expected));
+    }
 }
 
 #[test]

@@ -9,7 +9,6 @@ use crate::engine::script::{CodeKind, Function, Library};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::script_engine;
 use crate::rdb::libraries::{self, LibrariesError};
-use crate::replication::features::Feature;
 use crate::resp::{ReplyError, ReplyWriter};
 
 /// Time limit for the code of a library while it registers its functions.
@@ -49,7 +48,7 @@ fn load_timeout_ms(cx: &Cx<'_>) -> u64 {
 /// Compiles a library. Fails if a replica cannot load it.
 fn load_library(cx: &Cx<'_>, code: &[u8]) -> Result<Library, ReplyError> {
     let library = Library::load(script_engine(cx)?, code, load_timeout_ms(cx)).map_err(ReplyError::Bytes)?;
-    if let Some(feature) = Feature::of_library(code) {
+    if let Some(feature) = library.code.feature {
         cx.engine().replication.replicas.older.begin_newer_write(feature, cx.session)?;
     }
     Ok(library)

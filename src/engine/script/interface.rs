@@ -104,6 +104,8 @@ pub struct RegisteredFunction {
 pub trait ScriptEngine: Send + Sync {
     /// Returns the isolation that the code needs. If it does not compile, returns the message of the compiler.
     fn analyze(&self, code: &[u8], kind: CodeKind) -> Result<Isolation, Vec<u8>>;
+    /// Returns true if a library needs the global `server` to load. Redis lacks it. `code` begins after the first line.
+    fn loads_with_server_name(&self, code: &[u8]) -> bool;
     /// Runs the code of a library and returns the functions that it registers. `timeout_ms` limits the time of the run.
     /// 0 means no limit.
     fn load(&self, library: &Arc<LibraryCode>, timeout_ms: u64) -> Result<Vec<RegisteredFunction>, Vec<u8>>;

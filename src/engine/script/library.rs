@@ -14,6 +14,7 @@ use super::interface::{CodeKind, Isolation, ScriptEngine};
 use super::library_file::LibraryFile;
 use super::registry::next_id;
 use crate::log::storage::Storage;
+use crate::replication::features::Feature;
 
 #[derive(Debug)]
 pub struct Function {
@@ -33,6 +34,8 @@ pub struct LibraryCode {
     pub code: Vec<u8>,
     pub code_offset: usize,
     pub isolation: Isolation,
+    /// What a replica needs to load this library.
+    pub feature: Option<Feature>,
 }
 
 #[derive(Clone, Debug)]
@@ -187,6 +190,7 @@ impl Library {
             code: code.to_vec(),
             code_offset: header.code_offset,
             isolation,
+            feature: engine.loads_with_server_name(&code[header.code_offset..]).then_some(Feature::LuaServerName),
         });
         let registered = engine.load(&code, timeout_ms)?;
         if registered.is_empty() {

@@ -29,9 +29,10 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
     address.set_port(replica.options.lock().listening_port);
     let outcome = timeout(TIMEOUT, ask(&engine, &replica, address, has_tls)).await;
     if let Err(error) = outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        replica.options.lock().is_unchecked = true;
         tracing::warn!(
             "Cannot ask the replica {address} which commands it knows: {error}. If it is older than Redis 8.8, it may \
-             drop writes of newer commands. See docs/newer-peers.md."
+             drop writes of newer commands. Let this server reach its port: check its bind and protected-mode."
         );
     }
 }

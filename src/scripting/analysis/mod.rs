@@ -11,8 +11,10 @@
 mod bytecode;
 mod commands;
 mod flow;
+mod server_name;
 #[cfg(test)]
 mod tests;
 mod value;
 
 pub use flow::find_isolation;
+pub use server_name::loads_with_server_name;

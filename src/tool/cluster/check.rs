@@ -209,7 +209,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
-                act(refusal.as_deref().unwrap_or(LINK_DOWN_ADVICE)),
+                act(refusal.as_deref().filter(|_| !own.info.contains("cairn_version:")).unwrap_or(LINK_DOWN_ADVICE)),
             ),
             Ok(_) => {}
         }
