@@ -223,7 +223,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         // Payloads of sets and hashes have the order of a hash table, those of streams have the times of consumers.
         (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs)) if matches!(ours.first(), Some(2 | 4 | 19)) => {
-            ours.len() == theirs.len()
+            // Cairn adds the active times before the version and the checksum, which have 10 bytes.
+            let active_times = memchr::memmem::find(ours, b"\xfa\x12cairn-active-times");
+            active_times.map_or(ours.len(), |at| at + 10) == theirs.len()
         }
         // Payloads of small sorted sets have the scores as text, and 7.0 writes more digits.
         (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs))
