@@ -10,6 +10,7 @@ use crate::config::choices::ProtectedAction;
 #[test]
 fn requests_wait_for_locked_slots() {
     let mut server = TestServer::new();
+    server.run("SET held 0");
     let engine = server.engine.clone();
     let other_thread = lock_order::simulate_other_thread(|| engine.keyspace.lock(SlotId::of_key(b"held")));
     let requests: [&[u8]; 10] = [b"SET", b"free", b"1", b"MSET", b"free", b"2", b"held", b"2", b"GET", b"free"];
