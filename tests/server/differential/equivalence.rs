@@ -205,7 +205,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", _, _) => shape(tested) == shape(oracle),
         (b"XPENDING" | b"XINFO", _, _) if !tested.is_error() => stable_fields(tested) == stable_fields(oracle),
         // The idle time of a released entry is the current time.
-        (b"XREADGROUP", _, _) if !tested.is_error() && command.iter().any(|word| word == b"CLAIM") => {
+        (b"XREADGROUP", _, _)
+            if !tested.is_error() && command.iter().any(|word| word.eq_ignore_ascii_case(b"CLAIM")) =>
+        {
             stable_fields(tested) == stable_fields(oracle)
         }
         (b"XREAD" | b"XREADGROUP", Reply::Error(ours), Reply::Error(theirs))
