@@ -1,5 +1,6 @@
 //! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
-//! CLUSTER SYNCSLOTS, `tls-ciphers`, and Lua code. The server compiles Lua code and analyzes its bytecode, but does not run it.
+//! CLUSTER SYNCSLOTS, `tls-ciphers`, decimals, and Lua code. The server compiles Lua code and analyzes its bytecode, but
+//! does not run it.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -11,6 +12,8 @@ mod round_trips;
 
 use std::sync::LazyLock;
 
+use cairn::base::fixed_point::FixedPoint;
+use cairn::base::long_double::LongDouble;
 use cairn::engine::script::{CodeKind, ScriptEngine};
 use cairn::scripting::LuaEngine;
 use libfuzzer_sys::fuzz_target;
@@ -39,7 +42,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 10 {
+    match format % 11 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
@@ -49,6 +52,9 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         6 => round_trips::backup_manifest(&changed(round_trips::BACKUP_MANIFEST)),
         7 => round_trips::sync_command(&changed(round_trips::SYNC_COMMAND)),
         8 => cairn::tls::ciphers::for_tls12(&String::from_utf8_lossy(&changed(CIPHERS))).is_ok(),
+        9 => FixedPoint::parse(input)
+            .inspect(|number| assert_eq!(Some(number.to_long_double()), LongDouble::parse(input)))
+            .is_some(),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

@@ -7,7 +7,7 @@ pub mod digest;
 pub mod directory;
 pub mod double;
 pub(crate) mod file_lock;
-pub(crate) mod fixed_point;
+pub mod fixed_point;
 pub mod glob;
 pub mod hash;
 #[cfg(test)]

@@ -149,7 +149,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 rebuild_effect = Some(prepare_rebuild_effect(cx, args, entry.view(), cx.keyspace.db, key)?);
             }
             if let Some(feature) = Feature::of_entry(entry.view()) {
-                cx.engine().replication.replicas.older.begin_newer_write(feature, cx.session)?;
+                cx.engine().begin_newer_write(feature, cx.session)?;
             }
             lazyfree::free_entry(cx.keyspace.put(entry));
             cx.keyspace.notify(GENERIC, "restore", key);

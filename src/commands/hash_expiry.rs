@@ -196,7 +196,7 @@ fn set_field_expiry(
     remove_expired_named(cx, key, names)?;
     let (limits, is_past) = (limits(cx), expiry_ms <= cx.keyspace.now_ms);
     if !is_past {
-        cx.engine().replication.replicas.older.check_newer_write(Feature::FieldExpiry, cx.session)?;
+        cx.engine().check_newer_write(Feature::FieldExpiry, cx.session)?;
     }
     let mut codes = Vec::with_capacity(names.len());
     let mut changed: SmallVec<[&[u8]; 8]> = SmallVec::new();
@@ -229,7 +229,7 @@ fn set_field_expiry(
     if is_past {
         set_hdel_effect(cx, key, &changed);
     } else {
-        cx.engine().replication.replicas.older.on_newer_write(Feature::FieldExpiry);
+        cx.engine().on_newer_write(Feature::FieldExpiry);
         let expiry = DecimalText::new(expiry_ms as i64);
         set_fields_effect(cx, &[b"HPEXPIREAT", key, expiry.as_bytes()], &changed);
         cx.keyspace.track_field_expiry(key, expiry_ms);
@@ -447,7 +447,7 @@ fn set_with_expiry(cx: &mut Cx<'_>, key: &[u8], pairs: &[&[u8]], expiry: FieldEx
     let limits = limits(cx);
     if !matches!(expiry, FieldExpiry::Clear) {
         // Each server with HSETEX also has `Feature::FieldExpiry`.
-        cx.engine().replication.replicas.older.begin_newer_write(Feature::Hsetex, cx.session)?;
+        cx.engine().begin_newer_write(Feature::Hsetex, cx.session)?;
     }
     cx.keyspace.edit_or_create(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::new(entry, limits);

@@ -329,6 +329,7 @@ mod tests {
         assert_eq!(
             wants.rdb_content,
             SyncContent {
+                rdb_version: None,
                 keys: false,
                 functions: true,
                 dialect: RdbDialect::Valkey,

@@ -20,7 +20,7 @@ pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u
     if cx.session.relay_buffer.is_some()
         && let Some(feature) = Feature::of_command(&cx.command.full_name, args)
     {
-        cx.engine().replication.replicas.older.on_newer_write(feature);
+        cx.engine().on_newer_write(feature);
     }
     let effect = std::mem::take(&mut cx.keyspace.effect);
     if !cx.keyspace.pending_effects.are_needed() {

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::header::StreamHeader;
+pub use self::header::{NewerWrites, StreamHeader};
 pub use self::lane_entry::{LaneEntry, LaneState, LogWrite, StreamWrite, WriteOrigin};
 pub use self::marks::StreamMark;
 pub use self::queue::{Databases, QUEUED_BYTES_MAX, QueuePosition, QueuedWrite, StoredQueue, WriteQueue, WriteQueues};

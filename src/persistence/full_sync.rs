@@ -23,6 +23,7 @@ use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::engine::script::library::LibrarySet;
 use crate::log::checkpoint::Pacer;
 use crate::log::tablespace::TablespaceVersion;
+use crate::rdb::RdbWriteOptions;
 use crate::replication::features::Feature;
 use crate::replication::primary::SyncMethod;
 use crate::store::DbIndex;
@@ -88,7 +89,8 @@ fn write_rdb(
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
     let output = RdbOutput { file, full_sync, written_bytes: 0, reported_bytes: 0 };
     let codes = libraries.codes().filter(|_| content.functions);
-    let mut keys = SnapshotWriter::begin(output, config, content.dialect, used_memory_bytes, codes)?;
+    let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.dialect) };
+    let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
     keys.write_selected_db(selected_db)?;
     if content.keys {
         write_keys(&mut keys)?;

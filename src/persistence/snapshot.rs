@@ -31,7 +31,7 @@ const SYNC_STEP_BYTES: u64 = 4 << 20;
 pub const DATA_IN_LOG: &[u8] = b"cairn-log";
 
 pub fn write_options(config: &Config, dialect: RdbDialect) -> RdbWriteOptions {
-    RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect }
+    RdbWriteOptions { compression: config.rdbcompression, checksum: config.rdbchecksum, dialect, version: None }
 }
 
 /// Returns the dialect for a snapshot that replaces the file `path`.
@@ -66,11 +66,11 @@ impl<W: Write> SnapshotWriter<W> {
     pub fn begin<'l>(
         to: W,
         config: &Config,
-        dialect: RdbDialect,
+        options: RdbWriteOptions,
         used_memory_bytes: u64,
         libraries: impl Iterator<Item = &'l [u8]>,
     ) -> io::Result<SnapshotWriter<W>> {
-        let mut writer = RdbWriter::new(to, write_options(config, dialect))?;
+        let mut writer = RdbWriter::new(to, options)?;
         writer.write_header(clock::unix_ms() / 1000, used_memory_bytes, false)?;
         libraries.into_iter().try_for_each(|code| writer.write_library(code))?;
         let delay = Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0));
@@ -166,7 +166,8 @@ impl SnapshotFile {
         // The lock tells `remove_abandoned` that the writer lives. Ignore errors: some file systems have no locks.
         let _ = file.try_lock();
         let file = AutosyncFile { file, unsynced_bytes: 0, is_autosync: config.rdb_save_incremental_fsync };
-        let mut keys = SnapshotWriter::begin(file, config, dialect, used_memory_bytes, libraries)?;
+        let mut keys =
+            SnapshotWriter::begin(file, config, write_options(config, dialect), used_memory_bytes, libraries)?;
         if config.appendonly {
             keys.writer.write_aux(DATA_IN_LOG, b"1")?;
         }

@@ -21,11 +21,13 @@ pub struct RdbWriteOptions {
     /// The directive `rdbchecksum`.
     pub checksum: bool,
     pub dialect: RdbDialect,
+    /// Replaces the version of the dialect of Redis. The content of the file stays the same.
+    pub version: Option<u16>,
 }
 
 impl Default for RdbWriteOptions {
     fn default() -> Self {
-        RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis }
+        RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis, version: None }
     }
 }
 
@@ -37,7 +39,10 @@ impl<W: Write> RdbWriter<W> {
     pub fn new(to: W, options: RdbWriteOptions) -> io::Result<RdbWriter<W>> {
         let mut encoder = RdbEncoder::new(ChecksumWriter::new(to, options.checksum), options.compression);
         encoder.dialect = options.dialect;
-        encoder.out.write_all(options.dialect.magic())?;
+        match (options.dialect, options.version) {
+            (RdbDialect::Redis, Some(version)) => write!(encoder.out, "REDIS{version:04}")?,
+            (dialect, _) => encoder.out.write_all(dialect.magic())?,
+        }
         Ok(RdbWriter { encoder })
     }
 

@@ -5,6 +5,7 @@ use std::ops::BitOr;
 use crate::store::EntryRef;
 use crate::store::hash::earliest_field_expiry_ms;
 
+/// The file `replication` stores the bit of each variant. So add new variants at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Feature {
     FieldExpiry,
@@ -68,6 +69,16 @@ impl Feature {
             Feature::LuaServerName => None,
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
+        }
+    }
+
+    /// Returns the oldest RDB version that no Redis without this feature can read.
+    pub fn rdb_version(self) -> Option<u16> {
+        match self {
+            Feature::FieldExpiry => Some(12),
+            Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
+            Feature::Redis8Data => Some(14),
+            Feature::LuaServerName => None,
         }
     }
 

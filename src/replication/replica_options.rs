@@ -24,6 +24,8 @@ pub struct SyncContent {
     pub moment_ms: Option<u64>,
     /// The features that the replica lacks. The full sync fails if the data set needs one of them.
     pub missing: Features,
+    /// Replaces the version of the dialect of Redis, so that an older replica refuses the file.
+    pub rdb_version: Option<u16>,
 }
 
 impl Default for SyncContent {
@@ -34,6 +36,7 @@ impl Default for SyncContent {
             dialect: RdbDialect::Redis,
             moment_ms: None,
             missing: Features::default(),
+            rdb_version: None,
         }
     }
 }
@@ -42,6 +45,8 @@ impl Default for SyncContent {
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaOptions {
     pub listening_port: u16,
+    /// Each Redis sends `listening-port`, even if its port is 0.
+    pub has_sent_port: bool,
     /// The address that INFO and ROLE show, if it is not the address of the connection.
     pub address: Option<String>,
     /// The replica accepts a data set of unknown size, which ends with a delimiter (`capa eof`).
@@ -67,7 +72,7 @@ impl ReplicaOptions {
     /// Stores one option. `option` must be in lower case. After an error, all options are unchanged.
     pub fn set(&mut self, option: &[u8], value: &[u8]) -> Result<(), ReplyError> {
         match option {
-            b"listening-port" => self.listening_port = parse_unsigned(value)?,
+            b"listening-port" => (self.listening_port, self.has_sent_port) = (parse_unsigned(value)?, true),
             b"ip-address" if value.len() > ADDRESS_BYTES_MAX => {
                 let text =
                     format!("ERR REPLCONF ip-address provided by replica instance is too long: {} bytes", value.len());
@@ -138,7 +143,16 @@ impl ReplicaOptions {
 
     /// Returns true if the replica may lack more features than its options show. Redis announces no version.
     pub fn needs_probe(&self) -> bool {
-        self.skips_unknown_commands() && !self.has_version && self.listening_port != 0
+        self.skips_unknown_commands() && !self.has_version && self.has_sent_port
+    }
+
+    /// Returns the features that the replica may lack, because neither its options nor the probe show them.
+    pub fn unknown_features(&self) -> Features {
+        let is_shown = |feature: Feature| {
+            self.rdb_content.missing.contains(feature)
+                || self.is_redis_8 && matches!(feature, Feature::FieldExpiry | Feature::Hsetex)
+        };
+        Feature::ALL.into_iter().filter(|feature| self.is_unchecked && !is_shown(*feature)).collect()
     }
 
     /// Returns true if the replica can read a slot copy, and wants both the whole data set and the stream.

@@ -6,7 +6,8 @@ use crate::atomic_moves::{RANGE, begin_move, last_move, move_slots, wait_for_end
 use crate::differential::redis_8_data_command;
 use crate::replication::{Contents, assert_same, contents, wait_for_link, wait_until_in_sync};
 use crate::support::{
-    Client, DataDirectory, Program, Random, Reply, Server, check, seed_from_environment, start_cluster, wait_until,
+    Client, DataDirectory, Program, Random, Reply, Server, check, free_port, seed_from_environment, start_cluster,
+    wait_until,
 };
 use crate::tool::{Directory, cairn};
 
@@ -246,6 +247,55 @@ fn a_redis_7_replica_drops_no_write() {
     check(&mut client, "HSETEX hash FIELDS 1 g w => :1\nHEXPIRE hash 0 FIELDS 1 f");
     wait_until_in_sync(&mut client, &mut reader);
     assert_eq!(reader.run("HGETALL hash"), client.run("HGETALL hash"));
+}
+
+#[test]
+fn an_unchecked_replica_drops_no_newer_write_of_redis_8_or_valkey() {
+    let directories = [(); 3].map(|()| DataDirectory::new());
+    let primary = start(Program::Cairn, &directories[0], &[]);
+    let (mut client, port) = (primary.client(), primary.port().to_string());
+    // The probe finds the primary itself, as behind a tunnel.
+    let options = ["--replicaof", "127.0.0.1", &port, "--replica-announce-port", &port];
+    let old = start(Program::Redis, &directories[1], &options);
+    let new = start(Program::Redis8, &directories[2], &options);
+    wait_until("both replicas follow", || client.run("WAIT 2 100") == Reply::Integer(2));
+    assert_eq!(client.info("replication", "unchecked_replicas"), "2");
+
+    check(&mut client, "HSET hash f v\nMULTI\nINCR plain\nHEXPIRE hash 1000 FIELDS 1 f\nEXEC");
+    wait_until("Redis 7 refuses the full sync", || old.log().contains("Can't handle RDB format version 12"));
+    assert_eq!(old.client().info("replication", "master_link_status"), "down");
+    drop(old);
+    wait_until("Redis 7 has left", || client.info("replication", "connected_slaves") == "1");
+
+    let mut reader = new.client();
+    for count in 1..=2 {
+        check(&mut client, &format!("ARSET array {count} x => :1"));
+        wait_until("Redis 8 has the element", || reader.run("ARCOUNT array") == Reply::Integer(count));
+    }
+    check(&mut reader, "GET plain => \"1\"");
+    assert_eq!(new.log().matches("Finished with success").count(), 2, "only the first array needs a full sync");
+}
+
+#[test]
+fn a_restarted_server_knows_that_redis_7_cannot_run_its_backlog() {
+    let directories = [DataDirectory::new(), DataDirectory::new()];
+    let mut primary = Server::start_on(&directories[0], &[]);
+    let replica = follow(Program::Redis, &directories[1], &primary);
+    let mut reader = replica.client();
+    wait_until_in_sync(&mut primary.client(), &mut reader);
+    for (write, full_syncs) in [("HSETEX hash EX 1000 FIELDS 1 f v", "1"), ("HSET hash f v", "0")] {
+        let mut client = primary.client();
+        check(&mut reader, &format!("REPLICAOF 127.0.0.1 {}", free_port()));
+        wait_until("the replica has left", || client.info("replication", "connected_slaves") == "0");
+        check(&mut client, &format!("MULTI\nINCR plain\n{write}\nEXEC\nDEL hash => :1\nBGREWRITEAOF"));
+        wait_until("the rewrite ends", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+        primary = primary.kill_and_restart(&directories[0], &[]);
+        client = primary.client();
+        check(&mut reader, &format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+        wait_until_in_sync(&mut client, &mut reader);
+        assert_eq!(reader.run("GET plain"), client.run("GET plain"));
+        assert_eq!(client.info("stats", "sync_full"), full_syncs, "{write}");
+    }
 }
 
 #[test]

@@ -149,9 +149,9 @@ fn yes_no(yes: bool) -> &'static str {
 }
 
 const OPTIONS: [RdbWriteOptions; 3] = [
-    RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis },
-    RdbWriteOptions { compression: false, checksum: true, dialect: RdbDialect::Redis },
-    RdbWriteOptions { compression: true, checksum: false, dialect: RdbDialect::Redis },
+    RdbWriteOptions { compression: true, checksum: true, dialect: RdbDialect::Redis, version: None },
+    RdbWriteOptions { compression: false, checksum: true, dialect: RdbDialect::Redis, version: None },
+    RdbWriteOptions { compression: true, checksum: false, dialect: RdbDialect::Redis, version: None },
 ];
 
 #[test]

@@ -20,12 +20,12 @@ fn edit_or_create_array(
     count: usize,
     write: impl FnOnce(&mut Array) -> u64,
 ) -> CommandResult {
-    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
+    cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
     let make = || CollectionValue::Large(Box::<Array>::default());
     let result = cx
         .keyspace
         .edit_or_insert(key, ValueType::Array, make, |entry| (count as u64, write(entry.downcast_large_mut())))?;
-    cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
+    cx.engine().on_newer_write(Feature::Redis8Data);
     cx.keyspace.notify(ARRAY, event, key);
     cx.reply.unsigned(result);
     Ok(())

@@ -49,7 +49,7 @@ fn load_timeout_ms(cx: &Cx<'_>) -> u64 {
 fn load_library(cx: &Cx<'_>, code: &[u8]) -> Result<Library, ReplyError> {
     let library = Library::load(script_engine(cx)?, code, load_timeout_ms(cx)).map_err(ReplyError::Bytes)?;
     if let Some(feature) = library.code.feature {
-        cx.engine().replication.replicas.older.begin_newer_write(feature, cx.session)?;
+        cx.engine().begin_newer_write(feature, cx.session)?;
     }
     Ok(library)
 }

@@ -45,7 +45,7 @@ fn add_limits_effect(cx: &mut Cx<'_>, key: &[u8], limits: ProducerLimits) {
 impl Token<'_> {
     /// Counts a repetition, and replies with the id of the first entry. Returns false if the token is new.
     pub fn reply_if_repeated(self, cx: &mut Cx<'_>, key: &[u8], has_explicit_id: bool) -> Result<bool, ReplyError> {
-        cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
+        cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
         let now_ms = cx.keyspace.now_ms;
         let producers = find_stream(cx, key)?.and_then(|stream| stream.producers.as_ref());
         let first_id = producers.and_then(|producers| producers.find(self.producer, self.token, now_ms));
@@ -75,7 +75,7 @@ impl Token<'_> {
         if let Some(sweep_ms) = new_sweep_ms {
             cx.keyspace.track_field_expiry(key, sweep_ms);
         }
-        cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
+        cx.engine().on_newer_write(Feature::Redis8Data);
         Ok(is_first)
     }
 
@@ -108,7 +108,7 @@ pub fn xidmprecord(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(_) => return Err(ReplyError::new("ERR IID already exists for this producer with a different stream ID")),
         None => {}
     }
-    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
+    cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
     reserve_log_space(cx, args, first_use_bytes(key))?;
     if token.record(cx, key, id, 1)? {
         token.add_first_effects(cx, key, id);
@@ -122,7 +122,7 @@ pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, configured) = (args[1], configured_limits(cx));
     let producers = find_stream(cx, key)?.ok_or(ReplyError::NoSuchKey)?.producers.as_ref();
     let limits = parse_limits(&args[2..], producers.map_or(configured, |producers| producers.limits()))?;
-    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
+    cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
     reserve_log_space(cx, args, first_use_bytes(key))?;
     let is_change = cx.keyspace.edit_stream_state(key, |stream| {
         let is_change = stream.producers.as_mut().is_none_or(|producers| producers.set_limits(limits));
@@ -130,7 +130,7 @@ pub fn xcfgset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         (u64::from(is_change), is_change)
     })?;
     if is_change == Some(true) {
-        cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
+        cx.engine().on_newer_write(Feature::Redis8Data);
         add_limits_effect(cx, key, limits);
     }
     cx.reply.ok();

@@ -89,13 +89,13 @@ pub fn xnack(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[1], args[2]);
     check_group(cx, key, name)?;
     let release = Release::parse(args[3], &args[4..])?;
-    cx.engine().replication.replicas.older.check_newer_write(Feature::Redis8Data, cx.session)?;
+    cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
     let released = cx.keyspace.edit_stream_state(key, |stream| {
         let released = stream.update_group(name, |entries, group| release.apply(entries, group)).unwrap_or(0);
         (released, released)
     })?;
     if released > Some(0) {
-        cx.engine().replication.replicas.older.on_newer_write(Feature::Redis8Data);
+        cx.engine().on_newer_write(Feature::Redis8Data);
         cx.keyspace.serve_blocked_clients(key);
     }
     cx.reply.integer(released.unwrap_or(0) as i64);

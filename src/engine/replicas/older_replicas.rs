@@ -4,6 +4,9 @@
 //! while it is online, clients and moves cannot use the feature. A write can use it anyway, for example on the primary of
 //! this server or during a full sync. Then the link is closed before the command reaches the stream. From then on the
 //! replica needs a full sync, which fails while the data set needs the feature.
+//!
+//! If it is unknown whether a replica has a feature, no write is refused. The first such write closes the link too. The
+//! next full sync then has an RDB version that only a Redis with this feature loads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -12,9 +15,11 @@ use parking_lot::Mutex;
 
 use super::replica_list::Replica;
 use crate::base::clock;
-use crate::engine::Session;
 use crate::engine::clients::ClientHandle;
+use crate::engine::{Engine, Session};
+use crate::log::stream_file::NewerWrites;
 use crate::replication::features::{Feature, Features};
+use crate::replication::replica_options::ReplicaOptions;
 use crate::resp::ReplyError;
 
 /// For this time after a refused full sync, no other one begins for a replica that lacks the same feature.
@@ -25,6 +30,8 @@ const REPORT_MS: u64 = 60_000;
 struct Link {
     replica: Arc<Replica>,
     missing: Features,
+    /// The features that the replica lacks or may lack. A write with one of them closes the link.
+    avoided: Features,
 }
 
 struct Refusal {
@@ -37,19 +44,41 @@ struct Refusal {
 pub struct OlderReplicas {
     /// The [`Features`] that commands have used since the start, also during the replay of the log.
     written: AtomicU8,
-    /// The [`Features`] that any link lacks. It changes only under the lock of `links`.
-    missing: AtomicU8,
+    /// The writes of earlier processes in the stored stream. After a compaction, the log no longer shows them.
+    before_start: Mutex<NewerWrites>,
+    /// The [`Features`] that any link avoids. It changes only under the lock of `links`.
+    avoided: AtomicU8,
     links: Mutex<Vec<Link>>,
     last_refusal: Mutex<Option<Refusal>>,
 }
 
 impl OlderReplicas {
-    /// Must be called before the replica gets a position in the stream. Returns true if it can run the whole backlog.
-    pub(super) fn add(&self, replica: &Arc<Replica>, missing: Features) -> bool {
-        if !missing.is_empty() {
-            self.change_links(|links| links.push(Link { replica: replica.clone(), missing }));
+    /// Must be called before the replica gets a position in the stream. Sets the RDB version in `options`. Returns the
+    /// first offset from which the replica can run the stream, or `None` if it needs a new full sync.
+    pub(super) fn add(&self, replica: &Arc<Replica>, options: &mut ReplicaOptions) -> Option<u64> {
+        let (missing, unknown) = (options.rdb_content.missing, options.unknown_features());
+        let needed = Features(self.written.load(Ordering::SeqCst) & unknown.0);
+        let version = needed.iter().filter_map(Feature::rdb_version).max();
+        options.rdb_content.rdb_version = version;
+        let still_unknown = unknown.iter().filter(|feature| feature.rdb_version() > version);
+        let avoided: Features = missing.iter().chain(still_unknown).collect();
+        if !avoided.is_empty() {
+            self.change_links(|links| links.push(Link { replica: replica.clone(), missing, avoided }));
         }
-        self.written.load(Ordering::SeqCst) & missing.0 == 0
+        // Read `written` again: a write before this point may not have seen the link.
+        let (before_start, may_lack) = (*self.before_start.lock(), missing.0 | unknown.0);
+        let first_offset = if before_start.features & may_lack == 0 { 0 } else { before_start.end_offset };
+        (self.written.load(Ordering::SeqCst) & may_lack == 0).then_some(first_offset)
+    }
+
+    /// Takes the value from the header of a stored stream that ends at `stream_end`.
+    pub(super) fn resume(&self, stored: NewerWrites, stream_end: u64) {
+        *self.before_start.lock() = NewerWrites { end_offset: stored.end_offset.min(stream_end), ..stored };
+    }
+
+    /// Returns the value for the header of a stored stream.
+    pub(super) fn newer_writes(&self) -> NewerWrites {
+        self.before_start.lock().with(self.written.load(Ordering::SeqCst))
     }
 
     pub(super) fn remove(&self, client: &ClientHandle) {
@@ -59,7 +88,7 @@ impl OlderReplicas {
     fn change_links(&self, change: impl FnOnce(&mut Vec<Link>)) {
         let mut links = self.links.lock();
         change(&mut links);
-        self.missing.store(links.iter().fold(0, |all, link| all | link.missing.0), Ordering::SeqCst);
+        self.avoided.store(links.iter().fold(0, |all, link| all | link.avoided.0), Ordering::SeqCst);
     }
 
     /// Records that a full sync has failed, because `subject` needs a feature. Returns the reason.
@@ -94,15 +123,6 @@ impl OlderReplicas {
         self.links.lock().iter().filter(is_match).map(|link| link.replica.clone()).collect()
     }
 
-    /// A command must call this before it uses a feature. A replica without its link would miss all later writes, but
-    /// could still take over.
-    #[inline]
-    pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
-        let may_refuse =
-            Features(self.missing.load(Ordering::Relaxed)).contains(feature) && !session.has_final_writes();
-        if may_refuse { self.refuse_if_online(feature) } else { Ok(()) }
-    }
-
     #[cold]
     fn refuse_if_online(&self, feature: Feature) -> Result<(), ReplyError> {
         let Some((host, port)) = self.online_without(feature).first().map(|replica| replica.address()) else {
@@ -114,30 +134,46 @@ impl OlderReplicas {
         ))
     }
 
+    #[cold]
+    fn close_links(&self, feature: Feature) {
+        self.change_links(|links| {
+            for Link { replica, missing, .. } in links.extract_if(.., |link| link.avoided.contains(feature)) {
+                replica.client.kill();
+                let (peer, data) = (replica.client.peer.address(), feature.description());
+                let verb = if missing.contains(feature) { "cannot hold" } else { "may be too old for" };
+                tracing::warn!("Closed the link to the replica {peer}: it {verb} {data}.");
+            }
+        });
+    }
+}
+
+impl Engine {
+    /// A command must call this before it uses a feature. A replica without its link would miss all later writes, but
+    /// could still take over.
+    #[inline]
+    pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
+        let older = &self.replication.replicas.older;
+        let may_refuse =
+            Features(older.avoided.load(Ordering::Relaxed)).contains(feature) && !session.has_final_writes();
+        if may_refuse { older.refuse_if_online(feature) } else { Ok(()) }
+    }
+
     /// A command must call this if it has used a feature, before its effect is propagated.
     #[inline]
     pub fn on_newer_write(&self, feature: Feature) {
-        if !Features(self.written.load(Ordering::SeqCst)).contains(feature) {
-            self.written.fetch_or(feature.bit(), Ordering::SeqCst);
+        let older = &self.replication.replicas.older;
+        if !Features(older.written.load(Ordering::SeqCst)).contains(feature) {
+            // Store the bit first, because other threads skip this step once they see it.
+            self.feeds.replication_stream.store_features(feature.bit());
+            older.written.fetch_or(feature.bit(), Ordering::SeqCst);
         }
-        if Features(self.missing.load(Ordering::SeqCst)).contains(feature) {
-            self.close_links(feature);
+        if Features(older.avoided.load(Ordering::SeqCst)).contains(feature) {
+            older.close_links(feature);
         }
     }
 
     /// Does both steps, for a command that will use the feature unless this call fails.
     pub fn begin_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
         self.check_newer_write(feature, session).map(|()| self.on_newer_write(feature))
-    }
-
-    #[cold]
-    fn close_links(&self, feature: Feature) {
-        self.change_links(|links| {
-            for Link { replica, .. } in links.extract_if(.., |link| link.missing.contains(feature)) {
-                replica.client.kill();
-                let (peer, data) = (replica.client.peer.address(), feature.description());
-                tracing::warn!("Closed the link to the replica {peer}: it cannot hold {data}.");
-            }
-        });
     }
 }

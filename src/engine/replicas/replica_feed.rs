@@ -61,17 +61,18 @@ impl ReplicaFeed {
         let (client, stream, now_ms) = (session.handle.clone(), &engine.feeds.replication_stream, clock::steady_ms());
         let replica = session.replica.get_or_insert_with(|| Arc::new(Replica::new(client.clone()))).clone();
         session.stop_output(engine);
-        let (options, peer, totals) =
+        let (mut options, peer, totals) =
             (replica.options.lock().clone(), client.peer.address(), &engine.statistics.totals);
         let ids = engine.change_replication_ids(|ids| {
             ids.share();
             ids.clone()
         });
         let backlog = stream.backlog_info().map(|backlog| backlog.start..=backlog.end);
-        let knows_backlog = engine.replication.replicas.older.add(&replica, options.rdb_content.missing);
+        let first_known = engine.replication.replicas.older.add(&replica, &mut options);
+        let is_known = |offset| first_known.is_some_and(|first| first <= offset);
         let resumed = request
             .resume_offset(&ids, backlog, stream.end())
-            .and_then(|offset| if knows_backlog { Ok(offset) } else { Err(FullSyncReason::UnknownCommands) })
+            .and_then(|offset| if is_known(offset) { Ok(offset) } else { Err(FullSyncReason::UnknownCommands) })
             .and_then(|offset| Ok((offset, stream.cursor(offset, &client).ok_or(FullSyncReason::NotInBacklog)?)));
         let (progress, link, full_sync, cursor) = match resumed {
             Ok((offset, cursor)) => {
@@ -92,7 +93,7 @@ impl ReplicaFeed {
                     totals.full_syncs.add(1);
                     tracing::info!("Full resync requested by replica {peer}");
                 }
-                let sync = engine.join_full_sync(&client, &options, knows_backlog, now_ms);
+                let sync = engine.join_full_sync(&client, &options, first_known.is_some(), now_ms);
                 let link = ReplicaLink::full_sync(request.command, sync.delimiter.clone(), options.rdb_only, now_ms);
                 (ReplicaProgress::full_sync(request.command, now_ms), link, Some(sync), None)
             }

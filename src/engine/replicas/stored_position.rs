@@ -128,6 +128,7 @@ impl Engine {
             boot_id: process::boot_id(),
             ids: ids.encode(),
             libraries,
+            newer_writes: self.replication.replicas.older.newer_writes(),
             ..StreamHeader::default()
         };
         if let Err(error) = self.feeds.replication_stream.store(|end| start(&*log, header, end)) {
@@ -172,6 +173,7 @@ impl Engine {
         *self.replication.ids.lock() = stream.ids.clone();
         self.replication.role.selected_db.store(stream.database, Ordering::Relaxed);
         self.feeds.replication_stream.resume(&stream, self.config.load().repl_backlog_size);
+        self.replication.replicas.older.resume(stored.newer_writes, stream.end());
         self.store_stream(|log, mut header, _| {
             StreamFile::keep_old_position(storage)?;
             let file = log.open_stream_file()?;

@@ -36,6 +36,23 @@ pub struct StreamHeader {
     pub salt: u64,
     /// Digest of the function libraries of the data set. 0 if it is unknown.
     pub libraries: u64,
+    pub newer_writes: NewerWrites,
+}
+
+/// Describes the writes in the stream that an older replica cannot run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NewerWrites {
+    /// The features that these writes use, as bits of the layer `replication`.
+    pub features: u8,
+    /// No such write begins at this offset or later.
+    pub end_offset: u64,
+}
+
+impl NewerWrites {
+    /// Adds features that any later write can use.
+    pub fn with(self, features: u8) -> NewerWrites {
+        if features == 0 { self } else { NewerWrites { features: self.features | features, end_offset: u64::MAX } }
+    }
 }
 
 impl StreamHeader {
@@ -53,6 +70,8 @@ impl StreamHeader {
         }
         bytes.put_u64_le(self.salt);
         bytes.put_u64_le(self.libraries);
+        bytes.put_u8(self.newer_writes.features);
+        bytes.put_u64_le(self.newer_writes.end_offset);
         assert!(bytes.len() <= CHECKSUM_AT, "the boot id and the replication ids have a limited length");
         bytes.resize(CHECKSUM_AT, 0);
         bytes.put_u32_le(crc32fast::hash(&bytes));
@@ -80,8 +99,19 @@ impl StreamHeader {
         };
         let (boot_id, ids) = (text()?, text()?);
         let (salt, libraries) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+        let newer_writes = NewerWrites { features: rest.try_get_u8().ok()?, end_offset: rest.try_get_u64_le().ok()? };
         Some((
-            StreamHeader { blocks, first_offset, base_records, synced_records, boot_id, ids, salt, libraries },
+            StreamHeader {
+                blocks,
+                first_offset,
+                base_records,
+                synced_records,
+                boot_id,
+                ids,
+                salt,
+                libraries,
+                newer_writes,
+            },
             layout,
         ))
     }

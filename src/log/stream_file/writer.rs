@@ -95,6 +95,11 @@ impl StreamWriter {
         self.write_header()
     }
 
+    pub fn add_features(&mut self, features: u8) -> io::Result<()> {
+        self.header.newer_writes = self.header.newer_writes.with(features);
+        self.write_header()
+    }
+
     /// Moves the start of the stored stream to `offset`, because the ring no longer has all earlier blocks.
     pub fn forget_before(&mut self, offset: u64) -> io::Result<()> {
         self.header.first_offset = self.header.first_offset.max(offset.min(block_start(self.committed.offset)));

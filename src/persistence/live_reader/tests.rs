@@ -149,7 +149,8 @@ fn slot_reader(engine: &Engine, config: &Config, dialect: RdbDialect) -> Arc<Liv
 
 /// Returns the data set that a snapshot from `reader` contains.
 fn load_snapshot(engine: &Engine, reader: &LiveReader, dialect: RdbDialect, pacer: &mut dyn Pacer) -> Arc<Engine> {
-    let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), dialect, 0, std::iter::empty()).unwrap();
+    let options = crate::rdb::RdbWriteOptions { dialect, ..Default::default() };
+    let mut file = SnapshotWriter::begin(Vec::new(), &Config::default(), options, 0, std::iter::empty()).unwrap();
     live_snapshot::write_keys(engine, reader, &mut file, pacer, &|| Ok(())).unwrap();
     let (written_keys, copy) = (file.key_count, TestServer::new().engine);
     import::load_snapshot(&file.finish().unwrap()[..], &copy).unwrap();

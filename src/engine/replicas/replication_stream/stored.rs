@@ -143,6 +143,12 @@ impl ReplicationStream {
         }
     }
 
+    /// Stores that the next writes can use these features. See [`stream_file::NewerWrites`].
+    #[cold]
+    pub fn store_features(&self, features: u8) {
+        self.change(|state| state.with_writer(|writer| writer.add_features(features)));
+    }
+
     /// Sets the size of the ring. If `is_backlog` is false, no reader gets bytes from the ring.
     pub fn resize_ring(&self, blocks: u32, is_backlog: bool) {
         self.change(|state| {
