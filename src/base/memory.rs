@@ -137,14 +137,18 @@ pub fn count_mapping(bytes: i64) {
 }
 
 /// Returns the total, and the part of it that running jobs own.
+///
+/// A job can begin or end during the call, and pass its memory to a gauge. So both are read before and after the
+/// counters, and the larger amount counts. A smaller amount could cause evictions.
 fn total_and_job_bytes() -> (i64, i64) {
-    let (mut total, mut owned) = (0, GAUGE_BYTES.load(Ordering::Relaxed).max(0));
+    let (mut total, mut owned, gauge_bytes) = (0, 0, GAUGE_BYTES.load(Ordering::Acquire).max(0));
     for counter in &THREAD_COUNTERS[..=LAST_COUNTER.load(Ordering::Relaxed)] {
-        let bytes = counter.bytes.load(Ordering::Relaxed);
+        let start_bytes = counter.job_start_bytes.load(Ordering::Acquire);
+        let bytes = counter.bytes.load(Ordering::Acquire);
         total += bytes;
-        owned += bytes - bytes.min(counter.job_start_bytes.load(Ordering::Relaxed));
+        owned += bytes - bytes.min(start_bytes).min(counter.job_start_bytes.load(Ordering::Acquire));
     }
-    (total, owned)
+    (total, owned + gauge_bytes.max(GAUGE_BYTES.load(Ordering::Relaxed)))
 }
 
 /// Returns the bytes that the process has allocated and not freed, without those of running jobs. Costs a few
@@ -168,7 +172,7 @@ pub fn run_job<R>(job: impl FnOnce() -> R) -> R {
     struct JobEnd(&'static ThreadCounter);
     impl Drop for JobEnd {
         fn drop(&mut self) {
-            self.0.job_start_bytes.store(NO_JOB, Ordering::Relaxed);
+            self.0.job_start_bytes.store(NO_JOB, Ordering::Release);
         }
     }
     let index = counter_index();
@@ -207,17 +211,20 @@ impl Gauge {
     /// Runs `work`, and adds the allocated minus the freed bytes to the gauge. These bytes count neither for
     /// [`thread_bytes`] nor for the job of this thread.
     pub fn measure<R>(&self, work: impl FnOnce() -> R) -> R {
-        let before = thread_bytes();
-        let result = work();
-        let bytes = thread_bytes() - before;
-        if bytes != 0 {
-            self.add(bytes);
-            MEASURED_BYTES.set(MEASURED_BYTES.get() + bytes);
-            if is_in_job() {
-                THREAD_COUNTERS[counter_index()].job_start_bytes.fetch_add(bytes, Ordering::Relaxed);
+        // As a job, the bytes do not count as used while `work` still runs.
+        run_job(|| {
+            let before = thread_bytes();
+            let result = work();
+            let bytes = thread_bytes() - before;
+            if bytes != 0 {
+                self.add(bytes);
+                MEASURED_BYTES.set(MEASURED_BYTES.get() + bytes);
+                if is_in_job() {
+                    THREAD_COUNTERS[counter_index()].job_start_bytes.fetch_add(bytes, Ordering::Release);
+                }
             }
-        }
-        result
+            result
+        })
     }
 
     pub fn bytes(&self) -> u64 {
@@ -402,6 +409,13 @@ mod tests {
     fn job_bytes() -> i64 {
         let counter = &THREAD_COUNTERS[counter_index()];
         counter.bytes.load(Ordering::Relaxed).saturating_sub(counter.job_start_bytes.load(Ordering::Relaxed)).max(0)
+    }
+
+    #[test]
+    fn the_memory_of_a_gauge_is_ignored_from_its_allocation_on() {
+        let gauge = Gauge::default();
+        let (_buffer, owned) = gauge.measure(|| (std::hint::black_box(Vec::<u8>::with_capacity(1 << 20)), job_bytes()));
+        assert_eq!((owned, gauge.bytes(), is_in_job()), (1 << 20, 1 << 20, false));
     }
 
     #[test]
