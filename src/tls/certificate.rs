@@ -4,7 +4,7 @@ use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use webpki::RawPublicKeyEntity;
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
-use x509_cert::der::oid::AssociatedOid;
+use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
 use x509_cert::der::{Decode, Encode};
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
@@ -94,12 +94,18 @@ impl Certificate {
         self.fields().version() == Version::V1 && self.fields().subject() == self.fields().issuer()
     }
 
-    /// Returns true if an extension limits this certificate in a way that [`Certificate::is_authority`] does not check.
+    /// Returns true unless an extended key usage lacks this purpose.
+    pub fn allows(&self, purpose: &webpki::KeyUsage) -> bool {
+        let is_purpose = |id: &ObjectIdentifier| id.arcs().map(|arc| arc as usize).eq(purpose.oid_values());
+        let usage = self.fields().get_extension::<ExtendedKeyUsage>();
+        usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.0.iter().any(is_purpose)))
+    }
+
+    /// Returns true for a limit that neither [`Certificate::is_authority`] nor [`Certificate::allows`] checks.
     pub fn has_other_limits(&self) -> bool {
         self.fields().extensions().into_iter().flatten().any(|extension| {
-            let is_checked = [BasicConstraints::OID, KeyUsage::OID].contains(&extension.extn_id);
-            extension.critical && !is_checked
-                || [NameConstraints::OID, ExtendedKeyUsage::OID].contains(&extension.extn_id)
+            let is_checked = [BasicConstraints::OID, KeyUsage::OID, ExtendedKeyUsage::OID].contains(&extension.extn_id);
+            extension.critical && !is_checked || extension.extn_id == NameConstraints::OID
         })
     }
 

@@ -15,6 +15,7 @@ use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use x509_cert::der::{Any, Decode, Encode, TagNumber};
 
 use super::certificate::Certificate;
 use crate::base::clock;
@@ -76,7 +77,8 @@ impl IdentityFiles {
         let section = read_sections(&self.key)?.into_iter().find(|section| section.tag().ends_with("PRIVATE KEY"));
         let section = section.ok_or_else(|| in_file(&self.key, "it has no private key in PEM format"))?;
         let key = decode_key(&section, self.passphrase.as_bytes()).map_err(|reason| in_file(&self.key, reason))?;
-        let key = provider.key_provider.load_private_key(key).map_err(|_| {
+        let load = |key| provider.key_provider.load_private_key(key).ok();
+        let key = load(key.clone_key()).or_else(|| load(with_public_key(&key, &chain[0])?)).ok_or_else(|| {
             in_file(&self.key, "the key is damaged, or is not RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")
         })?;
         if key.public_key().is_none_or(|public_key| public_key != chain[0].public_key) {
@@ -84,6 +86,21 @@ impl IdentityFiles {
         }
         Ok(Arc::new(CertifiedKey::new(chain.into_iter().map(|certificate| certificate.der).collect(), key).into()))
     }
+}
+
+/// Returns an EC key in the format SEC1, with the public key of the certificate. This part is optional in a file, but
+/// ring requires it. ring also checks that it matches the private key.
+fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate) -> Option<PrivateKeyDer<'static>> {
+    let fields_of = |sequence: &[u8]| Vec::<Any>::from_der(sequence).ok();
+    let mut fields = fields_of(key.secret_der())?;
+    if let PrivateKeyDer::Pkcs8(_) = key {
+        fields = fields_of(fields.get(2)?.value())?;
+    }
+    let public_key = fields_of(&certificate.public_key)?.get(1)?.to_der().ok()?;
+    // Keep the version and the private key.
+    fields.truncate(2);
+    fields.push(Any::new(TagNumber(1).context_specific(true), public_key).ok()?);
+    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
 }
 
 fn decode_key(section: &Pem, passphrase: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {

@@ -86,7 +86,7 @@ impl Trust {
         match checked {
             Ok(()) => Ok(()),
             Err(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity) => {
-                self.check_simple_chain(certificate, chain, now)
+                self.check_simple_chain(certificate, chain, now, usage)
             }
             Err(error) => Err(from_webpki(error)),
         }
@@ -110,15 +110,20 @@ impl Trust {
         }
     }
 
-    /// Accepts a chain only if each certificate is followed by its issuer, and none limits names or purposes.
+    /// Accepts a chain only if each certificate is followed by its issuer, allows `usage`, and has no other limits.
     fn check_simple_chain(
         &self,
         mut last: Certificate,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
+        usage: &KeyUsage,
     ) -> Result<(), CertificateError> {
+        if !last.allows(usage) {
+            return Err(CertificateError::InvalidPurpose);
+        }
+        let is_usable = |certificate: &Certificate| certificate.allows(usage) && !certificate.has_other_limits();
         let has_issued = |issuer: &Certificate, other: &Certificate| {
-            !issuer.has_other_limits() && !other.has_other_limits() && issuer.has_issued(other, self.algorithms.all)
+            is_usable(issuer) && is_usable(other) && issuer.has_issued(other, self.algorithms.all)
         };
         let mut chain = chain.iter().take(CHAIN_LENGTH_MAX).enumerate();
         while !self.issuers(now).any(|authority| has_issued(authority, &last)) {
@@ -153,6 +158,9 @@ pub(super) fn certificate_fault(error: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "it is not signed by a current, trusted authority".into()
         }
+        CertificateError::InvalidPurpose => {
+            "its extended key usage lacks clientAuth for a client, or serverAuth for a server".into()
+        }
         CertificateError::Expired => "it or its issuer has expired".into(),
         CertificateError::NotValidYet => "it or its issuer is not valid yet".into(),
         CertificateError::Other(OtherError(reason)) => reason.to_string(),
@@ -167,9 +175,7 @@ fn from_webpki(error: webpki::Error) -> CertificateError {
         InvalidSignatureForPublicKey => return CertificateError::BadSignature,
         CertExpired { .. } => return CertificateError::Expired,
         CertNotValidYet { .. } => return CertificateError::NotValidYet,
-        RequiredEkuNotFoundContext(_) => {
-            "its extended key usage lacks clientAuth for a client, or serverAuth for a server".into()
-        }
+        RequiredEkuNotFoundContext(_) => return CertificateError::InvalidPurpose,
         UnsupportedSignatureAlgorithmContext(_) | UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "Cairn does not support the algorithm of its signature".into()
         }

@@ -39,14 +39,19 @@ fn only_trusted_certificates_are_accepted() {
         ("limited", "-days 2", false),
         ("too-deep middle", "-days 2", false),
     ] {
-        for extensions in ["", "extendedKeyUsage=clientAuth", "basicConstraints=CA:TRUE"] {
+        for extensions in [
+            "",
+            "extendedKeyUsage=clientAuth",
+            "basicConstraints=CA:TRUE",
+            "basicConstraints=CA:TRUE\nextendedKeyUsage=serverAuth,clientAuth",
+        ] {
             made.issue_with("client", issuers.split(' ').next().unwrap(), extensions, options);
             made.shell(&format!("for name in {issuers}; do cat $name.crt >> client.crt; done"));
             assert_eq!(made.cli("client", port, "PING") == "PONG", is_trusted, "{issuers} {options} {extensions}");
         }
     }
     made.issue("client", "ca", "extendedKeyUsage=serverAuth");
-    for name in ["client", "stranger", "twin", ""] {
+    for name in ["client", "limited", "stranger", "twin", ""] {
         assert_ne!(made.cli(name, port, "PING"), "PONG", "{name}");
     }
 }
@@ -102,6 +107,8 @@ fn the_usual_forms_of_keys_are_read() {
         ("rsa", "pkey -des3"),
         ("ec", "pkey"),
         ("ec", "ec -aes256"),
+        ("ec", "ec -no_public"),
+        ("ec", "pkey -ec_conv_form compressed"),
         ("ec", "pkcs8 -topk8 -v2 aes256 -v2prf hmacWithSHA1"),
         ("ed", "pkey"),
     ] {
