@@ -157,7 +157,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             if let Some(commands) = rebuild_effect {
                 cx.keyspace.effect.extend(commands);
             } else if expiry.is_some() || corrected.is_some() {
-                let mut effect = args.to_vec();
+                let mut effect = [&[&b"RESTORE"[..]], &args[1..]].concat();
                 // Replicas and recovery check the checksum, so the effect contains the corrected payload.
                 effect[3] = payload;
                 if let Some(expiry) = &expiry {

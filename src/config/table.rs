@@ -253,8 +253,8 @@ section "General" {
 
 section "Workers" {
     /// Number of worker threads. Each connection belongs to one worker, which runs its commands. 0 means one worker per
-    /// CPU core.
-    io_threads: usize = 0, "io-threads", Integer(0, 128), [], Supported;
+    /// CPU core. A value above 128 means 128.
+    io_threads: usize = 0, "io-threads", Integer(0, 256), [], Supported;
     /// Also read and parse requests in the I/O threads.
     io_threads_do_reads: bool = false, "io-threads-do-reads", Bool, [],
         NoEffect("Each worker always reads, runs and answers the requests of its connections.");
@@ -305,6 +305,7 @@ section "Security" {
     acl_pubsub_default: AclPubsubDefault = AclPubsubDefault::Resetchannels, "acl-pubsub-default",
         Enum(AclPubsubDefault::NAMES), [MUTABLE], Supported;
     /// Rename a command. The new name "" disables the command. ACL rules are a better way to restrict commands.
+    /// Replicas and the other nodes of a cluster need the same lines.
     rename_command: Vec<Vec<String>> = vec![], "rename-command", Repeated(2, 2, "command new-name"), [FILE_ONLY],
         Supported;
     /// Who may change dir and dbfilename with CONFIG SET: nobody, all clients, or only clients on this machine.
@@ -426,8 +427,8 @@ section "Log of changes" {
     /// Only in Cairn: leave out the commands of imported append-only files that fail, and log them. If it is no, the
     /// server does not start.
     aof_load_skip_errors: bool = false, "aof-load-skip-errors", Bool, [MUTABLE], Supported;
-    /// Only in Cairn: leave out the data of modules in snapshots that are imported or come from a primary, and log it. If
-    /// it is no, such a snapshot is refused.
+    /// Only in Cairn: leave out the data of modules in imported files and in snapshots from a primary, and log it. If
+    /// it is no, such a file is refused.
     rdb_load_skip_modules: bool = false, "rdb-load-skip-modules", Bool, [MUTABLE], Supported;
     /// Start a rewritten append-only file with a snapshot.
     aof_use_rdb_preamble: bool = true, "aof-use-rdb-preamble", Bool, [MUTABLE], NO_REWRITE;
@@ -460,7 +461,7 @@ section "Snapshots" {
         Supported;
     /// With `relaxed`, try to load snapshots with an unknown version.
     rdb_version_check: VersionCheck = VersionCheck::Strict, "rdb-version-check", Enum(VersionCheck::NAMES), [MUTABLE],
-        NoEffect("Cairn refuses a snapshot with an unknown version.");
+        Supported;
     /// Delete snapshot files that were only written for a full sync.
     rdb_del_sync_files: bool = false, "rdb-del-sync-files", Bool, [MUTABLE],
         NoEffect("The temporary file of a full sync is always deleted.");

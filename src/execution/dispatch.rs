@@ -111,7 +111,7 @@ impl Executor {
     pub fn run(&mut self, session: &mut Session, batch: &RequestBatch<'_>, out: &mut Vec<u8>) -> BatchProgress {
         self.worker.refresh();
         let mut resolved = std::mem::take(&mut self.requests);
-        self.runner(&self.worker).resolve_requests(batch, &mut resolved);
+        self.runner(&self.worker).resolve_requests(session, batch, &mut resolved);
         let progress = loop {
             match self.runner(&self.worker).run_batch(session, batch, &resolved, out) {
                 Some(progress) => break progress,
@@ -286,11 +286,13 @@ impl<'e> BatchRunner<'e> {
 
     /// Looks up the commands of the batch and prefetches their keys.
     #[inline]
-    fn resolve_requests(self, batch: &RequestBatch<'_>, resolved: &mut Vec<ResolvedRequest>) {
+    fn resolve_requests(self, session: &Session, batch: &RequestBatch<'_>, resolved: &mut Vec<ResolvedRequest>) {
         let mut prefetcher = Prefetcher::new(&self.engine.keyspace);
         for index in 0..batch.request_ends.len() {
             let args = batch.args(index);
             let command = if args.is_empty() { Err(UnknownCommand::Command) } else { self.lookup.resolve(args) };
+            let command = command
+                .or_else(|unknown| self.lookup.resolve_renamed(args).filter(|_| session.must_obey()).ok_or(unknown));
             let key_location = command.ok().and_then(|command| prefetcher.add_call(command, args));
             resolved.push(ResolvedRequest { command, key_location, bytes: batch.raw_bytes(index).len() });
         }

@@ -1,4 +1,7 @@
 //! Propagates the effects of a command to the log and the replicas.
+//!
+//! After `rename-command`, replicas get these effects with the new names. The log gets the default names, so that it
+//! can be read without the configuration.
 
 use smallvec::SmallVec;
 
@@ -6,7 +9,7 @@ use super::context::Cx;
 use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
-use crate::engine::effect::{Effect, effect_bytes_for_request};
+use crate::engine::effect::{Effect, EffectCommand, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;
@@ -26,6 +29,9 @@ pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u
     if !cx.keyspace.pending_effects.are_needed() {
         return Ok(());
     }
+    let lookup = cx.lookup;
+    let has_new_name =
+        |command: &EffectCommand| command.arguments().next().and_then(|name| lookup.new_name(name)).is_some();
     let result = match effect {
         _ if changes == 0 => Ok(()),
         Effect::Verbatim => propagate_verbatim(cx, db, args),
@@ -40,6 +46,15 @@ pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u
                 cx.keyspace.add_log_effect(SlotId::of_key(args[command.key_index]), command.db, &args);
             }
             cx.keyspace.pending_effects.add_replica_command(db, args);
+            Ok(())
+        }
+        Effect::Commands(commands) if commands.iter().any(has_new_name) => {
+            for command in commands {
+                let mut effect: SmallVec<[&[u8]; 8]> = command.arguments().collect();
+                cx.keyspace.add_log_effect(SlotId::of_key(effect[command.key_index]), command.db, &effect);
+                effect[0] = lookup.new_name(effect[0]).unwrap_or(effect[0]);
+                cx.keyspace.pending_effects.add_replica_command(command.db, &effect);
+            }
             Ok(())
         }
         Effect::Commands(commands) => match &commands[..] {
@@ -92,31 +107,49 @@ fn propagate_one(cx: &mut Cx<'_>, slot: SlotId, db: DbIndex, args: &[&[u8]]) -> 
 /// effects. Replicas get the command as a whole.
 #[inline]
 fn propagate_verbatim(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]]) -> Result<(), JournalError> {
+    if let Some(default_name) = cx.lookup.default_name(args[0]) {
+        add_log_effects(cx, db, &[&[default_name], &args[1..]].concat());
+    } else if let Some(slot) = slot_of_whole_call(cx, args) {
+        return propagate_one(cx, slot, db, args);
+    } else {
+        add_log_effects(cx, db, args);
+    }
+    cx.keyspace.pending_effects.add_replica_command(db, args);
+    Ok(())
+}
+
+/// Returns the slot whose log gets this call, or `None` if the log gets the call once per key.
+#[inline(always)]
+fn slot_of_whole_call(cx: &mut Cx<'_>, args: &[&[u8]]) -> Option<SlotId> {
     match cx.command.key_positions {
-        KeyPositions::One(at) => {
-            let slot = cx.keyspace.locate(args[usize::from(at)]).slot;
-            propagate_one(cx, slot, db, args)
-        }
+        KeyPositions::One(at) => Some(cx.keyspace.locate(args[usize::from(at)]).slot),
         positions if applies_to_each_key(cx.command) => {
             let mut key_indexes = positions.indexes(args.len());
-            let (Some(first), second) = (key_indexes.next(), key_indexes.next()) else {
+            let Some(first) = key_indexes.next() else {
                 panic!("{} changed something without a key", cx.command.full_name)
             };
-            let Some(second) = second else { return propagate_one(cx, cx.keyspace.locate(args[first]).slot, db, args) };
-            for key_arguments in args[first..].chunks(second - first) {
-                let command: SmallVec<[&[u8]; 4]> = args[..first].iter().chain(key_arguments).copied().collect();
-                cx.keyspace.add_log_effect(cx.keyspace.locate(key_arguments[0]).slot, db, &command);
-            }
-            cx.keyspace.pending_effects.add_replica_command(db, args);
-            Ok(())
+            key_indexes.next().is_none().then(|| cx.keyspace.locate(args[first]).slot)
         }
         _ => {
             let mut slots = SmallVec::new();
             keys::add_slots(cx.command, args, &mut slots);
             slots.dedup();
             let [slot] = slots[..] else { panic!("the effect of {} is not in exactly one slot", cx.command.full_name) };
-            propagate_one(cx, slot, db, args)
+            Some(slot)
         }
+    }
+}
+
+/// Adds a call to the effects for the log, as a whole or once per key.
+fn add_log_effects(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]]) {
+    if let Some(slot) = slot_of_whole_call(cx, args) {
+        return cx.keyspace.add_log_effect(slot, db, args);
+    }
+    let mut key_indexes = cx.command.key_positions.indexes(args.len());
+    let (first, second) = key_indexes.next().zip(key_indexes.next()).expect("the call has several keys");
+    for key_arguments in args[first..].chunks(second - first) {
+        let command: SmallVec<[&[u8]; 4]> = args[..first].iter().chain(key_arguments).copied().collect();
+        cx.keyspace.add_log_effect(cx.keyspace.locate(key_arguments[0]).slot, db, &command);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::name_index::NameIndex;
 use super::registry::{self, Command, CommandId};
+use crate::config::Config;
 use crate::resp::ReplyError;
 
 /// Maximum number of bytes that an error quotes from the command name. All arguments together have the same limit.
@@ -52,39 +53,108 @@ pub enum RenameError {
     NameTaken,
 }
 
+impl From<RenameError> for String {
+    fn from(error: RenameError) -> String {
+        match error {
+            RenameError::NoSuchCommand => "rename-command: there is no such command".into(),
+            RenameError::NameTaken => "rename-command: another command has the new name".into(),
+        }
+    }
+}
+
 /// The commands of a server, by the names that its clients use.
 pub struct CommandLookup {
     commands: &'static [Command],
     top_level_names: NameIndex<CommandId>,
     /// Top-level commands that were not removed, in the order of their ids.
     visible: Vec<CommandId>,
+    /// The commands that have another name than their default name, each with that name.
+    renamed: Vec<(&'static Command, Box<[u8]>)>,
+}
+
+type Names<'a> = Vec<(&'a [u8], CommandId)>;
+
+fn default_names() -> Names<'static> {
+    let top_level = registry::all().iter().filter(|command| command.parent.is_none());
+    top_level.map(|command| (command.spec.name.as_bytes(), command.id)).collect()
+}
+
+/// Applies the lines of `rename-command` one after another. An empty new name removes the command.
+fn configured_names(config: &Config) -> Result<Names<'_>, RenameError> {
+    let mut names = default_names();
+    for pair in &config.rename_command {
+        let (old, new) = (pair[0].as_bytes(), pair[1].as_bytes());
+        let renamed = position(&names, old).ok_or(RenameError::NoSuchCommand)?;
+        match position(&names, new) {
+            _ if new.is_empty() => drop(names.remove(renamed)),
+            Some(other) if other != renamed => return Err(RenameError::NameTaken),
+            _ => names[renamed].0 = new,
+        }
+    }
+    Ok(names)
+}
+
+fn position(names: &Names<'_>, sought: &[u8]) -> Option<usize> {
+    names.iter().position(|(name, _)| name.eq_ignore_ascii_case(sought))
 }
 
 impl CommandLookup {
     /// Creates a lookup without renamed commands.
     pub fn with_default_names() -> CommandLookup {
-        let Ok(lookup) = CommandLookup::with_renames(&[]) else { unreachable!("no rename, no rename error") };
-        lookup
+        CommandLookup::new(default_names(), Vec::new())
     }
 
-    /// Creates a lookup with renamed commands. The pairs of old and new name are applied one after another. An empty
-    /// new name removes the command.
-    pub fn with_renames(renames: &[(&[u8], &[u8])]) -> Result<CommandLookup, RenameError> {
-        let commands = registry::all();
-        let top_level = commands.iter().filter(|command| command.parent.is_none());
-        let mut names: Vec<(&[u8], CommandId)> =
-            top_level.map(|command| (command.spec.name.as_bytes(), command.id)).collect();
-        for (old, new) in renames {
-            let position = |sought: &[u8]| names.iter().position(|(name, _)| name.eq_ignore_ascii_case(sought));
-            let renamed = position(old).ok_or(RenameError::NoSuchCommand)?;
-            match position(new) {
-                _ if new.is_empty() => drop(names.remove(renamed)),
-                Some(other) if other != renamed => return Err(RenameError::NameTaken),
-                _ => names[renamed].0 = new,
-            }
+    /// Creates the lookup for clients, with the directive `rename-command`.
+    pub fn with_renames(config: &Config) -> Result<CommandLookup, RenameError> {
+        Ok(CommandLookup::new(configured_names(config)?, Vec::new()))
+    }
+
+    /// Creates a lookup to read a stored stream or an append-only file. These have the names that clients use, and
+    /// default names in rewritten commands. [`CommandLookup::with_renames`] must have accepted the configuration.
+    pub fn for_stream(config: &Config) -> CommandLookup {
+        CommandLookup::new(configured_names(config).expect("the renames are valid"), default_names())
+    }
+
+    /// Like [`CommandLookup::for_stream`], but prefers the default names. Only the logs of the releases d464066 and
+    /// 3a857c1 have other names.
+    pub fn for_log(config: &Config) -> CommandLookup {
+        if config.rename_command.is_empty() {
+            return CommandLookup::with_default_names();
         }
-        let visible = names.iter().map(|(_, id)| *id).collect();
-        Ok(CommandLookup { commands, top_level_names: NameIndex::new(&names), visible })
+        CommandLookup::new(default_names(), configured_names(config).expect("the renames are valid"))
+    }
+
+    /// The lookup also finds each name of `fallbacks` that `names` lacks.
+    fn new<'a>(mut names: Names<'a>, mut fallbacks: Names<'a>) -> CommandLookup {
+        let (commands, visible) = (registry::all(), names.iter().map(|(_, id)| *id).collect());
+        fallbacks.retain(|(name, _)| position(&names, name).is_none());
+        names.extend(fallbacks);
+        let named = names.iter().map(|(name, id)| (&commands[id.index()], *name));
+        let renamed = named.filter(|(command, name)| *name != command.spec.name.as_bytes());
+        let renamed = renamed.map(|(command, name)| (command, name.into())).collect();
+        CommandLookup { commands, top_level_names: NameIndex::new(&names), visible, renamed }
+    }
+
+    /// Returns the default name of the command that was renamed to `name`.
+    #[inline]
+    pub(super) fn default_name(&self, name: &[u8]) -> Option<&'static [u8]> {
+        let found = self.renamed.iter().find(|(_, new_name)| new_name.eq_ignore_ascii_case(name));
+        found.map(|(command, _)| command.spec.name.as_bytes())
+    }
+
+    /// Returns the name of a command if it was renamed.
+    #[inline]
+    pub(super) fn new_name(&self, default_name: &[u8]) -> Option<&[u8]> {
+        let found =
+            self.renamed.iter().find(|(command, _)| command.spec.name.as_bytes().eq_ignore_ascii_case(default_name));
+        found.map(|(_, name)| &**name)
+    }
+
+    /// Finds a renamed command by its default name. Other servers use this name, for example to delete an expired key.
+    #[cold]
+    pub(super) fn resolve_renamed(&self, args: &[&[u8]]) -> Option<&'static Command> {
+        let (name, rest) = args.split_first()?;
+        self.resolve(&[&[self.new_name(name)?], rest].concat()).ok()
     }
 
     #[inline]
@@ -126,6 +196,22 @@ impl CommandLookup {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn config_with(renames: &[(&[u8], &[u8])]) -> Config {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        Config {
+            rename_command: renames.iter().map(|(old, new)| vec![text(old), text(new)]).collect(),
+            ..Config::default()
+        }
+    }
+
+    #[test]
+    fn stored_commands_are_found_by_both_names() {
+        let config = config_with(&[(b"set", b"put"), (b"del", b""), (b"unlink", b"del")]);
+        let find_all = |lookup| ["set", "put", "del", "unlink"].map(|name| found(&lookup, name).unwrap());
+        assert_eq!(find_all(CommandLookup::for_stream(&config)), ["set", "set", "unlink", "unlink"]);
+        assert_eq!(find_all(CommandLookup::for_log(&config)), ["set", "set", "del", "unlink"]);
+    }
 
     fn found(lookup: &CommandLookup, name: &str) -> Option<String> {
         lookup.by_full_name(name.as_bytes()).map(|command| command.full_name.clone())
@@ -202,7 +288,7 @@ mod tests {
             (b"ping", twin.as_bytes()),
             (b"echo", b"Echo"),
         ];
-        let lookup = CommandLookup::with_renames(renames).ok().unwrap();
+        let lookup = CommandLookup::with_renames(&config_with(renames)).ok().unwrap();
         assert_eq!(found(&lookup, "config"), None);
         assert_eq!(found(&lookup, "HIDDEN|get").as_deref(), Some("config|get"));
         assert_eq!(found(&lookup, "debug"), None);
@@ -212,7 +298,7 @@ mod tests {
         assert_eq!(found(&lookup, twin).as_deref(), Some("ping"));
         assert_eq!(found(&lookup, "echo").as_deref(), Some("echo"));
         assert_eq!(lookup.visible().len(), CommandLookup::with_default_names().visible().len() - 1);
-        let error = |renames: &[(&[u8], &[u8])]| CommandLookup::with_renames(renames).err();
+        let error = |renames: &[(&[u8], &[u8])]| CommandLookup::with_renames(&config_with(renames)).err();
         assert_eq!(error(&[(b"nosuch", b"x")]), Some(RenameError::NoSuchCommand));
         assert_eq!(error(&[(b"get", b"set")]), Some(RenameError::NameTaken));
         assert_eq!(error(&[(b"get", b""), (b"get", b"x")]), Some(RenameError::NoSuchCommand));

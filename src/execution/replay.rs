@@ -76,8 +76,8 @@ impl Replayer {
         let config =
             Config { proto_max_bulk_len: i64::MAX as u64, cluster_enabled: false, ..(*engine.config.load()).clone() };
         Replayer {
+            lookup: CommandLookup::for_log(&config),
             worker: Worker::detached(engine, config),
-            lookup: CommandLookup::with_default_names(),
             session: Session::trusted(Arc::new(ClientHandle::placeholder())),
             replies: Vec::new(),
         }
@@ -319,6 +319,18 @@ mod tests {
         parts.push(&SlotChange { slot: SlotId::of_key(b"k"), database: 0, sequence: 1, time_ms: 1, arguments });
         let record = parts.records().next().expect("pushed");
         format!("{:?}", CommandClassifier::default().classify(record.effect))
+    }
+
+    #[test]
+    fn a_renamed_command_in_the_log_of_a_release_is_replayed() {
+        crate::commands::install();
+        let config = Config { rename_command: vec![vec!["set".into(), "put".into()]], ..Config::default() };
+        let (mut scratch, slot, mut values) = (ScratchKeyspace::new(&config), SlotId::of_key(b"key"), Vec::new());
+        scratch.replayer.replay_command(slot, 0, 0, &[b"PUT", b"key", b"value"]).unwrap();
+        scratch
+            .replay_slot(slot, &mut std::iter::empty(), &mut |_, entry| values.push(entry.value().to_vec()))
+            .unwrap();
+        assert_eq!(values, [b"value"]);
     }
 
     /// If an effect replaces a key, compaction drops all earlier records of the key, even a removal. So only effects

@@ -8,6 +8,7 @@ use super::CommandLookup;
 use super::reach::reach_of;
 use crate::base::number::DecimalText;
 use crate::base::slot_set::SlotSet;
+use crate::config::Config;
 use crate::log::stream_file::StreamMark;
 use crate::replication::stream_parser::{InvalidStream, Reach, StreamParser};
 use crate::resp::write_command;
@@ -36,9 +37,9 @@ pub struct SlotFilter {
 
 impl SlotFilter {
     /// The stream must select a database before its first change after `offset`.
-    pub fn new(slots: Arc<SlotSet>, offset: u64) -> SlotFilter {
+    pub fn new(slots: Arc<SlotSet>, offset: u64, config: &Config) -> SlotFilter {
         let parser = StreamParser::new(StreamMark { offset, database: 0 });
-        SlotFilter { slots, lookup: CommandLookup::with_default_names(), parser, selected_db: None }
+        SlotFilter { slots, lookup: CommandLookup::for_stream(config), parser, selected_db: None }
     }
 
     /// Makes the next command select its database. Call this if the target may have changed it.
@@ -84,7 +85,7 @@ mod tests {
     }
 
     fn filter(lines: &str) -> Result<Vec<u8>, FilterError> {
-        let mut filter = SlotFilter::new(Arc::new([SlotId::of_key(b"a")].into_iter().collect()), 7);
+        let mut filter = SlotFilter::new(Arc::new([SlotId::of_key(b"a")].into_iter().collect()), 7, &Config::default());
         let mut out = Vec::new();
         encode(lines).chunks(5).try_for_each(|piece| filter.feed(piece, &mut out)).map(|()| out)
     }

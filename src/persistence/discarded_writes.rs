@@ -95,13 +95,13 @@ fn claim_seconds(directory: &Path) -> io::Result<u64> {
 }
 
 impl DiscardedWrites<'_> {
-    fn new(directory: &Path, has_log: bool) -> DiscardedWrites<'_> {
+    fn new<'d>(engine: &Engine, directory: &'d Path, has_log: bool) -> DiscardedWrites<'d> {
         // A server with a log overwrites the file that a kill has left. Servers without a log can share a directory.
         let name = if has_log { "temp-discarded".into() } else { format!("temp-discarded-{}", std::process::id()) };
         DiscardedWrites {
             directory,
             temporary: directory.join(name),
-            lookup: CommandLookup::with_default_names(),
+            lookup: CommandLookup::for_stream(&engine.config.load()),
             output: Output::Unopened,
             file_bytes: 0,
             selected_db: None,
@@ -281,7 +281,7 @@ pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_of
         _ if unshared.is_reported(loss, &history.end) => {}
         Loss::Unknown => warn_inexact(&"It is not known which, because both have no replication id in common"),
         Loss::From(offset) => {
-            let mut found = DiscardedWrites::new(directory, log.is_some());
+            let mut found = DiscardedWrites::new(engine, directory, log.is_some());
             match found.read_backlog(engine, offset) {
                 Ok(()) if found.count == 0 => {}
                 Ok(()) => {
@@ -312,7 +312,7 @@ fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, sinc
         return "They are not saved here. The old primary saves them if it returns".into();
     };
     let Some(log) = log else { return "They are discarded, and cannot be saved, because appendonly is off".into() };
-    let (mut found, since) = (DiscardedWrites::new(directory, true), timestamp::format(since_ms));
+    let (mut found, since) = (DiscardedWrites::new(engine, directory, true), timestamp::format(since_ms));
     found.read_log(log, since_ms);
     if found.count > 0 {
         found.remarks.insert("The new primary may already have some of them".into());

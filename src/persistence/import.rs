@@ -15,12 +15,14 @@ use std::time::Duration;
 use super::functions;
 use super::log_directory::{LogDirectory, NewLog};
 use super::log_store::{LogOptions, LogSizes, LogStore};
+use super::module_commands::{self, ModuleKeys};
 use super::snapshot::DATA_IN_LOG;
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::user_data;
 use crate::base::{clock, directory};
 use crate::config::Config;
+use crate::config::choices::VersionCheck;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::expiry::ExpiryCycle;
 use crate::engine::feeds::Propagator;
@@ -68,6 +70,7 @@ fn read_options(config: &Config) -> RdbReadOptions {
         limits: EncodingLimits::from_config(config),
         checksum: config.rdbchecksum,
         skips_modules: config.rdb_load_skip_modules,
+        accepts_any_version: config.rdb_version_check == VersionCheck::Relaxed,
         ..RdbReadOptions::without_length_limit()
     }
 }
@@ -450,7 +453,7 @@ impl<'e> Importer<'e> {
         session.is_loading_file = true;
         Importer {
             engine,
-            executor: Executor::new(worker, Arc::new(CommandLookup::with_default_names())),
+            executor: Executor::new(worker, Arc::new(CommandLookup::for_stream(&config))),
             config,
             session,
             db: 0,
@@ -485,19 +488,30 @@ impl<'e> Importer<'e> {
     fn read_commands(&mut self, mut files: AofFiles) -> Result<(), String> {
         self.keep_expired = true;
         files.damaged_bytes_max = self.config.aof_load_corrupt_tail_max_size;
-        let mut done = 0;
+        let skips_modules = self.config.rdb_load_skip_modules || self.config.aof_load_skip_errors;
+        let (mut done, mut module_keys) = (0, ModuleKeys::default());
         loop {
             let place = files.current_file().map(|path| path.display().to_string()).unwrap_or_default();
             match files.next().map_err(|error| error.to_string())? {
+                AofEvent::Snapshot(RdbEvent::ModuleData { module, key: Some(key) }) => {
+                    module_keys.add(self.db, key, &module)
+                }
                 AofEvent::Snapshot(event) => {
                     self.handle_event(event).map_err(|error| format!("{place}: {error}"))?;
                 }
                 AofEvent::Command(command) => {
                     let arguments: Vec<&[u8]> = command.arguments().collect();
                     done += arguments.iter().map(|argument| argument.len() as u64).sum::<u64>();
-                    for failure in self.run_command(&arguments) {
-                        self.skip_or_fail(&failure, &place)?;
-                    }
+                    let failures = match module_keys.replace(self.executor.lookup(), &arguments) {
+                        None => self.run_command(&arguments),
+                        Some(commands) => commands
+                            .iter()
+                            .flat_map(|command| {
+                                self.run_command(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())
+                            })
+                            .collect(),
+                    };
+                    failures.iter().try_for_each(|failure| self.skip_or_fail(failure, &place))?;
                     self.engine.persistence.load_progress.loaded_bytes.store(done, Ordering::Relaxed);
                 }
                 AofEvent::Time(_) | AofEvent::FileEnd => {}
@@ -513,6 +527,11 @@ impl<'e> Importer<'e> {
                 AofEvent::End => break,
             }
         }
+        module_keys.remove_existing(&self.engine.keyspace);
+        if !skips_modules {
+            module_keys.require_none()?;
+        }
+        self.stats.module_keys += module_keys.log_left_out();
         // On a replica, the primary decides when keys expire.
         if !self.engine.is_replica() {
             let expired = &self.engine.statistics.totals.actively_expired_keys;
@@ -541,8 +560,8 @@ impl<'e> Importer<'e> {
                 Ok(())
             }
             RdbEvent::ModuleData { module, key } => {
-                match key.map(user_data::shown) {
-                    Some(key) => tracing::warn!("The key \"{key}\" of the module {module} is left out."),
+                match key {
+                    Some(key) => module_commands::log_left_out_key(&module, key),
                     None => tracing::warn!("Data of a module is left out: {module}."),
                 }
                 self.stats.module_keys += u64::from(key.is_some());

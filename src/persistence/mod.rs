@@ -22,6 +22,7 @@ pub mod live_snapshot;
 mod load_progress;
 pub mod log_directory;
 pub mod log_store;
+mod module_commands;
 mod new_data_set;
 pub mod offline_log;
 pub mod pacer;

@@ -60,12 +60,13 @@ fn read_from_start<F: Read + Seek>(file: &mut F) -> io::Result<BufReader<&mut F>
 
 /// Calls `visit` for each missed command. Returns the offset and the selected database after the last command.
 fn visit_missed(
+    engine: &Engine,
     plan: &RewindPlan,
     missed: &mut (impl Read + Seek),
     mut visit: impl FnMut(&StreamCommand<'_>, Reach) -> Result<(), RewindError>,
 ) -> Result<StreamMark, RewindError> {
     let mut parser = StreamParser::new(plan.branch_mark());
-    let (mut reader, lookup) = (read_from_start(missed)?, CommandLookup::with_default_names());
+    let (mut reader, lookup) = (read_from_start(missed)?, CommandLookup::for_stream(&engine.config.load()));
     while let count @ 1.. = reader.fill_buf()?.len() {
         parser.feed(reader.buffer(), |command| visit(command, reach_of(&lookup, command.arguments)))?;
         reader.consume(count);
@@ -106,7 +107,8 @@ pub fn plan(engine: &Engine, branch: Branch) -> Option<RewindPlan> {
     if engine.slots.has_refused() || engine.effect_sink().is_some_and(|log| log.has_failed()) {
         return None;
     }
-    let (lookup, mut diverged, mut added) = (CommandLookup::with_default_names(), DivergedSlots::default(), Ok(()));
+    let (lookup, mut diverged, mut added) =
+        (CommandLookup::for_stream(&engine.config.load()), DivergedSlots::default(), Ok(()));
     let start = engine.visit_backlog(branch.point.offset, |command| {
         if added.is_ok() {
             added = diverged.add_discarded(&reach_of(&lookup, command.arguments));
@@ -128,7 +130,7 @@ pub fn cut_stream(engine: &Engine, generation: u64, rewind: &Rewind) -> Result<(
 /// Does the step [`RewindStep::CheckMissed`].
 pub fn check_missed(engine: &Engine, plan: &RewindPlan, missed: &mut (impl Read + Seek)) -> Result<(), RewindError> {
     let (mut diverged, mut is_in_transaction) = (plan.diverged.clone(), false);
-    visit_missed(plan, missed, |command, reach| {
+    visit_missed(engine, plan, missed, |command, reach| {
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
         match diverged.add_missed(&reach)? {
             Replay::Run => check_database(engine, command.database),
@@ -251,9 +253,10 @@ fn run_commands<F: Read + Seek>(
     files: &mut RewindFiles<F>,
     mut after_command: impl FnMut(Result<(), RewindError>) -> Result<(), RewindError>,
 ) -> Result<(), RewindError> {
-    let (mut runner, mut diverged) = (CommandRunner::new(engine), plan.diverged.clone());
+    let (mut runner, mut diverged) =
+        (CommandRunner::new(engine, CommandLookup::for_stream(&engine.config.load())), plan.diverged.clone());
     let loaded_bytes = &engine.persistence.load_progress.loaded_bytes;
-    visit_missed(plan, &mut files.missed, |command, reach| {
+    visit_missed(engine, plan, &mut files.missed, |command, reach| {
         loaded_bytes.fetch_add(command.bytes.len() as u64, Ordering::Relaxed);
         match diverged.add_missed(&reach)? {
             Replay::Run => after_command(runner.run(command.database, command.arguments)),
@@ -263,6 +266,7 @@ fn run_commands<F: Read + Seek>(
     diverged.check_copied(&plan.copied)?;
     empty_slots(engine, &plan.copied)?;
     let delay = Duration::from_micros(u64::try_from(engine.config.load().key_load_delay).unwrap_or(0));
+    runner = CommandRunner::new(engine, CommandLookup::with_default_names());
     visit_copy(&mut files.copy, |db, arguments| {
         std::thread::sleep(delay);
         loaded_bytes.fetch_add(arguments.iter().map(|argument| argument.len() as u64).sum(), Ordering::Relaxed);
@@ -274,7 +278,7 @@ fn run_commands<F: Read + Seek>(
 fn replace_stream(engine: &Engine, rewind: &Rewind, missed: &mut (impl Read + Seek)) -> Result<(), RewindError> {
     let (plan, mut pending, mut is_in_transaction) = (rewind.plan(), Vec::new(), false);
     engine.change_feeds(|_| engine.truncate_stream(plan.branch_mark(), rewind.history()));
-    let end = visit_missed(plan, missed, |command, reach| {
+    let end = visit_missed(engine, plan, missed, |command, reach| {
         pending.extend_from_slice(command.bytes);
         is_in_transaction = is_transaction_open(is_in_transaction, &reach);
         if !is_in_transaction {
@@ -296,12 +300,12 @@ struct CommandRunner {
 }
 
 impl CommandRunner {
-    fn new(engine: &Arc<Engine>) -> CommandRunner {
+    fn new(engine: &Arc<Engine>, lookup: CommandLookup) -> CommandRunner {
         let mut worker = Worker::detached(engine.clone(), (*engine.config.load()).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(ClientHandle::placeholder()));
         (session.is_loading_file, session.waits_for_locks) = (true, true);
-        let executor = Executor::new(worker, Arc::new(CommandLookup::with_default_names()));
+        let executor = Executor::new(worker, Arc::new(lookup));
         CommandRunner { executor, session, replies: Vec::new() }
     }
 

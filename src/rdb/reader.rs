@@ -25,6 +25,8 @@ pub struct RdbReadOptions {
     pub string_bytes_max: u64,
     /// Whether the data of modules gives [`RdbEvent::ModuleData`] instead of an error.
     pub skips_modules: bool,
+    /// Whether to read a file with an unknown version (`rdb-version-check`). An unknown type is still an error.
+    pub accepts_any_version: bool,
 }
 
 impl Default for RdbReadOptions {
@@ -34,6 +36,7 @@ impl Default for RdbReadOptions {
             string_bytes_max: 512 << 20,
             limits: EncodingLimits::default(),
             skips_modules: false,
+            accepts_any_version: false,
         }
     }
 }
@@ -126,6 +129,9 @@ impl<R: Read> RdbReader<R> {
             FILE_NAMES.iter().find_map(|name| begin.strip_prefix(*name)).and_then(parse_u64)
         };
         let version = begin.as_ref().ok().and_then(digits);
+        let is_valkey = begin.as_ref().is_ok_and(|begin| begin.starts_with(b"VALKEY"));
+        let assumed =
+            options.accepts_any_version.then_some(if is_valkey { RdbDialect::Valkey } else { RdbDialect::Redis });
         let version = match (begin.err(), version) {
             (None, Some(version)) => version as u32,
             (Some(RdbError { fault: RdbFault::Io(error), offset }), _) => {
@@ -133,7 +139,7 @@ impl<R: Read> RdbReader<R> {
             }
             _ => return Err(RdbError { offset, fault: RdbFault::NotRdb }),
         };
-        let Some(dialect) = RdbDialect::of_version(version).filter(|_| version > 0) else {
+        let Some(dialect) = RdbDialect::of_version(version).or(assumed).filter(|_| version > 0) else {
             return Err(RdbError { offset, fault: RdbFault::Version(version) });
         };
         let (name, aux) = (Vec::new(), Vec::new());

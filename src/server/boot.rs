@@ -52,7 +52,7 @@ pub fn main(arguments: &[OsString]) -> i32 {
     let started = crate::config::load(&arguments, &mut std::io::stdin().lock())
         .map_err(|error| error.to_string())
         .and_then(|loaded| {
-            let lookup = command_names(&loaded.config)?;
+            let lookup = CommandLookup::with_renames(&loaded.config)?;
             if check_only {
                 load_tls(&loaded.config)?;
                 acl_check::load_users(&Users::new(registry::count(), b""), &loaded.config)?;
@@ -86,13 +86,6 @@ fn warnings(loaded: &LoadedConfig) -> impl Iterator<Item = String> {
 
 fn load_tls(config: &Config) -> Result<Option<TlsContext>, String> {
     TlsContext::load(config).map_err(|reason| format!("Failed to configure TLS. {}", one_line(&reason)))
-}
-
-/// Returns the command names after `rename-command` is applied.
-fn command_names(config: &Config) -> Result<CommandLookup, String> {
-    let renames: Vec<(&[u8], &[u8])> =
-        config.rename_command.iter().map(|pair| (pair[0].as_bytes(), pair[1].as_bytes())).collect();
-    CommandLookup::with_renames(&renames).map_err(|error| format!("rename-command: {error:?}"))
 }
 
 #[allow(unsafe_code)]
@@ -369,8 +362,9 @@ fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, accep
 /// Returns `io-threads`, or by default the number of cores. If the limit of open files is low, reduces the default
 /// until the workers need at most a third of this limit.
 fn worker_count(config: &Config) -> usize {
+    const CONFIGURED_WORKERS_MAX: usize = 128;
     if config.io_threads > 0 {
-        return config.io_threads;
+        return config.io_threads.min(CONFIGURED_WORKERS_MAX);
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = u64::from(config.maxclients) + Reserve::for_workers(cores).files();

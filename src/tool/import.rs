@@ -10,9 +10,9 @@ use super::ToolStatus;
 use super::progress::ProgressBar;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
-use crate::config::{Config, LiveConfig};
+use crate::config::{self, CommandLine, Config, LiveConfig};
 use crate::engine::Engine;
-use crate::execution::registry;
+use crate::execution::{CommandLookup, registry};
 use crate::persistence::LOG_DIRECTORY;
 use crate::persistence::import::{self, ImportSource, ImportStats};
 use crate::persistence::offline_log::lenient_config;
@@ -42,17 +42,34 @@ pub struct ImportArguments {
     /// Leave out the commands of append-only files that fail, and end with exit code 1 if there are any
     #[arg(long)]
     skip_errors: bool,
-    /// Leave out and list the data of modules in RDB files, and end with exit code 1 if there are such keys
+    /// Leave out and list the data of modules, and end with exit code 1 if there are such keys
     #[arg(long)]
     skip_modules: bool,
+    /// The configuration file of the server that wrote the data, for directives such as rename-command
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+}
+
+/// Returns a configuration with those directives of `--config` that change how files are read.
+fn import_config(arguments: &ImportArguments) -> Result<Config, String> {
+    let command_line = CommandLine { file: arguments.config.clone(), ..CommandLine::default() };
+    let given = config::load(&command_line, &mut std::io::empty()).map_err(|error| error.to_string())?.config;
+    CommandLookup::with_renames(&given)?;
+    Ok(Config {
+        aof_load_skip_errors: arguments.skip_errors || given.aof_load_skip_errors,
+        rdb_load_skip_modules: arguments.skip_modules || given.rdb_load_skip_modules,
+        aof_load_corrupt_tail_max_size: given.aof_load_corrupt_tail_max_size,
+        aof_load_truncated: given.aof_load_truncated,
+        proto_max_bulk_len: given.proto_max_bulk_len,
+        rdb_version_check: given.rdb_version_check,
+        rdbchecksum: given.rdbchecksum,
+        rename_command: given.rename_command,
+        ..lenient_config()
+    })
 }
 
 pub fn run(arguments: &ImportArguments) -> Result<ToolStatus, String> {
-    let config = Config {
-        aof_load_skip_errors: arguments.skip_errors,
-        rdb_load_skip_modules: arguments.skip_modules,
-        ..lenient_config()
-    };
+    let config = import_config(arguments)?;
     let source = match (&arguments.rdb, &arguments.aof) {
         (Some(file), _) => {
             fs::metadata(file).map_err(|error| format!("{}: {error}", file.display()))?;

@@ -43,6 +43,7 @@ mod pubsub;
 mod rdb;
 mod redis_import;
 mod released_names;
+mod renamed_commands;
 mod replacement;
 mod replica;
 mod replication;

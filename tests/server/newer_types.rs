@@ -282,7 +282,7 @@ fn a_restarted_server_knows_that_redis_7_cannot_run_its_backlog() {
     let mut primary = Server::start_on(&directories[0], &[]);
     let replica = follow(Program::Redis, &directories[1], &primary);
     let mut reader = replica.client();
-    wait_until_in_sync(&mut primary.client(), &mut reader);
+    wait_for_link(&mut reader);
     for (write, full_syncs) in [("HSETEX hash EX 1000 FIELDS 1 f v", "1"), ("HSET hash f v", "0")] {
         let mut client = primary.client();
         check(&mut reader, &format!("REPLICAOF 127.0.0.1 {}", free_port()));

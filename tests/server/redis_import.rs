@@ -10,6 +10,7 @@ use crate::support::{
     Client, DataDirectory, Dataset, Random, Reply, Server, assert_same, check, encode_command, read_dataset,
     seed_from_environment, split_line, wait_until,
 };
+use crate::tool::{Directory, cairn};
 
 const DATABASES: [usize; 4] = [0, 3, 9, 15];
 /// An expiry time in the far future, in Unix milliseconds.
@@ -488,4 +489,38 @@ fn a_snapshot_of_cairn_does_not_hide_newer_append_only_files() {
     set_append_only_time(&directory, SystemTime::now() - Duration::from_secs(60));
     fs::remove_dir_all(directory.path("cairn-log")).unwrap();
     check(&mut Server::start_on(&directory, &[]).client(), "GET key => \"new\"");
+}
+
+#[test]
+fn commands_of_modules_are_refused_or_left_out() {
+    let directory = Directory::new();
+    let lines = "VADD v VALUES 1 1 a, MULTI, json.mset a $ 1 key $ 2, SET key 7, EXEC, SET b old, RENAME a b, \
+                 SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, JSON.SET d $ 1, DEL d";
+    let lines: Vec<&str> = lines.split(", ").collect();
+    fs::write(directory.path("file"), append_only_file(&lines)).unwrap();
+    let import = ["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-modules"];
+    cairn(&import[..5]).expect(2, "JSON with 2 keys, vectorset with 1");
+    cairn(&import).expect(1, "The key \"b\" of the module JSON is left out");
+    check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]\nSELECT 1\nDBSIZE => :0");
+}
+
+#[test]
+fn an_import_follows_the_directives_for_reading_files() {
+    let renamed = append_only_file(&["SET old 1", "WIPE", "SET key 7"]);
+    let damaged = [append_only_file(&["SET key 7"]), b"garbage\r\n".to_vec()].concat();
+    let newer = b"VALKEY081\xfe\0\0\x03key\x017\xff\0\0\0\0\0\0\0\0".to_vec();
+    for (option, file, directive, code) in [
+        ("--aof", renamed, "rename-command FLUSHDB WIPE", 0),
+        ("--aof", damaged, "aof-load-corrupt-tail-max-size 100", 1),
+        ("--rdb", newer, "rdb-version-check relaxed", 0),
+    ] {
+        let directory = Directory::new();
+        let [path, data, config] = ["file", "data", "redis.conf"].map(|name| directory.text(name));
+        fs::write(&path, file).unwrap();
+        fs::write(&config, directive).unwrap();
+        let import = ["import", option, &path, "--into", &data, "--config", &config];
+        cairn(&import[..5]).expect(2, &path);
+        cairn(&import).expect(code, "has 1 keys");
+        check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]");
+    }
 }

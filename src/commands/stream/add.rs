@@ -288,7 +288,7 @@ fn set_xadd_effect(
         return;
     }
     let kept = trimmed_to.map(trim_arguments);
-    let mut effect = vec![args[0], args[1]];
+    let mut effect = vec![&b"XADD"[..], args[1]];
     if let Some(Token { producer, token }) = token {
         effect.extend([b"IDMP", producer, token]);
     }
@@ -327,7 +327,7 @@ pub fn xtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.keyspace.notify(notify::STREAM, "xtrim", key);
         if options.needs_other_options() {
             let (strategy, text) = trim_arguments(kept);
-            cx.keyspace.effect.set(cx.keyspace.db, &[args[0], key, strategy, b"=", &text]);
+            cx.keyspace.effect.set(cx.keyspace.db, &[b"XTRIM", key, strategy, b"=", &text]);
         }
     }
     cx.reply.integer(removed as i64);

@@ -128,7 +128,8 @@ impl Replica {
     /// Starts a replica that has run the shared commands and the discarded ones.
     fn diverged(disk: Option<&SimulatedDisk>) -> Replica {
         let replica = Replica::start(disk);
-        let (engine, mut runner) = (&replica.engine, CommandRunner::new(&replica.engine));
+        let (engine, mut runner) =
+            (&replica.engine, CommandRunner::new(&replica.engine, CommandLookup::with_default_names()));
         assert!(engine.begin_relay(replica.generation(), &point("a", &[]).id, 0, Exactness::Exact));
         for commands in [SHARED, DISCARDED] {
             for_each_command(commands, |arguments| runner.run(0, arguments).unwrap());
@@ -266,7 +267,9 @@ fn the_journal_continues_after_a_rewind() {
     let disk = new_disk();
     let replica = Replica::diverged(Some(&disk));
     replica.rewind(COPY, &|| Ok(())).unwrap();
-    for_each_command("INCR b", |arguments| CommandRunner::new(&replica.engine).run(0, arguments).unwrap());
+    for_each_command("INCR b", |arguments| {
+        CommandRunner::new(&replica.engine, CommandLookup::with_default_names()).run(0, arguments).unwrap()
+    });
     assert_eq!(Replica::start(Some(&disk.after_kill())).values(), "0 5 4 1");
     let outcome = replica.log.unwrap().checkpoint(false, u64::MAX, &mut NoPacer).unwrap();
     assert_eq!((outcome.records, outcome.problems), (1, Vec::new()));

@@ -130,7 +130,7 @@ impl SlotExport {
             out.extend_from_slice(commands);
             if out.len() >= SEND_BYTES { self.send(stream, &mut out, cursor) } else { Ok(()) }
         })?;
-        let mut filter = SlotFilter::new(slots.clone(), offset_of(&cursor)?);
+        let mut filter = SlotFilter::new(slots.clone(), offset_of(&cursor)?, &self.engine.config.load());
         let (mut input, mut is_caught_up, mut drain, mut ack_ms) = (Vec::new(), false, Drain::NotOrdered, 0);
         loop {
             input.clear();
