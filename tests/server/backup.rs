@@ -303,3 +303,17 @@ fn a_moment_that_the_log_lacks_is_refused() {
     backup(&directory.text("replica"), &replica, &["--at", &moment()]).expect(1, "may have been a replica");
     restore(&path, &replica, &[]).expect(2, "is a replica");
 }
+
+#[test]
+fn a_restore_changes_nothing_if_the_target_lacks_a_needed_command() {
+    for (disabled, code, text, value) in [
+        ("SET", 2, "has no SET", "new"),
+        ("FLUSHALL", 2, "has no FLUSHALL", "new"),
+        ("RESTORE", 0, "Restored 1", "old"),
+    ] {
+        let server = Server::start_with(&["--rename-command", disabled, ""]);
+        check(&mut server.client(), "MSET key old\nSAVE\nMSET key new");
+        restore(server.path("dump.rdb").to_str().unwrap(), &server, &["--replace"]).expect(code, text);
+        assert_eq!(server.client().run("GET key"), Reply::bulk(value));
+    }
+}

@@ -1,6 +1,7 @@
 //! Restores a backup into a running server or cluster. The primaries get normal commands, so the keys also reach their
 //! logs and replicas. All checks come before the first write.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
 use crate::engine::rdb_convert::from_rdb_value;
 use crate::execution::rebuild_commands::emit_rebuild_commands;
+use crate::execution::registry;
+use crate::execution::spec::WRITE;
 use crate::rdb::{SavedKey, libraries};
 use crate::resp::write_command;
 use crate::tool::ToolStatus;
@@ -48,6 +51,7 @@ pub fn run(path: &Path, server: &str, credentials: &Credentials, old_data: OldDa
     let unchanged = |reason| format!("{reason}\nNothing was written.");
     let source = Source::open(path).map_err(unchanged)?;
     let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
+    check_commands(&mut primaries, &source, old_data).map_err(unchanged)?;
     let mut status = source.print_warnings();
     let expired_count = write(&source, &mut primaries, old_data)
         .map_err(|reason| format!("{reason}\nThe restore is incomplete. To begin again, add --replace."))?;
@@ -144,6 +148,40 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
         }
     }
     Ok(())
+}
+
+/// Fails if a primary has renamed or disabled a command that the restore needs.
+fn check_commands(primaries: &mut [Primary], source: &Source, old_data: OldData) -> Result<(), String> {
+    let writes = registry::all().iter().filter(|command| command.has(WRITE));
+    let names = writes.filter_map(|command| command.full_name.split('|').next());
+    let request: Vec<&str> = ["COMMAND", "INFO"].into_iter().chain(names).collect();
+    let mut missing: BTreeMap<Vec<u8>, Vec<usize>> = BTreeMap::new();
+    for (at, primary) in primaries.iter_mut().enumerate() {
+        // A user can be allowed to write, but not to run COMMAND.
+        let Ok(reply) = primary.client.run(&request) else { continue };
+        for (name, _) in request[2..].iter().zip(Client::items(&reply)).filter(|(_, row)| Client::items(row).is_empty())
+        {
+            missing.entry(name.to_ascii_uppercase().into_bytes()).or_default().push(at);
+        }
+    }
+    let lacking = |name: &[u8]| missing.get(name).into_iter().flatten().map(|at| &primaries[*at]);
+    if let Some(Primary { address, .. }) = lacking(b"FLUSHALL").next().filter(|_| old_data == OldData::Replace) {
+        return Err(format!(
+            "{address} has no FLUSHALL. Remove all keys and functions, and restore without --replace."
+        ));
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    source.for_each_key(|_, SavedKey { key, value, expiry_ms, .. }| {
+        let (slot, mut result) = (SlotId::of_key(key), Ok(()));
+        emit_rebuild_commands(from_rdb_value(key, value, expiry_ms, 0).view(), key, |command| {
+            if let Some(Primary { address, .. }) = lacking(command[0]).find(|primary| primary.slots.contains(slot)) {
+                result = Err(format!("{address} has no {}. Remove its rename-command.", command[0].escape_ascii()));
+            }
+        });
+        result
+    })
 }
 
 fn read_evicted(client: &mut Client) -> Result<u64, String> {
