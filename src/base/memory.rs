@@ -138,8 +138,8 @@ pub fn count_mapping(bytes: i64) {
 
 /// Returns the total, and the part of it that running jobs own.
 ///
-/// A job can begin or end during the call, and pass its memory to a gauge. So both are read before and after the
-/// counters, and the larger amount counts. A smaller amount could cause evictions.
+/// A job can begin or end during the call, and pass its memory to a gauge. So jobs and gauges are read twice.
+/// The larger amount counts, because the smaller one could cause evictions.
 fn total_and_job_bytes() -> (i64, i64) {
     let (mut total, mut owned, gauge_bytes) = (0, 0, GAUGE_BYTES.load(Ordering::Acquire).max(0));
     for counter in &THREAD_COUNTERS[..=LAST_COUNTER.load(Ordering::Relaxed)] {
@@ -211,7 +211,7 @@ impl Gauge {
     /// Runs `work`, and adds the allocated minus the freed bytes to the gauge. These bytes count neither for
     /// [`thread_bytes`] nor for the job of this thread.
     pub fn measure<R>(&self, work: impl FnOnce() -> R) -> R {
-        // As a job, the bytes do not count as used while `work` still runs.
+        // Run `work` as a job, so that `used_bytes` ignores its allocations at once.
         run_job(|| {
             let before = thread_bytes();
             let result = work();

@@ -68,7 +68,7 @@ pub struct CommandLookup {
     top_level_names: NameIndex<CommandId>,
     /// Top-level commands that were not removed, in the order of their ids.
     visible: Vec<CommandId>,
-    /// The commands that have another name than their default name, each with that name.
+    /// Each renamed command with its new name.
     renamed: Vec<(&'static Command, Box<[u8]>)>,
 }
 
@@ -142,7 +142,7 @@ impl CommandLookup {
         found.map(|(command, _)| command.spec.name.as_bytes())
     }
 
-    /// Returns the name of a command if it was renamed.
+    /// Returns the new name of a command if it was renamed.
     #[inline]
     pub(super) fn new_name(&self, default_name: &[u8]) -> Option<&[u8]> {
         let found =

@@ -72,7 +72,7 @@ impl Feature {
         }
     }
 
-    /// Returns the oldest RDB version that no Redis without this feature can read.
+    /// Returns the oldest RDB version that only a Redis with this feature can read.
     pub fn rdb_version(self) -> Option<u16> {
         match self {
             Feature::FieldExpiry => Some(12),

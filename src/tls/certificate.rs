@@ -94,14 +94,14 @@ impl Certificate {
         self.fields().version() == Version::V1 && self.fields().subject() == self.fields().issuer()
     }
 
-    /// Returns true unless an extended key usage lacks this purpose.
+    /// Returns true if the extended key usage is missing, or includes this purpose.
     pub fn allows(&self, purpose: &webpki::KeyUsage) -> bool {
         let is_purpose = |id: &ObjectIdentifier| id.arcs().map(|arc| arc as usize).eq(purpose.oid_values());
         let usage = self.fields().get_extension::<ExtendedKeyUsage>();
         usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.0.iter().any(is_purpose)))
     }
 
-    /// Returns true for a limit that neither [`Certificate::is_authority`] nor [`Certificate::allows`] checks.
+    /// Returns true if the certificate has name constraints, or a critical extension that this module does not check.
     pub fn has_other_limits(&self) -> bool {
         self.fields().extensions().into_iter().flatten().any(|extension| {
             let is_checked = [BasicConstraints::OID, KeyUsage::OID, ExtendedKeyUsage::OID].contains(&extension.extn_id);

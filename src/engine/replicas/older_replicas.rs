@@ -5,7 +5,7 @@
 //! this server or during a full sync. Then the link is closed before the command reaches the stream. From then on the
 //! replica needs a full sync, which fails while the data set needs the feature.
 //!
-//! If it is unknown whether a replica has a feature, no write is refused. The first such write closes the link too. The
+//! If it is unknown whether a replica has a feature, clients may use the feature. Its first use closes the link. The
 //! next full sync then has an RDB version that only a Redis with this feature loads.
 
 use std::sync::Arc;
@@ -71,12 +71,12 @@ impl OlderReplicas {
         (self.written.load(Ordering::SeqCst) & may_lack == 0).then_some(first_offset)
     }
 
-    /// Takes the value from the header of a stored stream that ends at `stream_end`.
+    /// Remembers the newer writes from before the restart. `stream_end` is the end of the stored stream.
     pub(super) fn resume(&self, stored: NewerWrites, stream_end: u64) {
         *self.before_start.lock() = NewerWrites { end_offset: stored.end_offset.min(stream_end), ..stored };
     }
 
-    /// Returns the value for the header of a stored stream.
+    /// Returns the newer writes of this process and of earlier ones.
     pub(super) fn newer_writes(&self) -> NewerWrites {
         self.before_start.lock().with(self.written.load(Ordering::SeqCst))
     }
@@ -148,8 +148,8 @@ impl OlderReplicas {
 }
 
 impl Engine {
-    /// A command must call this before it uses a feature. A replica without its link would miss all later writes, but
-    /// could still take over.
+    /// Fails if an online replica lacks the feature. A command must call this before it uses the feature.
+    /// Closing the link would be worse: the replica could take over without the later writes.
     #[inline]
     pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
         let older = &self.replication.replicas.older;
@@ -163,7 +163,7 @@ impl Engine {
     pub fn on_newer_write(&self, feature: Feature) {
         let older = &self.replication.replicas.older;
         if !Features(older.written.load(Ordering::SeqCst)).contains(feature) {
-            // Store the bit first, because other threads skip this step once they see it.
+            // Update the file first. When `written` has the feature, other threads assume that the file has it too.
             self.feeds.replication_stream.store_features(feature.bit());
             older.written.fetch_or(feature.bit(), Ordering::SeqCst);
         }

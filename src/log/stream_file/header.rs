@@ -49,7 +49,7 @@ pub struct NewerWrites {
 }
 
 impl NewerWrites {
-    /// Adds features that any later write can use.
+    /// Adds features. If there are any, the end offset becomes unlimited, because more such writes can follow.
     pub fn with(self, features: u8) -> NewerWrites {
         if features == 0 { self } else { NewerWrites { features: self.features | features, end_offset: u64::MAX } }
     }

@@ -143,7 +143,7 @@ impl ReplicationStream {
         }
     }
 
-    /// Stores that the next writes can use these features. See [`stream_file::NewerWrites`].
+    /// Adds these features to the header of the stored stream. See [`stream_file::NewerWrites`].
     #[cold]
     pub fn store_features(&self, features: u8) {
         self.change(|state| state.with_writer(|writer| writer.add_features(features)));
