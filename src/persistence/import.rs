@@ -217,7 +217,8 @@ pub fn keep_foreign_snapshot(directory: &Path, config: &Config, log: Option<&Pat
     let files = files.filter(|file| file.file_name() != directory_lock::FILE_NAME);
     let log_changed = files.filter_map(|file| changed(&file.path())).max();
     let snapshot = directory.join(&config.dbfilename);
-    let is_newer = changed(&snapshot).is_some_and(|changed| log_changed.is_none_or(|logged| changed > logged));
+    // The clock of the file system moves in ticks, so a later change can have the same time.
+    let is_newer = changed(&snapshot).is_some_and(|changed| log_changed.is_none_or(|logged| changed >= logged));
     if config.dbfilename.is_empty() || !is_newer || is_data_in_log(&snapshot, config) {
         return;
     }
