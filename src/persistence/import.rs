@@ -489,7 +489,6 @@ impl<'e> Importer<'e> {
     fn read_commands(&mut self, mut files: AofFiles) -> Result<(), String> {
         self.keep_expired = true;
         files.damaged_bytes_max = self.config.aof_load_corrupt_tail_max_size;
-        let skips_modules = self.config.rdb_load_skip_modules || self.config.aof_load_skip_errors;
         let (mut done, mut module_keys) = (0, ModuleKeys::default());
         loop {
             let place = files.current_file().map(|path| path.display().to_string()).unwrap_or_default();
@@ -529,8 +528,11 @@ impl<'e> Importer<'e> {
             }
         }
         module_keys.remove_existing(&self.engine.keyspace);
-        if !skips_modules {
-            module_keys.require_none()?;
+        if !self.config.rdb_load_skip_modules {
+            if !self.config.aof_load_skip_errors {
+                module_keys.require_none()?;
+            }
+            self.stats.skipped += module_keys.skipped_commands;
         }
         self.stats.module_keys += module_keys.log_left_out();
         // On a replica, the primary decides when keys expire.

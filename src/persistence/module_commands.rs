@@ -20,6 +20,7 @@ pub(super) struct ModuleKeys {
     modules: BTreeMap<(DbIndex, Vec<u8>), String>,
     /// The modules of all skipped commands. Such a command can also have changed ordinary keys.
     seen: BTreeSet<String>,
+    pub skipped_commands: u64,
     /// The database of the last SELECT. Unlike that of the session, it also changes while a transaction is queued.
     db: DbIndex,
 }
@@ -37,6 +38,7 @@ impl ModuleKeys {
             let step = if name.eq_ignore_ascii_case(b"JSON.MSET") { 3 } else { arguments.len() };
             rest.iter().step_by(step).for_each(|key| self.add(self.db, key, &module));
             self.seen.insert(module);
+            self.skipped_commands += 1;
             return Some(Vec::new());
         };
         match (command.spec.name, rest) {

@@ -505,6 +505,14 @@ fn commands_of_modules_are_refused_or_left_out() {
 }
 
 #[test]
+fn a_skipped_command_of_a_module_is_an_error_even_if_its_key_is_gone() {
+    let directory = Directory::new();
+    fs::write(directory.path("file"), append_only_file(&["JSON.SET a $ 1", "DEL a", "SET key 7"])).unwrap();
+    cairn(&["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-errors"])
+        .expect(1, "1 commands failed and were left out");
+}
+
+#[test]
 fn an_import_follows_the_directives_for_reading_files() {
     let renamed = append_only_file(&["SET old 1", "WIPE", "SET key 7"]);
     let damaged = [append_only_file(&["SET key 7"]), b"garbage\r\n".to_vec()].concat();
