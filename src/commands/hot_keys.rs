@@ -79,7 +79,11 @@ fn parse_options(cx: &Cx<'_>, options: &[&[u8]]) -> Result<HotKeyOptions, ReplyE
 
 /// HOTKEYS START METRICS count [CPU] [NET] [COUNT count] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot ...]
 pub fn start(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (options, statistics) = (parse_options(cx, &args[2..])?, &cx.engine().statistics);
+    let statistics = &cx.engine().statistics;
+    if statistics.hot_keys.status() == Some(true) {
+        return Err(IN_PROGRESS);
+    }
+    let options = parse_options(cx, &args[2..])?;
     statistics.hot_keys.restart(Some(options), statistics.workers.len()).map_err(|StillTracking| IN_PROGRESS)?;
     cx.reply.ok();
     Ok(())

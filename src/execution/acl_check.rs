@@ -73,14 +73,14 @@ impl Denial {
 
     /// Returns the error text for administrators. It contains the key or channel.
     pub fn full_text(self, user: &User, command: &Command, args: &[&[u8]]) -> Vec<u8> {
-        let (verb, kind): (&[u8], &[u8]) = match self.reason {
-            DenialReason::Command => (b"run", b"command"),
-            DenialReason::Channel => (b"access", b"channel"),
-            DenialReason::Database => (b"access", b"database"),
-            DenialReason::Key | DenialReason::Auth => (b"access", b"key"),
+        let (before, after) = match self.reason {
+            DenialReason::Command => ("run the '", "' command"),
+            DenialReason::Channel => ("access the '", "' channel"),
+            DenialReason::Database => ("access database ", ""),
+            DenialReason::Key | DenialReason::Auth => ("access the '", "' key"),
         };
         let object = self.object(command, args);
-        [b"User ", &user.name[..], b" has no permissions to ", verb, b" the '", object, b"' ", kind].concat()
+        [b"User ", &user.name[..], b" has no permissions to ", before.as_bytes(), object, after.as_bytes()].concat()
     }
 
     /// Returns the error reply to a request.

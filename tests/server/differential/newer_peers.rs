@@ -80,6 +80,41 @@ const VALKEY: &[&str] = &[
     "GEOSEARCHSTORE found geo BYPOLYGON 4 0 0 5|10 0 3|10 5|10 0 4|10",
 ];
 
+/// Commands of Redis 8 that change or show the state of the server.
+const REDIS_SERVER: &[&str] = &[
+    "HOTKEYS START METRICS 1|1|2|0|x CPU|NET [NET] [COUNT 5|5|0|65] [DURATION 1000|1000|-1] [SAMPLE 1|2|0] [SLOTS 1 5]",
+    "HOTKEYS STOP|RESET",
+    "CLIENT KILL MAXAGE 100000|0|-1|x [TYPE normal]",
+    "ARINFO <key> [FULL|x]",
+    "TRIMSLOTS RANGES 1 0 5",
+    "CLUSTER MIGRATION STATUS|CANCEL ALL",
+    "CONFIG SET maxmemory-policy allkeys-lrm|volatile-lrm|noeviction",
+    "CONFIG SET notify-keyspace-events Ko|Ec|KEA|Ka|S|TI|V|ocSTIV",
+    "CONFIG GET maxmemory-policy|notify-keyspace-events",
+    "ACL SETUSER tester on ~a +@array|-@array|+@read|+increx",
+    "ACL DRYRUN tester ARGET|ARDEL a|b 0",
+];
+
+/// Like [`REDIS_SERVER`], for Valkey. No client has the name `nobody`.
+const VALKEY_SERVER: &[&str] = &[
+    "CONFIG SET commandlog-request-larger-than|commandlog-reply-larger-than -1|0",
+    "COMMANDLOG LEN|RESET large-request|large-reply",
+    "COMMANDLOG GET 0 slow|large-request|large-reply",
+    "CLIENT CAPA redirect|other [redirect]",
+    "CLIENT IMPORT-SOURCE OFF",
+    "CLIENT KILL|LIST NAME nobody [IDLE|MAXAGE|DB|NOT-DB|ID|NOT-ID 1|5] [TYPE|NOT-TYPE normal|primary] [SKIPME yes|no]",
+    "CLIENT KILL|LIST NAME nobody [FLAGS|NOT-FLAGS N|x] [CAPA|NOT-CAPA r] [IP|NOT-IP 127.0.0.1] [USER|NOT-USER default]",
+    "CLIENT KILL|LIST NAME nobody [LIB-NAME|LIB-VER|NOT-LIB-NAME|NOT-LIB-VER|NOT-NAME|NOT-ADDR|NOT-LADDR a]",
+    "ACL SETUSER tester on +@all ~* db=0,1|db=2|db=0|alldbs|resetdbs",
+    "ACL DRYRUN tester SELECT 0|1|2",
+    "ACL DRYRUN tester SWAPDB 0|1 1|2",
+    "SCRIPT LOAD return",
+    "SCRIPT SHOW 63143b6f8007b98c53ca2149822777b3566f9241|0000000000000000000000000000000000000000",
+    "BGSAVE CANCEL",
+    "CLUSTER GETSLOTMIGRATIONS|CANCELSLOTMIGRATIONS",
+    "CLUSTERSCAN 0",
+];
+
 /// Returns a command of Redis 8. Some have a wrong argument.
 fn redis_command(random: &mut Random) -> Vec<Vec<u8>> {
     fill_template(random.pick(&[DATA, REDIS].concat()), random, false)
@@ -87,14 +122,17 @@ fn redis_command(random: &mut Random) -> Vec<Vec<u8>> {
 
 /// Returns a command of Valkey with the right syntax. For wrong syntax, Cairn has the errors of Redis.
 fn valkey_command(random: &mut Random) -> Vec<Vec<u8>> {
-    let mut command = Vec::new();
-    expand(random.pick(&[DATA, VALKEY].concat()), random, &mut command);
-    command
+    exact_command(&[DATA, VALKEY].concat(), random)
 }
 
 pub fn redis_8_data_command(random: &mut Random) -> Vec<Vec<u8>> {
+    exact_command(REDIS_8_DATA, random)
+}
+
+/// Returns a command that follows one of the templates exactly.
+fn exact_command(templates: &[&str], random: &mut Random) -> Vec<Vec<u8>> {
     let mut command = Vec::new();
-    expand(random.pick(REDIS_8_DATA), random, &mut command);
+    expand(random.pick(templates), random, &mut command);
     command
 }
 
@@ -103,16 +141,20 @@ pub fn newer_command(random: &mut Random) -> Vec<Vec<u8>> {
     if random.chance(75) { redis_command(random) } else { valkey_command(random) }
 }
 
-fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>) {
+fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>, server_templates: &[&str]) {
     compare_sequences(oracle, seconds(60) / 30, |random| {
-        let step = |_| Step { connection: random.below(CONNECTIONS), command: command(random) };
+        let step = |_| {
+            let is_for_server = !server_templates.is_empty() && random.chance(15);
+            let command = if is_for_server { exact_command(server_templates, random) } else { command(random) };
+            Step { connection: random.below(CONNECTIONS), command }
+        };
         ((0..SEQUENCE).map(step).collect(), false)
     });
 }
 
 #[test]
 fn the_commands_of_redis_8_and_valkey_have_the_same_replies() {
-    compare(Program::Redis8, redis_command);
-    compare(Program::Redis8, redis_8_data_command);
-    compare(Program::Valkey, valkey_command);
+    compare(Program::Redis8, redis_command, REDIS_SERVER);
+    compare(Program::Redis8, redis_8_data_command, &[]);
+    compare(Program::Valkey, valkey_command, VALKEY_SERVER);
 }
