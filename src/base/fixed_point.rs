@@ -18,6 +18,10 @@ const SCALES: [i64; DIGITS + 1] = {
 pub struct FixedPoint(i128);
 
 impl FixedPoint {
+    pub const ZERO: FixedPoint = FixedPoint(0);
+    pub const MIN: FixedPoint = FixedPoint(i128::MIN);
+    pub const MAX: FixedPoint = FixedPoint(i128::MAX);
+
     /// Parses `[-]digits[.digits]`. Returns `None` for other forms, for longer numbers, and for a negative zero.
     #[inline(always)]
     pub fn parse(text: &[u8]) -> Option<FixedPoint> {

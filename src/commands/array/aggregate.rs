@@ -1,7 +1,6 @@
 //! Handler of AROP, which combines the elements of an interval. Calculations skip values that are not numbers.
 
 use super::{Interval, read_array};
-use crate::base::fixed_point::FixedPoint;
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
 use crate::execution::{CommandResult, Cx};
@@ -33,15 +32,11 @@ fn parse_operation<'a>(cx: &Cx<'_>, args: &[&'a [u8]]) -> Result<Operation<'a>, 
     if args.len() == 5 { Ok(operation) } else { Err(ReplyError::wrong_arity(&cx.command.full_name)) }
 }
 
-/// Combines the values without long doubles. Returns `None` if there are none, or if `parse` or `combine` fails once.
+/// Combines the values without long doubles. Returns `None` if there are none, or if one is not an integer.
 #[inline]
-fn combine_exactly<'a, N>(
-    mut values: impl Iterator<Item = &'a [u8]>,
-    parse: impl Fn(&[u8]) -> Option<N>,
-    combine: impl Fn(N, N) -> Option<N>,
-) -> Option<N> {
-    let first = parse(values.next()?)?;
-    values.try_fold(first, |result, next| combine(result, parse(next)?))
+fn combine_integers<'a>(mut values: impl Iterator<Item = &'a [u8]>, combine: fn(i64, i64) -> i64) -> Option<i64> {
+    let first = parse_i64(values.next()?)?;
+    values.try_fold(first, |result, next| Some(combine(result, parse_i64(next)?)))
 }
 
 /// AROP key start end SUM | MIN | MAX | AND | OR | XOR | MATCH value | USED
@@ -57,15 +52,16 @@ pub fn arop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         move |best, next| if is_better(next, best) { next } else { best }
     };
     let to_text = LongDouble::to_significant_text;
+    let totals = || array?.totals(interval.ascending());
     let exact = match operation {
-        Operation::Sum => combine_exactly(values(), FixedPoint::parse, FixedPoint::checked_add),
-        Operation::Min => combine_exactly(values(), FixedPoint::parse, |min, next| Some(min.min(next))),
-        Operation::Max => combine_exactly(values(), FixedPoint::parse, |max, next| Some(max.max(next))),
+        Operation::Sum => totals().map(|totals| totals.sum),
+        Operation::Min => totals().map(|totals| totals.min),
+        Operation::Max => totals().map(|totals| totals.max),
         Operation::Bits(_) | Operation::Match(_) | Operation::Used => None,
     };
     let text = match (operation, exact) {
         (Operation::Bits(combine), _) => {
-            let bits = combine_exactly(values(), parse_i64, |bits, next| Some(combine(bits, next)));
+            let bits = combine_integers(values(), combine);
             match bits.or_else(|| floats.filter_map(LongDouble::truncated).reduce(combine)) {
                 Some(bits) => reply.integer(bits),
                 None => reply.null(),

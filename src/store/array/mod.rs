@@ -7,12 +7,15 @@
 
 mod leaf;
 mod ring;
+mod totals;
 mod unread;
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
+use std::sync::OnceLock;
 
 use self::leaf::Leaf;
+use self::totals::Totals;
 pub(super) use self::unread::UnreadIndexes;
 use super::value_reader::Readers;
 use super::{LargeCollection, ValueType};
@@ -22,13 +25,36 @@ pub const ALL_INDEXES: RangeInclusive<u64> = 0..=INDEX_MAX;
 pub const LEAF_ELEMENTS_MAX: usize = leaf::ELEMENTS_MAX;
 
 /// Estimated memory of a leaf in the tree. Assumes that tree nodes are half full, as they are after appending.
-const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, Leaf)>();
+const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, LaterLeaf)>();
+
+/// A leaf after the first. The first leaf has no totals, so that small arrays stay small.
+#[derive(Clone, Debug)]
+struct LaterLeaf {
+    leaf: Leaf,
+    /// Set when the totals of the whole leaf are first needed. A change of the leaf clears them.
+    totals: OnceLock<Box<Totals>>,
+}
+
+impl LaterLeaf {
+    /// `indexes` must begin before the leaf.
+    fn totals(&self, indexes: RangeInclusive<u64>) -> Option<Totals> {
+        let is_whole = self.leaf.last_index() <= Some(*indexes.end());
+        if is_whole && let Some(totals) = self.totals.get() {
+            return Some(**totals);
+        }
+        let totals = Totals::of(self.leaf.values(indexes))?;
+        if is_whole {
+            self.totals.get_or_init(|| Box::new(totals));
+        }
+        Some(totals)
+    }
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct Array {
     first: Leaf,
     /// The leaves after the first. The key is the start of the leaf.
-    others: BTreeMap<u64, Leaf>,
+    others: BTreeMap<u64, LaterLeaf>,
     count: usize,
     /// Memory that the leaves have allocated.
     leaf_bytes: usize,
@@ -66,7 +92,8 @@ unsafe impl LargeCollection for Array {
 impl Array {
     /// Returns the highest index plus one.
     pub fn span(&self) -> u64 {
-        self.others.last_key_value().map_or(&self.first, |(_, leaf)| leaf).last_index().map_or(0, |last| last + 1)
+        let last_leaf = self.others.last_key_value().map_or(&self.first, |(_, later)| &later.leaf);
+        last_leaf.last_index().map_or(0, |last| last + 1)
     }
 
     pub fn get(&self, index: u64) -> Option<&[u8]> {
@@ -84,6 +111,13 @@ impl Array {
         self.leaves(indexes.clone()).flat_map(move |leaf| leaf.values(indexes.clone()))
     }
 
+    /// Returns the exact totals of the existing elements. Returns `None` if there are none, or if [`Totals::of`] fails.
+    pub fn totals(&self, indexes: RangeInclusive<u64>) -> Option<Totals> {
+        let first = Totals::of(self.leaf_of(*indexes.start()).1.values(indexes.clone()))?;
+        let mut later = self.later_leaves(indexes.clone()).map(|later| later.totals(indexes.clone()));
+        later.try_fold(first, |totals, next| totals.merge(next?)).filter(|totals| *totals != Totals::EMPTY)
+    }
+
     /// Returns true if the index had no element before.
     pub fn set(&mut self, index: u64, value: &[u8]) -> bool {
         assert!(index <= INDEX_MAX);
@@ -96,7 +130,7 @@ impl Array {
                 }
                 Err((start, leaf)) => {
                     self.leaf_bytes += leaf.allocated_bytes();
-                    self.others.insert(start, leaf);
+                    self.others.insert(start, LaterLeaf { leaf, totals: OnceLock::new() });
                 }
             }
         }
@@ -109,8 +143,8 @@ impl Array {
         while let Some(index) = next.filter(|index| index >= indexes.start()) {
             let (start, (count, is_empty)) =
                 self.update_leaf(index, |leaf| (leaf.remove(indexes.clone()), leaf.last_index().is_none()));
-            if is_empty && let Some(leaf) = self.others.remove(&start) {
-                self.leaf_bytes -= leaf.allocated_bytes();
+            if is_empty && let Some(later) = self.others.remove(&start) {
+                self.leaf_bytes -= later.leaf.allocated_bytes();
             }
             (removed, next) = (removed + count, start.checked_sub(1));
         }
@@ -134,23 +168,33 @@ impl Array {
     }
 
     fn leaf_of(&self, index: u64) -> (u64, &Leaf) {
-        self.others.range(..=index).next_back().map_or((0, &self.first), |(start, leaf)| (*start, leaf))
+        self.others.range(..=index).next_back().map_or((0, &self.first), |(start, later)| (*start, &later.leaf))
     }
 
     fn leaves(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = &Leaf> {
+        std::iter::once(self.leaf_of(*indexes.start()).1).chain(self.later_leaves(indexes).map(|later| &later.leaf))
+    }
+
+    /// Iterates over the leaves that start within `indexes`, but after their first index.
+    fn later_leaves(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = &LaterLeaf> {
         let (first, last) = indexes.into_inner();
         assert!(first <= last);
-        let later = self.others.range((Bound::Excluded(first), Bound::Included(last))).map(|(_, leaf)| leaf);
-        std::iter::once(self.leaf_of(first).1).chain(later)
+        self.others.range((Bound::Excluded(first), Bound::Included(last))).map(|(_, later)| later)
     }
 
     /// Returns the start of the leaf of `index`, and the result of `change`.
     fn update_leaf<R>(&mut self, index: u64, change: impl FnOnce(&mut Leaf) -> R) -> (u64, R) {
-        let (start, leaf) = self.others.range_mut(..=index).next_back().unwrap_or((&0, &mut self.first));
+        let (start, leaf) = match self.others.range_mut(..=index).next_back() {
+            Some((start, later)) => {
+                later.totals.take();
+                (*start, &mut later.leaf)
+            }
+            None => (0, &mut self.first),
+        };
         let before = leaf.allocated_bytes();
         let result = change(leaf);
         self.leaf_bytes = self.leaf_bytes + leaf.allocated_bytes() - before;
-        (*start, result)
+        (start, result)
     }
 
     #[inline]
@@ -191,6 +235,25 @@ mod tests {
             assert!(array.range(ALL_INDEXES).eq(model.iter().map(|(index, value)| (*index, value.as_slice()))));
             assert_eq!(array.leaf_bytes, array.leaves(ALL_INDEXES).map(Leaf::allocated_bytes).sum::<usize>());
         }
+    }
+
+    #[test]
+    fn totals_follow_each_change() {
+        let (mut rng, mut array, mut exact_count) = (Rng::from_seed(1), Array::default(), 0);
+        for _ in 0..5000 {
+            let index = rng.below(800);
+            match rng.below(500) {
+                0 => _ = array.set(index, b"text"),
+                1..20 => _ = array.remove(index..=index + rng.below(50)),
+                _ => _ = array.set(index, format!("{}.25", rng.below(2000) as i64 - 1000).as_bytes()),
+            }
+            let (one, other) = (rng.below(900), rng.below(900));
+            let indexes = one.min(other)..=one.max(other);
+            let expected = Totals::of(array.values(indexes.clone())).filter(|totals| totals.min <= totals.max);
+            assert_eq!(array.totals(indexes), expected);
+            exact_count += usize::from(expected.is_some());
+        }
+        assert!(exact_count > 1000 && array.leaf_count() > 3, "{exact_count}");
     }
 
     #[test]
