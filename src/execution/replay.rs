@@ -218,10 +218,8 @@ impl ScratchKeyspace {
         let databases = guard.db_index_end();
         for index in 0..databases {
             let db = guard.take_db(index);
-            let mut cursor = 0;
-            while outcome.is_ok() && !db.is_empty() && cursor < CURSOR_END {
-                let hasher = self.engine.keyspace.hasher();
-                cursor = db.table().scan(cursor as u32, hasher, |entry| visit(index, entry));
+            if outcome.is_ok() {
+                db.table().visit_range(0, CURSOR_END, self.engine.keyspace.hasher(), |entry| visit(index, entry));
             }
         }
         outcome

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::live_reader::LiveReader;
 use super::snapshot::{self, SnapshotStats, SnapshotWriter};
-use super::{live_snapshot, restore, slot_copy_writer};
+use super::{live_snapshot, log_snapshot, restore, slot_copy_writer};
 use crate::base::clock;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -157,7 +157,7 @@ fn write_earlier_rdb(
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &libraries, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
-        snapshot::add_slot_logs(keys, version, moment_ms, &config, &mut pacer).map_err(io::Error::other)
+        log_snapshot::add_earlier_keys(keys, version, moment_ms, &config, &mut pacer).map_err(io::Error::other)
     })
 }
 

@@ -58,14 +58,7 @@ pub(super) fn write_keys<W: Write>(
     pacer: &mut dyn Pacer,
     check: &dyn Fn() -> io::Result<()>,
 ) -> io::Result<()> {
-    reader.read(&engine.keyspace, pacer, &mut |bytes, keys| {
-        check()?;
-        for _ in 0..keys {
-            to.count_key();
-            check()?;
-        }
-        to.add_encoded(bytes)
-    })
+    reader.read(&engine.keyspace, pacer, &mut |bytes, keys| to.add_encoded(bytes, keys, check))
 }
 
 /// Writes the live data set to the snapshot file `path`, as it is at the time of the call. Stops soon if `is_cancelled`
@@ -88,16 +81,7 @@ pub fn write_snapshot(
     let check = || if is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
     let outcome = write_keys(engine, &reader, file.writer(), pacer, &check);
     drop(observer);
-    match outcome {
-        Ok(()) => {
-            let keys = file.key_count();
-            file.finish().map(|bytes| SnapshotStats { keys, bytes }).map_err(failed)
-        }
-        Err(error) => {
-            file.discard();
-            Err(failed(error))
-        }
-    }
+    file.end(outcome.map_err(failed))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod live_slots;
 pub mod live_snapshot;
 mod load_progress;
 pub mod log_directory;
+pub mod log_snapshot;
 pub mod log_store;
 mod module_commands;
 mod new_data_set;

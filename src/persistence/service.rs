@@ -3,7 +3,7 @@
 //! ```text
 //! persistence: runs the tasks of commands (SAVE, BGREWRITEAOF, CONFIG SET appendonly). Runs checkpoints, checks the
 //!              save points, and updates the status of the log
-//! snapshot:    writes one snapshot file, then ends
+//! snapshot:    one or several threads write one snapshot file, then end
 //! sync-start:  starts each full sync when it is due
 //! full-sync:   makes one full sync for replicas, then ends
 //! ```
@@ -31,7 +31,7 @@ use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer, IdleCorePacer};
 use super::snapshot::SnapshotStats;
-use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, offline_log, restore, snapshot};
+use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, log_snapshot, offline_log, restore};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -631,9 +631,8 @@ impl PersistenceService {
             Some(log) => match self.checkpointed_version(&log) {
                 Err(error) => return self.finish_save(Err(error), changes),
                 Ok(version) => Box::new(move || {
-                    let mut pacer = SnapshotPacer::new(&service);
                     // The replay of a large slot would need much memory.
-                    if log.has_large_slot(&version, &mut pacer) {
+                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, 1)) {
                         drop((log, version));
                         return service.write_background_snapshot();
                     }
@@ -642,7 +641,8 @@ impl PersistenceService {
                     let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
                     let path = service.snapshot_path(&config);
                     let libraries = service.engine.scripting.libraries.current();
-                    snapshot::write_slot_logs(&version, &libraries, &path, &config, used_bytes, &mut pacer)
+                    let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
+                    log_snapshot::write_slot_logs(&version, &libraries, &path, &config, used_bytes, new_pacer)
                 }),
             },
         };
@@ -672,7 +672,7 @@ impl PersistenceService {
     }
 
     fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
-        self.write_live_snapshot(&mut SnapshotPacer::new(self), &|| self.is_save_cancelled())
+        self.write_live_snapshot(&mut SnapshotPacer::new(self, 1), &|| self.is_save_cancelled())
     }
 
     fn is_save_cancelled(&self) -> bool {
@@ -774,8 +774,10 @@ struct SnapshotPacer<'s> {
 }
 
 impl SnapshotPacer<'_> {
-    fn new(service: &PersistenceService) -> SnapshotPacer<'_> {
-        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(SNAPSHOT_PERCENT)) }
+    /// Creates the pacer for one of `thread_count` threads. On busy cores, they divide the CPU share of the snapshot.
+    fn new(service: &PersistenceService, thread_count: usize) -> SnapshotPacer<'_> {
+        let percent = SNAPSHOT_PERCENT.div_ceil(thread_count as u64);
+        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(percent)) }
     }
 }
 

@@ -1,26 +1,17 @@
-//! Snapshot files: the whole data set in the RDB format of Redis, written from the slot logs.
+//! Snapshot files: the whole data set in the RDB format of Redis. A file gets its name when it is complete and synced.
 //!
-//! The writer holds one version of the slot logs. It replays the log of each slot in a scratch keyspace, and writes the
-//! resulting keys. So it does not touch the live data, and needs memory only for the largest slot. If a slot is large,
-//! the server uses `live_snapshot.rs` instead. The file gets its name when it is complete and synced.
+//! `log_snapshot.rs` reads the keys from the slot logs, and `live_snapshot.rs` reads them from memory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
 use crate::base::{clock, directory, process};
 use crate::config::Config;
 use crate::config::choices::SnapshotDialect;
 use crate::engine::rdb_convert::to_rdb_value;
-use crate::engine::script::library::LibrarySet;
-use crate::execution::replay::ScratchKeyspace;
-use crate::log::checkpoint::Pacer;
-use crate::log::record::Record;
-use crate::log::slot_log_reader::SlotFault;
-use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::{REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
 use crate::store::{DbIndex, EntryRef};
 
@@ -99,13 +90,23 @@ impl<W: Write> SnapshotWriter<W> {
         self.writer.write_key(&SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
     }
 
-    /// Writes keys that [`RdbWriteOptions`] has encoded. The caller must count them.
-    pub fn add_encoded(&mut self, bytes: &[u8]) -> io::Result<()> {
+    /// Writes `key_count` keys that are already encoded. Calls `check` first and after each key, and stops at its error.
+    pub fn add_encoded(
+        &mut self,
+        bytes: &[u8],
+        key_count: usize,
+        check: impl Fn() -> io::Result<()>,
+    ) -> io::Result<()> {
+        check()?;
+        for _ in 0..key_count {
+            self.count_key();
+            check()?;
+        }
         self.select(0)?;
         self.writer.write_encoded(bytes)
     }
 
-    pub fn count_key(&mut self) {
+    fn count_key(&mut self) {
         self.key_count += 1;
         if !self.key_delay.is_zero() {
             std::thread::sleep(self.key_delay);
@@ -174,7 +175,7 @@ impl SnapshotFile {
         Ok(SnapshotFile { keys, temporary_path: temporary, path: path.to_path_buf() })
     }
 
-    pub fn writer(&mut self) -> &mut SnapshotWriter<impl Write + use<>> {
+    pub fn writer(&mut self) -> &mut SnapshotWriter<impl Write + Send + use<>> {
         &mut self.keys
     }
 
@@ -193,6 +194,16 @@ impl SnapshotFile {
             Ok(bytes)
         });
         finished.inspect_err(|_| remove_or_warn(&temporary))
+    }
+
+    /// Finishes the file if all keys were `written`. Otherwise removes it.
+    pub fn end(self, written: Result<(), String>) -> Result<SnapshotStats, String> {
+        if let Err(error) = written {
+            self.discard();
+            return Err(error);
+        }
+        let (keys, name) = (self.key_count(), self.path.display().to_string());
+        self.finish().map(|bytes| SnapshotStats { keys, bytes }).map_err(|error| format!("{name}: {error}"))
     }
 
     /// Removes the incomplete file.
@@ -242,85 +253,4 @@ fn remove_or_warn(path: &Path) {
 pub struct SnapshotStats {
     pub keys: u64,
     pub bytes: u64,
-}
-
-/// Reason why a slot could not be written to the snapshot.
-#[derive(Debug)]
-pub enum SnapshotSlotError {
-    /// The log of the slot cannot be read or replayed. Nothing of the slot was written.
-    Damaged(String),
-    File(io::Error),
-}
-
-/// Writes one version of the slot logs, and these function libraries, to the snapshot file `path`.
-pub fn write_slot_logs(
-    version: &TablespaceVersion,
-    libraries: &LibrarySet,
-    path: &Path,
-    config: &Config,
-    used_memory_bytes: u64,
-    pacer: &mut dyn Pacer,
-) -> Result<SnapshotStats, String> {
-    let failed = |error: io::Error| format!("{}: {error}", path.display());
-    let dialect = dialect_for(path, config);
-    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
-    match add_slot_logs(file.writer(), version, u64::MAX, config, pacer) {
-        Ok(()) => {
-            let keys = file.key_count();
-            file.finish().map(|bytes| SnapshotStats { keys, bytes }).map_err(failed)
-        }
-        Err(error) => {
-            file.discard();
-            Err(error)
-        }
-    }
-}
-
-/// Writes the keys that the slot logs had at the Unix time `moment_ms`.
-pub(super) fn add_slot_logs(
-    keys: &mut SnapshotWriter<impl Write>,
-    version: &TablespaceVersion,
-    moment_ms: u64,
-    config: &Config,
-    pacer: &mut dyn Pacer,
-) -> Result<(), String> {
-    let mut scratch = ScratchKeyspace::new(config);
-    let mut buffer = Vec::new();
-    for (slot, _) in version.slot_logs() {
-        if pacer.is_cancelled() {
-            return Err("it was cancelled".into());
-        }
-        let records = version.read_log(slot, &mut buffer).map(|records| {
-            let records = records.map(|stored| Ok(stored?.record));
-            records.take_while(|record| !record.as_ref().is_ok_and(|record| record.header.time_ms > moment_ms))
-        });
-        add_slot(keys, &mut scratch, slot, records, pacer).map_err(|error| match error {
-            SnapshotSlotError::Damaged(reason) => reason,
-            SnapshotSlotError::File(error) => error.to_string(),
-        })?;
-    }
-    Ok(())
-}
-
-/// Replays the history of a slot, and writes the resulting keys.
-pub fn add_slot<'a>(
-    keys: &mut SnapshotWriter<impl Write>,
-    scratch: &mut ScratchKeyspace,
-    slot: SlotId,
-    history: Result<impl Iterator<Item = Result<Record<'a>, SlotFault>>, SlotFault>,
-    pacer: &mut dyn Pacer,
-) -> Result<(), SnapshotSlotError> {
-    let damaged = |fault: SlotFault| SnapshotSlotError::Damaged(fault.to_string());
-    let mut failure = None;
-    let mut records = history.map_err(damaged)?.map(|record| {
-        pacer.pause();
-        record.map_err(|fault| fault.to_string())
-    });
-    let replayed = scratch.replay_slot(slot, &mut records, &mut |db, entry| {
-        if failure.is_none() {
-            failure = keys.add(db, entry).err();
-        }
-    });
-    replayed.map_err(|error| SnapshotSlotError::Damaged(error.to_string()))?;
-    failure.map_or(Ok(()), |error| Err(SnapshotSlotError::File(error)))
 }

@@ -10,8 +10,9 @@ use crate::engine::script::flags::parse_library_header;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::NoPacer;
 use crate::log::journal_recovery::RecoveryMode;
+use crate::persistence::log_snapshot::{SnapshotSlotError, replay_slot};
 use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_config, with_slot_prefix};
-use crate::persistence::snapshot::{SnapshotFile, SnapshotSlotError, add_slot};
+use crate::persistence::snapshot::SnapshotFile;
 use crate::rdb::RdbDialect;
 use crate::scripting::LuaEngine;
 use crate::store::hash::earliest_field_expiry_ms;
@@ -149,7 +150,8 @@ fn add_all_slots(
         let added = match offline_log.slot_damage(slot) {
             Some(damage) => Err(SnapshotSlotError::Damaged(damage)),
             None => {
-                add_slot(file.writer(), &mut scratch, slot, offline_log.slot_history(slot, &mut buffer), &mut NoPacer)
+                let history = offline_log.slot_history(slot, &mut buffer);
+                replay_slot(&mut scratch, slot, history, &mut NoPacer, |db, entry| file.writer().add(db, entry))
             }
         };
         match added {

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use cairn::rdb::aof::{AofEvent, AofFiles};
 use cairn::rdb::{RdbDialect, RdbEvent, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey};
 
-use crate::support::{Client, Random, Reply, Server, check, escape, temporary_directory, wait_until};
+use crate::support::{
+    Client, Random, Reply, Server, assert_same, check, escape, read_dataset, temporary_directory, wait_until,
+};
 
 const FUTURE_MS: u64 = 4_000_000_000_000;
 /// Databases of the samples. The first one has the values under simple keys, the others have them as keys.
@@ -386,4 +388,21 @@ fn cairn_reads_append_only_files_of_redis() {
         assert_eq!(notes[..2], ["next file", "MULTI"]);
         assert!(notes[2].starts_with("truncated "), "{notes:?}");
     }
+}
+
+/// The slot logs are large enough for a second snapshot thread.
+#[test]
+fn redis_loads_a_snapshot_of_several_threads() {
+    let server = Server::start();
+    let mut client = server.client();
+    let fill = "for i = 1, 4000 do redis.call('set', i, string.rep(i .. ARGV[1], 200), 'pxat', 4e12 + i) end";
+    for db in [0, 3, 15] {
+        select(&mut client, db);
+        assert!(!client.command(&["EVAL", fill, "0", &db.to_string()]).is_error());
+    }
+    client.run("BGSAVE");
+    wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+    let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
+    redis.client().wait_for("DBSIZE", &Reply::Integer(4000));
+    assert_same("the snapshot", &read_dataset(&mut client, 0..16), &read_dataset(&mut redis.client(), 0..16));
 }
