@@ -62,10 +62,14 @@ fn has_brace(key: &[u8]) -> bool {
 }
 
 fn hash_tag_or_key(key: &[u8]) -> &[u8] {
-    let Some(open) = memchr::memchr(b'{', key) else {
+    let find = |sought: u8, text: &[u8]| match text.len() {
+        ..=SHORT_KEY_BYTES_MAX => text.iter().position(|byte| *byte == sought),
+        _ => memchr::memchr(sought, text),
+    };
+    let Some(open) = find(b'{', key) else {
         return key;
     };
-    match memchr::memchr(b'}', &key[open + 1..]) {
+    match find(b'}', &key[open + 1..]) {
         Some(length) if length > 0 => &key[open + 1..open + 1 + length],
         _ => key,
     }

@@ -11,7 +11,7 @@ use crate::resp::ReplyError;
 /// Fails unless the import may run this command, which has locked its slots.
 pub(super) fn check_command(cx: &Cx<'_>, import: &SlotImport) -> Result<(), ReplyError> {
     let (locked, command) = (&cx.keyspace.slots, cx.command);
-    if matches!(command.full_name.as_str(), "select" | "ping" | "multi" | "cluster|syncslots") {
+    if !command.has(WRITE) && matches!(command.full_name.as_str(), "select" | "ping" | "multi" | "cluster|syncslots") {
         return Ok(());
     }
     let is_write = command.has(WRITE) && !command.has(RUNS_SCRIPT) || command.full_name == "exec";

@@ -17,6 +17,8 @@ use crate::store::{DbIndex, EntryRef};
 
 /// CPU share of the export, in percent. The pauses let a worker on the same core run. With a lower share, the target waits for keys.
 const EXPORT_PERCENT: u64 = 75;
+/// Estimated bytes of a command besides its key and value.
+const COMMAND_OVERHEAD_BYTES: usize = 32;
 
 struct CommandEncoder {
     has_several_databases: bool,
@@ -34,6 +36,7 @@ impl CommandEncoder {
 
 impl KeyEncoder for CommandEncoder {
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
+        out.reserve(entries.iter().map(|entry| entry.memory_bytes() + COMMAND_OVERHEAD_BYTES).sum());
         let mut append = self.appender(db, out);
         entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
     }
