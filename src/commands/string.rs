@@ -7,10 +7,12 @@ use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
 use crate::engine::Expiry;
 use crate::engine::notify::{GENERIC, STRING};
+use crate::engine::session::{Attachment, ReplyMode};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
 use crate::store::lcs::{LcsTable, table_bytes};
+use crate::store::shared_string::{SHARED_BYTES_MIN, SharedString};
 
 const TOO_LONG: ReplyError = ReplyError::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
@@ -26,6 +28,31 @@ pub(super) fn clip_range(start: i64, end: i64, len: u64) -> Option<(u64, u64)> {
 
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let value = cx.keyspace.read_string(args[1])?;
+    // Transactions, scripts, CLIENT REPLY and `replica-acks` may read or replace the bytes of a reply.
+    let can_attach = || {
+        cx.session.accepts_attachment
+            && !cx.in_exec
+            && cx.session.reply_mode == ReplyMode::On
+            && cx.worker.config().replica_acks == 0
+    };
+    match value {
+        Some(value) if value.len() >= SHARED_BYTES_MIN && can_attach() => attach_string(cx, args[1]),
+        value => cx.reply.bulk_or_null(value),
+    }
+    Ok(())
+}
+
+/// Replies with a large string, without a copy.
+#[cold]
+fn attach_string(cx: &mut Cx<'_>, key: &[u8]) {
+    let bytes = cx.keyspace.share_string(key);
+    let attachment = Attachment { at: cx.reply.bulk_without_bytes(bytes.len()), bytes };
+    assert!(cx.session.attachment.replace(attachment).is_none(), "the last attachment was sent");
+}
+
+/// Replies with a string that the command changes next.
+fn reply_old_string(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
+    let value = cx.keyspace.read_string(key)?;
     cx.reply.bulk_or_null(value);
     Ok(())
 }
@@ -74,10 +101,19 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 3 {
         return set_with_options(cx, args);
     }
-    cx.keyspace.set_string(key, value, Expiry::Clear, StringEncoding::Auto);
+    set_to_argument(cx, key, value, Expiry::Clear);
     cx.keyspace.notify(STRING, "set", key);
     cx.reply.ok();
     Ok(())
+}
+
+/// Sets a key to an argument of the request. A large argument is not copied: the key keeps the input buffer.
+#[inline(always)]
+fn set_to_argument(cx: &mut Cx<'_>, key: &[u8], value: &[u8], expiry: Expiry) {
+    match cx.session.shared_input.as_ref().and_then(|input| SharedString::within(input, value)) {
+        Some(shared) => cx.keyspace.set_shared_string(key, shared, expiry),
+        None => cx.keyspace.set_string(key, value, expiry, StringEncoding::Auto),
+    }
 }
 
 /// Sends the keyspace events of SET.
@@ -94,11 +130,11 @@ fn set_with_options(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let options = SetOptions::parse(&args[3..])?;
     let expiry = options.new_expiry(cx)?;
     if options.get {
-        get(cx, args)?;
+        reply_old_string(cx, args[1])?;
     }
     let is_met = options.condition.is_met(&mut cx.keyspace, key)?;
     if is_met {
-        cx.keyspace.set_string(key, value, expiry, StringEncoding::Auto);
+        set_to_argument(cx, key, value, expiry);
         notify_set(cx, key, expiry);
         add_set_effect(cx, key, value, expiry);
     }
@@ -136,7 +172,7 @@ pub fn psetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn set_with_expiry(cx: &mut Cx<'_>, args: &[&[u8]], unit: ExpiryUnit) -> CommandResult {
     let (key, value) = (args[1], args[3]);
     let expiry_ms = unit.parse(cx, args[2])?;
-    cx.keyspace.set_string(key, value, Expiry::At(expiry_ms), StringEncoding::Auto);
+    set_to_argument(cx, key, value, Expiry::At(expiry_ms));
     notify_set(cx, key, Expiry::At(expiry_ms));
     add_set_effect(cx, key, value, Expiry::At(expiry_ms));
     cx.reply.ok();
@@ -217,7 +253,7 @@ fn set_all(cx: &mut Cx<'_>, pairs: &[[&[u8]; 2]]) {
 // ---- reading and changing -----------------------------------------------------------------------------------------
 
 pub fn getset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    get(cx, args)?;
+    reply_old_string(cx, args[1])?;
     cx.keyspace.set_string(args[1], args[2], Expiry::Clear, StringEncoding::Auto);
     cx.keyspace.notify(STRING, "set", args[1]);
     cx.keyspace.effect.set(cx.keyspace.db, &[b"SET", args[1], args[2]]);
@@ -225,7 +261,7 @@ pub fn getset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 pub fn getdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    get(cx, args)?;
+    reply_old_string(cx, args[1])?;
     delete_key(cx, args[1]);
     Ok(())
 }

@@ -36,6 +36,7 @@ use crate::store::access_clock::AccessClock;
 use crate::store::entry_table::EntryPosition;
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
+use crate::store::shared_string::SharedString;
 use crate::store::{Db, DbIndex, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
 
 /// What happens to the expiry of a key when its value is set.
@@ -256,8 +257,7 @@ impl<'a> CommandKeyspace<'a> {
     #[inline]
     pub fn read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let (location, at) = self.find_counted(key)?;
-        self.update_lru(location, at, true);
-        Some(self.entry(location, at))
+        Some(self.use_entry(location, at, true))
     }
 
     /// Returns an entry for a command that only shows information about the key. Counts a hit or a miss, but does not
@@ -276,19 +276,15 @@ impl<'a> CommandKeyspace<'a> {
         found
     }
 
+    /// Updates the access time of an entry, and returns the entry.
     #[inline(always)]
-    fn update_lru(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) {
-        if self.updates_lru {
-            let (clock, index) = (self.access_clock, self.db);
-            // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
-            let db = self.slots.slot(location.slot).db_mut(index);
-            let before = db.entry(at).lru();
-            let after = clock.after_access(before, random::below);
-            // Avoids a write to the entry if the entry is read again within the same second.
-            if before != after && !(is_read && self.shared_keyspace.access_clocks_ignore_reads()) {
-                db.set_lru(at, after);
-            }
-        }
+    fn use_entry(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) -> EntryRef<'_> {
+        // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
+        let db = self.slots.slot(location.slot).db_mut(self.db);
+        db.update_lru(at, |before| {
+            let is_counted = self.updates_lru && !(is_read && self.shared_keyspace.access_clocks_ignore_reads());
+            if is_counted { self.access_clock.after_access(before, random::below) } else { before }
+        })
     }
 
     /// Returns a string for a command that reads it.
@@ -300,25 +296,31 @@ impl<'a> CommandKeyspace<'a> {
         }
     }
 
+    /// Returns the large string that [`Self::read_string`] has just returned, without a copy.
+    pub fn share_string(&mut self, key: &[u8]) -> SharedString {
+        let (index, (location, at)) = (self.db, self.find(key));
+        // The bytes do not change, so slot observers are not notified.
+        self.slots.slot(location.slot).db_mut(index).update(at.expect("the slot is still locked"), Entry::share_value)
+    }
+
     /// Returns a string for a command that will change it.
     #[inline]
     pub fn string_for_change(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        self.update_lru(location, at, false);
-        let entry = self.entry(location, at);
+        let entry = self.use_entry(location, at, false);
         if entry.is_string() { Ok(Some(entry.value())) } else { Err(ReplyError::WrongType) }
     }
 
     // ---- changing -----------------------------------------------------------------------------------------------
 
-    #[inline]
+    #[inline(always)]
     fn signal_modified_key(&mut self, location: KeyLocation, key: &[u8]) {
         self.count_changes(location, 1);
         self.signal_clients(location, key);
     }
 
-    #[inline]
+    #[inline(always)]
     fn count_changes(&mut self, location: KeyLocation, changes: u64) {
         self.changes += changes;
         let slot = self.slots.slot(location.slot);
@@ -370,6 +372,14 @@ impl<'a> CommandKeyspace<'a> {
         }
     }
 
+    /// Like [`Self::set_string`], without a copy of the bytes.
+    pub fn set_shared_string(&mut self, key: &[u8], value: SharedString, expiry: Expiry) {
+        let create = |value, expiry_ms, lru| Entry::new_shared(key, value, expiry_ms, lru);
+        if let Some(old_type) = self.store(key, value, expiry, create, Entry::set_shared_value) {
+            self.notify_replaced(key, old_type, ValueType::String);
+        }
+    }
+
     /// Like [`Self::set_string`], without the events for a replaced value. Returns the type of that value.
     #[inline(always)]
     pub fn store_string(
@@ -379,13 +389,28 @@ impl<'a> CommandKeyspace<'a> {
         expiry: Expiry,
         encoding: StringEncoding,
     ) -> Option<ValueType> {
+        let create = |value, expiry_ms, lru| Entry::new_string(key, value, expiry_ms, encoding, lru);
+        self.store(key, value, expiry, create, |entry, value| entry.set_value(value, encoding))
+    }
+
+    /// Passes `value` to `replace` if the key exists, and otherwise to `create`. Returns the type of the old value.
+    #[inline(always)]
+    fn store<V>(
+        &mut self,
+        key: &[u8],
+        value: V,
+        expiry: Expiry,
+        create: impl FnOnce(V, Option<u64>, u32) -> Entry,
+        replace: impl FnOnce(&mut Entry, V),
+    ) -> Option<ValueType> {
         let (location, at) = self.find(key);
         let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
         let db = self.db_for_change(location);
-        let old_type = at.map(|at| db.entry(at).value_type());
+        let mut old_type = None;
         match at {
             Some(at) => db.update(at, |entry| {
-                entry.set_value(value, encoding);
+                old_type = Some(entry.view().value_type());
+                replace(entry, value);
                 match expiry {
                     Expiry::Clear => entry.set_expiry(None),
                     Expiry::Keep => {}
@@ -395,11 +420,7 @@ impl<'a> CommandKeyspace<'a> {
             }),
             None => {
                 let expiry_ms = if let Expiry::At(expiry_ms) = expiry { Some(expiry_ms) } else { None };
-                db.insert(
-                    location.hash,
-                    Entry::new_string(key, value, expiry_ms, encoding, clock.for_new_key()),
-                    keyspace,
-                );
+                db.insert(location.hash, create(value, expiry_ms, clock.for_new_key()), keyspace);
                 self.notify(notify::NEW, "new", key);
             }
         }

@@ -116,8 +116,11 @@ impl CommandKeyspace<'_> {
     }
 
     /// Records that a new value has replaced the whole value of a key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn notify_replaced(&mut self, key: &[u8], old_type: ValueType, new_type: ValueType) {
+        if self.notifications.enabled_events == 0 {
+            return;
+        }
         self.notify(KeyspaceEvents::OVERWRITTEN, "overwritten", key);
         if old_type != new_type {
             self.notify(KeyspaceEvents::TYPE_CHANGED, "type_changed", key);

@@ -24,6 +24,7 @@ use crate::replication::acks::Dependency;
 use crate::replication::command_failure::CommandFailure;
 use crate::replication::psync::PsyncRequest;
 use crate::resp::Protocol;
+use crate::store::shared_string::SharedString;
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
 /// Mode that was set with CLIENT REPLY.
@@ -95,6 +96,13 @@ pub struct Unacknowledged {
     /// The dependency of a blocked command, at the time when it began to wait.
     pub of_blocked: Option<Dependency>,
     pub replies: Vec<DependentReply>,
+}
+
+/// A large string that is a part of a reply, but is not copied to the output.
+pub struct Attachment {
+    /// Position in the output at which the string belongs.
+    pub at: usize,
+    pub bytes: SharedString,
 }
 
 /// A command that waits for EXEC.
@@ -190,6 +198,12 @@ pub struct Session {
     pub has_published: bool,
     /// Indexes of arguments that the slow log and MONITOR must not show.
     pub redacted: Vec<usize>,
+    /// The large buffer that contains the running requests. A key can keep this buffer as its string.
+    pub shared_input: Option<Arc<Vec<u8>>>,
+    /// True if the owner of the output sends [`Session::attachment`] with it.
+    pub accepts_attachment: bool,
+    /// An attachment ends the batch.
+    pub attachment: Option<Attachment>,
 }
 
 impl Session {
@@ -238,7 +252,16 @@ impl Session {
             waits_for_locks: false,
             has_published: false,
             redacted: Vec::new(),
+            shared_input: None,
+            accepts_attachment: false,
+            attachment: None,
         }
+    }
+
+    /// Returns the length of `output`, including the attachment.
+    #[inline]
+    pub fn output_len(&self, output: &[u8]) -> usize {
+        output.len() + self.attachment.as_ref().map_or(0, |attachment| attachment.bytes.len())
     }
 
     pub fn select(&mut self, db: DbIndex) {

@@ -228,7 +228,7 @@ impl<'e> BatchRunner<'e> {
                     if self.worker.config().cluster_slot_stats_enabled.counts_requests()
                         && let Ok(command) = resolved.command
                     {
-                        let (input_bytes, output_bytes) = (batch.raw_bytes(index).len(), out.len() - reply_start);
+                        let (input_bytes, output_bytes) = (resolved.bytes, session.output_len(out) - reply_start);
                         statistics::record_slot_usage(
                             self.engine,
                             session,
@@ -240,7 +240,7 @@ impl<'e> BatchRunner<'e> {
                         );
                     }
                     if tracks_keys && let Ok(command) = resolved.command {
-                        let bytes = (resolved.bytes + out.len().saturating_sub(reply_start)) as u64;
+                        let bytes = (resolved.bytes + session.output_len(out).saturating_sub(reply_start)) as u64;
                         statistics::record_key_usage(self.worker, command, args, Usage { nanos: took_ns, bytes });
                     }
                     if let Some(reservation) = session.slot_reservation.take() {
@@ -262,6 +262,7 @@ impl<'e> BatchRunner<'e> {
                     || !session.is_user_current(&self.engine.users));
             if session.close_mode != CloseMode::KeepOpen
                 || session.blocked_on.is_some()
+                || session.attachment.is_some()
                 || out.len() - first_byte > OUTPUT_BYTES_PER_RUN
                 || sees_new_config
             {
@@ -564,7 +565,8 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }
         let ended = clock::raw_ticks();
-        statistics::record_if_large(self.worker, session, args, request_bytes, out.len().saturating_sub(reply_start));
+        let reply_bytes = session.output_len(out).saturating_sub(reply_start);
+        statistics::record_if_large(self.worker, session, args, request_bytes, reply_bytes);
         statistics::record_call(self.worker, session, command, args, ended.nanos_since(started), failed);
         Ok(ended)
     }

@@ -17,9 +17,15 @@ use crate::store::DbIndex;
 
 /// Propagates the effect of the command that has just run. Its slots are still locked, and its reply is not sent yet.
 /// In a transaction, the effect is only collected, and EXEC propagates all effects at the end.
-#[inline(never)]
+#[inline(always)]
 pub fn propagate_effect(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     cx.worker.stats.dirty.add(changes);
+    let is_unused = !cx.keyspace.pending_effects.are_needed() && matches!(cx.keyspace.effect, Effect::Verbatim);
+    if is_unused && cx.session.relay_buffer.is_none() { Ok(()) } else { take_and_propagate(cx, db, args, changes) }
+}
+
+#[inline(never)]
+fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64) -> Result<(), ReplyError> {
     if cx.session.relay_buffer.is_some()
         && let Some(feature) = Feature::of_command(&cx.command.full_name, args)
     {

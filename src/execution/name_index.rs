@@ -89,7 +89,7 @@ impl<T: Copy> NameIndex<T> {
         NameIndex { table }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, name: &[u8]) -> Option<T> {
         let fingerprint = NameFingerprint::of(name);
         let mask = self.table.len() - 1;

@@ -4,8 +4,7 @@
 //!
 //! Prefetching never changes a result. It skips slots that another thread has locked.
 //!
-//! A bucket is prefetched without the lock, because only its address is needed. Entries need the lock, because another
-//! thread can free the array with their addresses.
+//! A prefetch needs no lock. But reading the address of an entry needs it, because another thread can free the bucket.
 
 use smallvec::SmallVec;
 
@@ -18,6 +17,8 @@ use crate::store::collection::{PrefetchHint, PrefetchTarget};
 
 /// Maximum number of prefetch steps to reach an element inside a large collection.
 const COLLECTION_STEPS_MAX: u32 = 4;
+/// Number of entries that are prefetched at once.
+const KEYS_PER_STEP: usize = 32;
 /// Index of the first key in a call of a script.
 const SCRIPT_FIRST_KEY: usize = 3;
 
@@ -32,7 +33,7 @@ struct PrefetchKey<'b> {
 /// The keys that are prefetched together.
 pub struct Prefetcher<'b> {
     keyspace: &'b Keyspace,
-    keys: SmallVec<[PrefetchKey<'b>; 32]>,
+    keys: SmallVec<[PrefetchKey<'b>; KEYS_PER_STEP]>,
     has_collections: bool,
 }
 
@@ -43,7 +44,7 @@ impl<'b> Prefetcher<'b> {
 
     /// Adds the first key of a call and prefetches its slot. Returns the location of the key if the command has exactly
     /// one key.
-    #[inline]
+    #[inline(always)]
     pub fn add_call(&mut self, command: &Command, args: &'b [&'b [u8]]) -> Option<KeyLocation> {
         match command.key_positions {
             KeyPositions::One(at) => {
@@ -68,7 +69,7 @@ impl<'b> Prefetcher<'b> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn add_key(&mut self, key: &[u8]) -> KeyLocation {
         let location = KeyLocation::new(self.keyspace, key);
         self.keyspace.slot(location.slot).prefetch();
@@ -82,10 +83,14 @@ impl<'b> Prefetcher<'b> {
         for key in &self.keys {
             self.keyspace.slot(key.location.slot).prefetch_home_bucket(key.location.hash);
         }
-        for target in &self.keys {
-            if let Some(slot) = self.keyspace.slot(target.location.slot).try_lock() {
-                slot.prefetch_entry(target.location.hash);
+        // Taking a lock waits for the address translation of earlier prefetches. So all locks come first.
+        for keys in self.keys.chunks(KEYS_PER_STEP) {
+            let mut addresses = [None; KEYS_PER_STEP];
+            for (address, PrefetchKey { location, .. }) in addresses.iter_mut().zip(keys) {
+                *address =
+                    self.keyspace.slot(location.slot).try_lock().and_then(|slot| slot.entry_address(location.hash));
             }
+            addresses[..keys.len()].iter().flatten().for_each(|address| address.prefetch());
         }
         if self.has_collections {
             self.prefetch_items();

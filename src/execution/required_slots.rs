@@ -44,7 +44,7 @@ impl RequiredSlots {
 impl Request<'_> {
     /// Returns the slots that the request needs. If it runs a script, also stores the script in `script`, so that the
     /// handler runs the same one.
-    #[inline]
+    #[inline(always)]
     pub fn slots(self, worker: &Worker, session: &Session, script: &mut Option<Runnable>) -> RequiredSlots {
         let Request { command, args, key_location } = self;
         if let Some(location) = key_location {

@@ -115,6 +115,7 @@ impl Connection {
         user: Option<SharedUser>,
     ) -> Connection {
         let mut session = Session::new(handle.clone(), users);
+        session.accepts_attachment = true;
         if let Some(user) = user {
             session.log_in(user, users);
         }
@@ -241,7 +242,9 @@ impl Connection {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
             // If there is only one worker, all commands run in the order of their arrival. So first finish this input.
-            let must_go_on = self.can_run_input() && shared.executor.worker.is_single();
+            // No client can see the keys of an import, so the order of its commands does not matter.
+            let must_go_on =
+                self.can_run_input() && shared.executor.worker.is_single() && self.session.slot_import.is_none();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
                 // Held replies end each poll after one round. So the other limits would never stop a busy client.
@@ -262,7 +265,9 @@ impl Connection {
     #[inline]
     fn receive_messages(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> bool {
         // If a task has panicked, its messages are still in this buffer.
-        shared.messages.clear();
+        if !shared.messages.is_empty() {
+            shared.messages.clear();
+        }
         let requests = self.handle.receive(&mut shared.messages);
         if requests.kill {
             return true;

@@ -1,7 +1,7 @@
 //! Client sockets: TCP with or without TLS, or Unix.
 
 use std::future::Future;
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::{Pin, pin};
@@ -126,6 +126,15 @@ impl ClientSocket {
                 written => return Poll::Ready(written),
             }
             ready!(self.poll_write_ready(cx))?;
+        }
+    }
+
+    /// Writes several slices with one system call, without waiting. With TLS, writes nothing.
+    pub fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self {
+            ClientSocket::Tcp(_, output) if output.has_tls() => Ok(0),
+            ClientSocket::Tcp(_, output) => output.socket.try_write_vectored(slices),
+            ClientSocket::Unix(_, output) => output.try_write_vectored(slices),
         }
     }
 

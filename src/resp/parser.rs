@@ -98,7 +98,7 @@ fn read_header(
     read_long_header(input, too_big, invalid)
 }
 
-/// Parses a header line with one or two digits, the common case. Returns the number and the length of the line. It
+/// Parses a header line with one to three digits, the common case. Returns the number and the length of the line. It
 /// reads eight bytes at once, so it returns `None` near the end of the buffer.
 #[inline(always)]
 fn read_short_header(input: &[u8], kind: u8) -> Option<(usize, usize)> {
@@ -106,13 +106,18 @@ fn read_short_header(input: &[u8], kind: u8) -> Option<(usize, usize)> {
     const ONE_DIGIT_MASK: u64 = u64::from_le_bytes(*b"\xff\0\xff\xff\0\0\0\0");
     const TWO_DIGITS: u64 = u64::from_le_bytes(*b"\0\0\0\r\n\0\0\0");
     const TWO_DIGITS_MASK: u64 = u64::from_le_bytes(*b"\xff\0\0\xff\xff\0\0\0");
+    const THREE_DIGITS: u64 = u64::from_le_bytes(*b"\0\0\0\0\r\n\0\0");
+    const THREE_DIGITS_MASK: u64 = u64::from_le_bytes(*b"\xff\0\0\0\xff\xff\0\0");
     let word = u64::from_le_bytes(*input.first_chunk()?);
-    let [first, second] = [word >> 8, word >> 16].map(|rest| usize::from((rest as u8).wrapping_sub(b'0')));
+    let [first, second, third] = [8, 16, 24].map(|shift| usize::from(((word >> shift) as u8).wrapping_sub(b'0')));
     if word & ONE_DIGIT_MASK == ONE_DIGIT | u64::from(kind) && first < 10 {
         return Some((first, 4));
     }
-    let is_number = first.wrapping_sub(1) < 9 && second < 10;
-    (word & TWO_DIGITS_MASK == TWO_DIGITS | u64::from(kind) && is_number).then_some((first * 10 + second, 5))
+    let start = (first.wrapping_sub(1) < 9 && second < 10).then_some(first * 10 + second)?;
+    if word & TWO_DIGITS_MASK == TWO_DIGITS | u64::from(kind) {
+        return Some((start, 5));
+    }
+    (word & THREE_DIGITS_MASK == THREE_DIGITS | u64::from(kind) && third < 10).then_some((start * 10 + third, 6))
 }
 
 /// Parses any header line.
@@ -135,27 +140,28 @@ fn read_long_header(
     }
 }
 
-#[inline]
+#[inline(always)]
 fn parse_multibulk<'a>(input: &'a [u8], limits: RequestLimits, arguments: &mut Vec<&'a [u8]>) -> Parsed {
-    let (count, mut at) = match read_short_header(input, b'*') {
+    let (count, at) = match read_short_header(input, b'*') {
         Some((count, at)) if count <= UNAUTHENTICATED_ARGUMENTS_MAX as usize => (count as i64, at),
         _ => match read_count(input, limits) {
             Ok(count) => count,
             Err(outcome) => return outcome,
         },
     };
+    let mut rest = &input[at..];
     for _ in 0..count {
-        let (start, end) = match read_short_bulk(input, at, limits) {
-            Some(range) => range,
-            None => match read_bulk(input, at, limits) {
-                Ok(range) => range,
+        let argument;
+        (argument, rest) = match read_short_bulk(rest, limits) {
+            Some(parts) => parts,
+            None => match read_bulk(input, input.len() - rest.len(), limits) {
+                Ok((start, end)) => (&input[start..end], &input[end + 2..]),
                 Err(outcome) => return outcome,
             },
         };
-        arguments.push(&input[start..end]);
-        at = end + 2;
+        arguments.push(argument);
     }
-    Parsed::Complete { consumed: at }
+    Parsed::Complete { consumed: input.len() - rest.len() }
 }
 
 /// The state of a request that has arrived in part. On the next call, `input` must start with the same bytes.
@@ -218,17 +224,17 @@ fn read_count(input: &[u8], limits: RequestLimits) -> Result<(i64, usize), Parse
     Ok((count, at))
 }
 
-/// Like [`read_bulk`], but only for complete strings of less than 100 bytes. Returns `None` for all others.
-#[inline]
-fn read_short_bulk(input: &[u8], at: usize, limits: RequestLimits) -> Option<(usize, usize)> {
-    let (length, used) = read_short_header(input.get(at..)?, b'$')?;
-    let start = at + used;
-    let end = start + length;
-    (end + 2 <= input.len() && length as i64 <= limits.bulk_bytes_max).then_some((start, end))
+/// Returns the bulk string at the start of `input`, and the bytes after it. Returns `None` unless the string is complete
+/// and has less than 1,000 bytes.
+#[inline(always)]
+fn read_short_bulk(input: &[u8], limits: RequestLimits) -> Option<(&[u8], &[u8])> {
+    let (length, used) = read_short_header(input, b'$')?;
+    let (bulk, rest) = input.split_at_checked(used + length + 2)?;
+    (length as i64 <= limits.bulk_bytes_max).then(|| (&bulk[used..used + length], rest))
 }
 
 /// Returns the start and the end of the bulk string whose header begins at `at`.
-#[inline]
+#[inline(never)]
 fn read_bulk(input: &[u8], at: usize, limits: RequestLimits) -> Result<(usize, usize), Parsed> {
     let rest = &input[at..];
     match rest.first() {

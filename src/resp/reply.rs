@@ -27,7 +27,7 @@ impl Protocol {
 const SHORT_HEADER_COUNT: usize = 1024;
 const SHORT_HEADER_BYTES: usize = 8;
 
-/// Precomputed header lines `?N\r\n`, indexed by N. `?` is a placeholder for the type byte. The last byte of each entry
+/// Precomputed header lines `?N\r\n`, indexed by N. `?` is a zero in place of the type byte. The last byte of each entry
 /// is the length of its line.
 static SHORT_HEADER_LINES: [[u8; SHORT_HEADER_BYTES]; SHORT_HEADER_COUNT] = build_short_headers();
 
@@ -176,19 +176,18 @@ impl<'a> ReplyWriter<'a> {
 
     #[inline]
     fn header(&mut self, kind: u8, number: i64) {
-        if (0..SHORT_HEADER_COUNT as i64).contains(&number) {
-            let header = &SHORT_HEADER_LINES[number as usize];
-            let end = self.out.len() + usize::from(header[SHORT_HEADER_BYTES - 1]);
-            // Copying a fixed number of bytes is faster. The extra bytes are removed again.
-            self.out.extend_from_slice(header);
-            let start = self.out.len() - SHORT_HEADER_BYTES;
-            self.out[start] = kind;
-            self.out.truncate(end);
-        } else {
-            self.out.push(kind);
-            self.out.extend_from_slice(DecimalText::new(number).as_bytes());
-            self.out.extend_from_slice(b"\r\n");
-        }
+        let Some(line) = SHORT_HEADER_LINES.get(number as usize) else { return self.long_header(kind, number) };
+        let end = self.out.len() + usize::from(line[SHORT_HEADER_BYTES - 1]);
+        // Copying a fixed number of bytes is faster. The extra bytes are removed again.
+        self.out.extend_from_slice(&(u64::from_le_bytes(*line) | u64::from(kind)).to_le_bytes());
+        self.out.truncate(end);
+    }
+
+    #[inline(never)]
+    fn long_header(&mut self, kind: u8, number: i64) {
+        self.out.push(kind);
+        self.out.extend_from_slice(DecimalText::new(number).as_bytes());
+        self.out.extend_from_slice(b"\r\n");
     }
 
     #[inline]
@@ -233,6 +232,14 @@ impl<'a> ReplyWriter<'a> {
         self.header(b'$', bytes.len() as i64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
+    }
+
+    /// Writes a bulk string without its `length` bytes. Returns the offset at which they belong.
+    pub fn bulk_without_bytes(&mut self, length: usize) -> usize {
+        self.header(b'$', length as i64);
+        let at = self.out.len();
+        self.raw(b"\r\n");
+        at
     }
 
     pub fn bulk_text(&mut self, text: &str) {

@@ -47,12 +47,37 @@ impl Bucket {
     /// Returns one bit for each word that has the tag of this hash. A loop with an early exit would cause a wrong branch
     /// prediction for most keys.
     #[inline(always)]
+    #[cfg(target_arch = "x86_64")]
     fn tag_matches(&self, hash: u64) -> u32 {
-        let mut matches = 0;
-        for (offset, word) in self.0.iter().enumerate() {
-            matches |= u32::from((word >> 48) as u16 == hash as u16) << offset;
+        use std::arch::x86_64::{
+            __m128i, _mm_cmpeq_epi16, _mm_movemask_epi8, _mm_packs_epi16, _mm_packs_epi32, _mm_set1_epi16,
+            _mm_setzero_si128,
+        };
+        // SAFETY: each x86-64 processor has SSE2. A bucket has the size of four vectors, and any bits are a valid vector.
+        unsafe {
+            let vectors = std::mem::transmute::<[u64; BUCKET_WORDS], [__m128i; 4]>(self.0);
+            // A match of the tag sets the sign bit of its word. Packing halves the words, and keeps their sign bits.
+            let [a, b, c, d] = vectors.map(|vector| _mm_cmpeq_epi16(vector, _mm_set1_epi16(hash as i16)));
+            let words = _mm_packs_epi32(_mm_packs_epi32(a, b), _mm_packs_epi32(c, d));
+            _mm_movemask_epi8(_mm_packs_epi16(words, _mm_setzero_si128())) as u32
         }
-        matches
+    }
+
+    #[inline(always)]
+    #[cfg(not(target_arch = "x86_64"))]
+    fn tag_matches(&self, hash: u64) -> u32 {
+        self.bits_where(|word| (word >> 48) as u16 == hash as u16)
+    }
+
+    #[inline(always)]
+    fn bits_where(&self, condition: impl Fn(u64) -> bool) -> u32 {
+        self.0.iter().enumerate().fold(0, |bits, (offset, word)| bits | u32::from(condition(*word)) << offset)
+    }
+
+    /// Returns one bit for each live word.
+    #[inline(always)]
+    fn live_bits(&self) -> u32 {
+        self.bits_where(is_live)
     }
 
     /// Returns the first word with the tag of this hash, if that word is live.
@@ -199,14 +224,16 @@ impl Buckets {
         prefetch(first.load(Ordering::Relaxed).wrapping_add(home).cast());
     }
 
-    /// Prefetches [`Buckets::probable_entry`].
+    /// Returns the address of [`Buckets::probable_entry`], or else of the bucket in which the search continues.
     #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
+    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
         match self.probable_entry(hash) {
-            None if self.bucket_count() <= 1 => {}
-            // The key and the value of a small entry are in its first two cache lines.
-            Some(entry) => prefetch_two_lines(entry.address() as *const u8),
-            None => self.prefetch_bucket(self.next_bucket(self.home_bucket(hash_position(hash))) as u32),
+            Some(entry) => Some(PrefetchAddress(entry.address())),
+            None if self.bucket_count() <= 1 => None,
+            None => {
+                let next = &self.slice()[self.next_bucket(self.home_bucket(hash_position(hash)))];
+                Some(PrefetchAddress(std::ptr::from_ref(next).addr()))
+            }
         }
     }
 
@@ -253,7 +280,7 @@ impl Buckets {
     }
 
     /// Calls `change` with the entry and stores the entry's new address.
-    #[inline]
+    #[inline(always)]
     pub fn update<R>(&mut self, index: usize, change: impl FnOnce(&mut Entry) -> R) -> R {
         let word = &mut self.slice_mut()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
         assert!(is_live(*word));
@@ -267,25 +294,33 @@ impl Buckets {
         result
     }
 
-    /// Sets the access clock of an entry. The entry keeps its address.
-    #[inline]
-    pub fn set_lru(&mut self, index: usize, lru: u32) {
-        let word = self.slice()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
-        assert!(is_live(word));
+    /// Changes the access clock of an entry, and returns the entry. It keeps its address.
+    #[inline(always)]
+    pub fn update_lru(&mut self, index: usize, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
+        let word = &self.slice()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
+        assert!(is_live(*word));
         // SAFETY: the word still owns the entry. `ManuallyDrop` prevents a second owner from freeing it, and `self` is
         // borrowed uniquely.
         let mut entry = std::mem::ManuallyDrop::new(unsafe { Entry::from_address((word & ADDRESS_MASK) as usize) });
-        entry.set_lru(lru);
+        let before = entry.view().lru();
+        let after = change(before);
+        // Avoids a write if the entry is read again within the same second.
+        if after != before {
+            entry.set_lru(after);
+        }
+        entry_of_word(word)
     }
 
     /// Adds an entry and returns the index of its word. `hash` is the hash of the entry's key. The key must be new, and
     /// the array must have a free word (empty or a tombstone).
+    #[inline]
     pub fn insert(&mut self, hash: u64, entry: Entry) -> usize {
         debug_assert!((self.used_words as usize) < self.bucket_count() as usize * BUCKET_WORDS);
         let mut at = self.home_bucket(hash_position(hash));
         loop {
-            if let Some(offset) = self.slice()[at].0.iter().position(|word| !is_live(*word)) {
-                let word = &mut self.slice_mut()[at].0[offset];
+            let bucket = &mut self.slice_mut()[at];
+            let offset = bucket.live_bits().trailing_ones() as usize;
+            if let Some(word) = bucket.0.get_mut(offset) {
                 let was_empty = *word == EMPTY;
                 *word = tagged_word(hash, entry.into_address());
                 self.used_words += u32::from(was_empty);
@@ -311,14 +346,14 @@ impl Buckets {
     /// Removes all entries of one bucket and passes them to `take`. Their words become tombstones, so that searches do
     /// not end at this bucket.
     pub fn drain_bucket(&mut self, bucket: u32, mut take: impl FnMut(Entry)) {
-        let words = self.slice()[bucket as usize].0;
-        for (offset, word) in words.into_iter().enumerate() {
-            if is_live(word) {
-                self.slice_mut()[bucket as usize].0[offset] = TOMBSTONE;
-                self.live_words -= 1;
-                // SAFETY: the word owned the entry and is overwritten, so the entry has one owner.
-                take(unsafe { Entry::from_address((word & ADDRESS_MASK) as usize) });
-            }
+        let mut live_bits = self.slice()[bucket as usize].live_bits();
+        while live_bits != 0 {
+            let offset = live_bits.trailing_zeros() as usize % BUCKET_WORDS;
+            let word = std::mem::replace(&mut self.slice_mut()[bucket as usize].0[offset], TOMBSTONE);
+            self.live_words -= 1;
+            live_bits &= live_bits - 1;
+            // SAFETY: the word owned the entry and is overwritten, so the entry has one owner.
+            take(unsafe { Entry::from_address((word & ADDRESS_MASK) as usize) });
         }
     }
 
@@ -461,6 +496,18 @@ fn entry_of_word(word: &u64) -> EntryRef<'_> {
     unsafe { EntryRef::from_address((*word & ADDRESS_MASK) as usize) }
 }
 
+/// An address that is only used for a prefetch. So it needs no lock, and its memory may be freed.
+#[derive(Clone, Copy)]
+pub struct PrefetchAddress(usize);
+
+impl PrefetchAddress {
+    /// Prefetches two cache lines. These contain the key and the value of a small entry.
+    #[inline]
+    pub fn prefetch(self) {
+        prefetch_two_lines(self.0 as *const u8);
+    }
+}
+
 /// Prefetches the cache line at `address` and the next one.
 #[inline]
 pub(super) fn prefetch_two_lines(address: *const u8) {
@@ -478,4 +525,20 @@ pub(super) fn prefetch(address: *const u8) {
     }
     #[cfg(not(target_arch = "x86_64"))]
     let _ = address;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+
+    #[test]
+    fn only_the_tag_of_a_word_can_match() {
+        let mut rng = Rng::from_seed(1);
+        let mut word = || (0..4).fold(0, |word, _| word << 16 | [0, 1, 0x7fff, 0x8000, 0xffff][rng.below(5) as usize]);
+        for _ in 0..10_000 {
+            let (bucket, hash) = (Bucket(std::array::from_fn(|_| word())), word());
+            assert_eq!(bucket.tag_matches(hash), bucket.bits_where(|word| (word >> 48) as u16 == hash as u16));
+        }
+    }
 }

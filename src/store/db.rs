@@ -162,7 +162,7 @@ impl Db {
     }
 
     /// Changes the value or the expiry of an entry. `edit` must not change the key.
-    #[inline]
+    #[inline(always)]
     pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
         let change = ChangeGuard;
         let (before, after, result) = self.table.update(at, |entry| {
@@ -177,10 +177,10 @@ impl Db {
         result
     }
 
-    /// Sets the access clock of an entry. The entry keeps its address.
-    #[inline]
-    pub fn set_lru(&mut self, at: EntryPosition, lru: u32) {
-        self.table.set_lru(at, lru);
+    /// Changes the access clock of an entry, and returns the entry. It keeps its address.
+    #[inline(always)]
+    pub fn update_lru(&mut self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
+        self.table.update_lru(at, change)
     }
 }
 

@@ -4,11 +4,11 @@
 //! 0    3 bytes  access clock
 //! 3    1 byte   value type (bits 0-2), HAS_EXPIRY, LONG_KEY, EXTERNAL, encoding (bits 6-7)
 //! 4    2 bytes  key length; unused with LONG_KEY
-//! 6    2 bytes  value length; unused with EXTERNAL
+//! 6    2 bytes  value length; with EXTERNAL the owner of the bytes, see `entry/external.rs`
 //! 8    8 bytes  only with HAS_EXPIRY: expiry in Unix milliseconds
 //! ..   key      the key; with LONG_KEY its address and length (16 bytes)
-//! ..   value    the bytes of a string or of a packed collection; with EXTERNAL the address, length and capacity of a
-//!               vector with these bytes (24 bytes); for a large collection the pointer to it (16 bytes)
+//! ..   value    the bytes of a string or of a packed collection; with EXTERNAL the address, length and owner of
+//!               these bytes (24 bytes); for a large collection the pointer to it (16 bytes)
 //! ```
 //! Fields behind the header are not aligned and are read unaligned. The size of the allocation is rounded up to a size
 //! class of the allocator. So a new value is written in place if the entry stays in the same size class. The size of
@@ -18,6 +18,8 @@
 //! under the lock of its slot.
 
 #![allow(unsafe_code)]
+
+mod external;
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -146,12 +148,6 @@ impl<'a> EntryRef<'a> {
         (usize::from_ne_bytes(self.read(at)) as *mut u8, usize::from_ne_bytes(self.read(at + 8)))
     }
 
-    fn external_parts(self) -> (*mut u8, usize, usize) {
-        let at = self.value_offset();
-        let word = |index: usize| usize::from_ne_bytes(self.read(at + 8 * index));
-        (word(0) as *mut u8, word(1), word(2))
-    }
-
     #[inline]
     pub fn key(self) -> &'a [u8] {
         if self.meta() & LONG_KEY != 0 {
@@ -168,9 +164,7 @@ impl<'a> EntryRef<'a> {
     pub fn value(self) -> &'a [u8] {
         debug_assert!(!self.is_large());
         if self.meta() & EXTERNAL != 0 {
-            let (pointer, len, _) = self.external_parts();
-            // SAFETY: `set_external` stored the parts of a vector that lives as long as the entry.
-            unsafe { std::slice::from_raw_parts(pointer, len) }
+            self.external_value()
         } else {
             self.slice(self.value_offset(), usize::from(self.value_len_field()))
         }
@@ -345,7 +339,7 @@ impl<'a> EntryRef<'a> {
     pub fn memory_bytes(self) -> usize {
         let key = if self.meta() & LONG_KEY != 0 { size_class(self.long_key_parts().1) } else { 0 };
         let value = match self.meta() & EXTERNAL != 0 {
-            true => size_class(self.external_parts().2),
+            true => size_class(self.external_capacity()),
             false if self.is_large() => self.large_collection().memory_bytes(),
             false => 0,
         };
@@ -466,22 +460,6 @@ impl Entry {
         self.write(3, &[meta]);
     }
 
-    /// Takes the external vector out and leaves an empty vector. So a panic cannot free the vector twice.
-    fn take_external(&mut self) -> Vec<u8> {
-        let (pointer, len, capacity) = self.view().external_parts();
-        self.set_external(Vec::new());
-        // SAFETY: these are the parts of the vector that `set_external` stored. The entry no longer has them.
-        unsafe { Vec::from_raw_parts(pointer, len, capacity) }
-    }
-
-    /// Stores an external vector. Does not free the vector that was stored before.
-    fn set_external(&mut self, value: Vec<u8>) {
-        let mut value = ManuallyDrop::new(value);
-        let at = self.view().value_offset();
-        self.write_pair(at, value.as_mut_ptr() as usize, value.len());
-        self.write(at + 16, &value.capacity().to_ne_bytes());
-    }
-
     // ---- ownership by the hash table --------------------------------------------------------------------------
 
     /// Returns the address of the entry. The caller becomes its owner.
@@ -538,27 +516,32 @@ impl Entry {
 
     fn replace_other_value(&mut self, type_bits: u8, value: &[u8]) {
         let view = self.view();
-        let capacity = if view.meta() & EXTERNAL != 0 { view.external_parts().2 } else { 0 };
+        let capacity = view.external_capacity();
         if (INLINE_VALUE_BYTES_MAX + 1..=capacity).contains(&value.len())
             && size_class(value.len()) == size_class(capacity)
+            && !view.is_shared()
         {
             let mut buffer = self.take_external();
             value.clone_into(&mut buffer);
             self.set_external(buffer);
             self.set_meta(self.view().meta() & !(TYPE_MASK | ENCODING_MASK) | type_bits);
         } else {
-            let replacing = Entry::build(view.key(), type_bits, value, view.expiry_ms(), view.lru());
-            let old = std::mem::replace(self, replacing);
-            // Waking the lazyfree thread costs more than freeing a buffer that is about as long as the copied value.
-            if old.view().is_large() || capacity > 4 * value.len() {
-                super::lazyfree::free_entry(old);
-            }
+            self.replace(Entry::build(view.key(), type_bits, value, view.expiry_ms(), view.lru()));
+        }
+    }
+
+    /// Replaces this entry by one with a string or a packed collection.
+    fn replace(&mut self, new: Entry) {
+        let old = std::mem::replace(self, new);
+        // Waking the lazyfree thread costs more than freeing a buffer that is about as long as the new value.
+        if old.view().is_large() || old.view().external_capacity() > 4 * self.view().value().len() {
+            super::lazyfree::free_entry(old);
         }
     }
 
     /// Returns true if a value of this length can overwrite the present value without a new allocation. False if the
     /// present value is external or a large collection.
-    #[inline]
+    #[inline(always)]
     fn fits_inline(&self, value_bytes: usize) -> bool {
         let view = self.view();
         value_bytes <= INLINE_VALUE_BYTES_MAX && view.meta() & EXTERNAL == 0 && !view.is_large() && {
@@ -575,6 +558,7 @@ impl Entry {
     }
 
     fn value_mut(&mut self) -> &mut [u8] {
+        assert!(!self.view().is_shared(), "shared bytes must not change");
         let value = self.view().value();
         // SAFETY: `self` is borrowed uniquely for as long as the slice lives, and the value is its own memory.
         unsafe { std::slice::from_raw_parts_mut(value.as_ptr().cast_mut(), value.len()) }
@@ -664,42 +648,30 @@ impl Entry {
         self.value_mut()
     }
 
-    /// Stores `value` outside the entry. The present value must be inline and empty.
-    fn convert_to_external(&mut self, value: Vec<u8>) {
-        let key_len = self.view().key_len_field();
-        let mut moved = Entry::allocate(self.view().meta() | EXTERNAL, key_len, 0, self.view().lru());
-        moved.write(HEADER_BYTES, self.view().slice(HEADER_BYTES, self.view().value_offset() - HEADER_BYTES));
-        moved.set_external(value);
-        // `moved` now owns the box of a long key. `free_shallow` does not free it.
-        let old = std::mem::replace(self, moved);
-        old.free_shallow();
-    }
-
     /// Sets, changes or removes the expiry.
+    #[inline(always)]
     pub fn set_expiry(&mut self, expiry_ms: Option<u64>) {
         match expiry_ms {
             Some(expiry_ms) if self.view().meta() & HAS_EXPIRY != 0 => {
                 self.write(HEADER_BYTES, &expiry_ms.to_ne_bytes())
             }
             None if self.view().meta() & HAS_EXPIRY == 0 => {}
-            changed => {
-                let meta = self.view().meta() & !HAS_EXPIRY | if changed.is_some() { HAS_EXPIRY } else { 0 };
-                let mut moved = Entry::allocate(
-                    meta,
-                    self.view().key_len_field(),
-                    self.view().value_len_field(),
-                    self.view().lru(),
-                );
-                if let Some(expiry_ms) = changed {
-                    moved.write(HEADER_BYTES, &expiry_ms.to_ne_bytes());
-                }
-                let from = self.view().key_offset();
-                moved.write(moved.view().key_offset(), self.view().slice(from, self.view().inline_bytes() - from));
-                // `moved` now owns the box of a long key and the external value, if there are any.
-                let old = std::mem::replace(self, moved);
-                old.free_shallow();
-            }
+            changed => self.add_or_remove_expiry(changed),
         }
+    }
+
+    fn add_or_remove_expiry(&mut self, changed: Option<u64>) {
+        let meta = self.view().meta() & !HAS_EXPIRY | if changed.is_some() { HAS_EXPIRY } else { 0 };
+        let mut moved =
+            Entry::allocate(meta, self.view().key_len_field(), self.view().value_len_field(), self.view().lru());
+        if let Some(expiry_ms) = changed {
+            moved.write(HEADER_BYTES, &expiry_ms.to_ne_bytes());
+        }
+        let from = self.view().key_offset();
+        moved.write(moved.view().key_offset(), self.view().slice(from, self.view().inline_bytes() - from));
+        // `moved` now owns the box of a long key and the external value, if there are any.
+        let old = std::mem::replace(self, moved);
+        old.free_shallow();
     }
 
     /// Returns the entry with another key. The value, the expiry and the access clock stay. A value that is stored
@@ -712,10 +684,10 @@ impl Entry {
         if self.view().meta() & EXTERNAL == 0 {
             return self.view().clone_with_key(key, self.view().lru());
         }
-        let value = self.take_external();
         let view = self.view();
         let mut moved = Entry::build(key, view.type_bits(), b"", view.expiry_ms(), view.lru());
-        moved.convert_to_external(value);
+        moved.convert_to_external(Vec::new());
+        moved.swap_external(&mut self);
         moved
     }
 
@@ -733,7 +705,7 @@ impl Entry {
     pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
         // SAFETY: the entry owns this memory, which has this layout. `self` is borrowed uniquely.
         self.0 = unsafe { relocator.relocate(self.0, layout(self.view().inline_bytes())) };
-        if self.view().meta() & EXTERNAL != 0 {
+        if self.view().meta() & EXTERNAL != 0 && !self.view().is_shared() {
             let mut value = self.take_external();
             relocator.relocate_vec(&mut value);
             self.set_external(value);
@@ -762,7 +734,7 @@ impl Drop for Entry {
             drop(unsafe { Box::from_raw(ptr::slice_from_raw_parts_mut(pointer, len)) });
         }
         if self.view().meta() & EXTERNAL != 0 {
-            drop(self.take_external());
+            self.drop_external();
         } else if self.view().is_large() {
             drop(self.take_large());
         }

@@ -12,7 +12,7 @@ use std::ptr::addr_of;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
 
-use super::buckets::{BUCKET_WORDS, Buckets, hash_position};
+use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, hash_position};
 use super::entry::{Entry, EntryRef};
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
@@ -108,8 +108,8 @@ impl EntryTable {
     }
 
     #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
-        self.current.prefetch_entry(hash);
+    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
+        self.current.entry_address(hash)
     }
 
     /// Returns the entry that probably belongs to a key with this hash. The key is not compared.
@@ -153,14 +153,14 @@ impl EntryTable {
     }
 
     /// Changes an entry. `change` must not change the key.
-    #[inline]
+    #[inline(always)]
     pub fn update<R>(&mut self, at: EntryPosition, change: impl FnOnce(&mut Entry) -> R) -> R {
         self.buckets_mut(at).update(at.index, change)
     }
 
-    #[inline]
-    pub fn set_lru(&mut self, at: EntryPosition, lru: u32) {
-        self.buckets_mut(at).set_lru(at.index, lru);
+    #[inline(always)]
+    pub fn update_lru(&mut self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
+        self.buckets_mut(at).update_lru(at.index, change)
     }
 
     /// Adds an entry. The table must not contain its key. `hash` is the hash of the key.

@@ -33,6 +33,7 @@ pub mod member_table;
 mod occupied_slots;
 pub mod redis_digest;
 pub mod set;
+pub mod shared_string;
 pub mod slot;
 pub mod sort;
 pub mod spin_lock;
@@ -41,6 +42,7 @@ mod value_facts;
 pub mod value_reader;
 pub mod zset;
 
+pub use buckets::PrefetchAddress;
 pub use collection::{CollectionValue, Encoding, LargeCollection, ValueType};
 pub use db::Db;
 pub use entry::{Entry, EntryRef, StringEncoding};

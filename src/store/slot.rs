@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use smallvec::SmallVec;
 
 use super::blocked_clients::{BlockedClients, QueuedClient};
-use super::buckets::{Buckets, prefetch};
+use super::buckets::{Buckets, PrefetchAddress, prefetch};
 use super::db::Db;
 use super::entry::EntryRef;
 use super::entry_table::EntryTable;
@@ -168,10 +168,10 @@ impl SlotData {
         self.dbs().map(|(index, _)| index + 1).last().unwrap_or_default()
     }
 
-    /// Prefetches the entry of a key in database 0.
+    /// Returns the memory that a search for a key in database 0 needs after the home bucket.
     #[inline]
-    pub fn prefetch_entry(&self, hash: u64) {
-        self.db0.table.prefetch_entry(hash);
+    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
+        self.db0.table.entry_address(hash)
     }
 
     /// Looks up `hash` in database 0 and returns the entry if it is a collection. The entry may belong to another key,

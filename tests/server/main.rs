@@ -27,6 +27,7 @@ mod fairness;
 mod full_disk;
 mod generic;
 mod introspection;
+mod large_strings;
 mod latency;
 mod life_cycle;
 mod lists;

@@ -31,8 +31,7 @@ impl CommandKeyspace<'_> {
     ) -> Result<Option<EntryRef<'_>>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        self.update_lru(location, at, false);
-        of_type(self.entry(location, at), value_type).map(Some)
+        of_type(self.use_entry(location, at, false), value_type).map(Some)
     }
 
     /// Returns the entry of a key that the command has already looked up. Takes `&self`, so that a command can read

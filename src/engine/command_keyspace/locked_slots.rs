@@ -216,8 +216,16 @@ impl<'a> LockedSlots<'a> {
     /// If the slot is not locked. This happens if the command table does not list all keys of the command.
     #[inline(always)]
     pub fn slot(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
+        if !matches!(self.guards, SlotGuards::One(held, _) if held == id) {
+            return self.one_of_many(id);
+        }
+        let SlotGuards::One(_, guard) = &mut self.guards else { unreachable!() };
+        guard
+    }
+
+    #[inline(never)]
+    fn one_of_many(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
         match &mut self.guards {
-            SlotGuards::One(held, guard) if *held == id => guard,
             SlotGuards::Several(guards) => match guards.binary_search_by_key(&id, |(held, _)| *held) {
                 Ok(at) => &mut guards[at].1,
                 Err(_) => panic!("slot {} is touched but not locked", id.number()),

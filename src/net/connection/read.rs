@@ -10,6 +10,9 @@ use super::Connection;
 use crate::engine::clients::flag;
 use crate::net::worker::{self, WorkerShared};
 
+/// Space after a large argument for the rest of its request, such as the options of SET.
+const OPTIONS_BYTES: usize = 128;
+
 impl Connection {
     /// Returns true if `input` may have a complete request.
     pub(super) fn can_run_input(&self) -> bool {
@@ -48,7 +51,7 @@ impl Connection {
             // Reserve space for the whole argument. Growing in steps would copy the bytes again and again. Reserving
             // this much is safe, because the parser refuses large arguments of clients that are not authenticated.
             let min_bytes = worker::READ_BUFFER_BYTES.max(self.input.len() / 4);
-            self.input.reserve_exact(missing.max(min_bytes));
+            self.input.reserve_exact((missing + OPTIONS_BYTES).max(min_bytes));
         }
         let result = self.socket.poll_read_append(cx, &mut self.input);
         if let Poll::Ready(Ok(count)) = result

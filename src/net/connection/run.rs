@@ -1,5 +1,6 @@
 //! Parses and runs requests in batches.
 
+use std::sync::Arc;
 use std::task::Context;
 
 use super::write::SEND_BYTES;
@@ -14,11 +15,14 @@ use crate::execution::{Executor, RequestBatch, copy_check, import_checks};
 use crate::net::worker::WorkerShared;
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed, PartialRequest, ProtocolError, RequestLimits};
+use crate::store::shared_string::SHARED_BYTES_MIN;
 
 /// Larger input buffers are freed when they are empty.
 const KEPT_INPUT_BYTES_MAX: usize = 32 * 1024;
 /// The vector of arguments keeps its memory for the next batch, up to this number of arguments.
 const KEPT_ARGUMENTS_MAX: usize = 8 * 1024;
+/// Time after which the source of an atomic move lets the clients of the same worker run.
+const IMPORT_TIME_SLICE_NS: u64 = 100_000;
 
 /// Result of [`Connection::run_requests`].
 pub(super) struct RunResult {
@@ -46,10 +50,16 @@ impl Connection {
     /// Runs the complete requests in `new_input` and sends the replies. Stores the remaining bytes in `input`.
     pub(super) fn run_new_input(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared, new_input: &[u8]) {
         let result = self.run_requests(cx, shared, new_input, false);
+        self.keep_rest(shared, new_input, &result);
+    }
+
+    /// Ends a run, and copies the bytes of `data` that have not run to `input`.
+    #[inline]
+    fn keep_rest(&mut self, shared: &WorkerShared, data: &[u8], result: &RunResult) {
         if self.session.close_mode == CloseMode::KeepOpen {
-            self.input.extend_from_slice(&new_input[result.consumed..]);
+            self.input.extend_from_slice(&data[result.consumed..]);
         }
-        self.after_run(shared, &result);
+        self.after_run(shared, result);
     }
 
     /// Like [`Connection::run_new_input`], but runs the requests in `input`.
@@ -57,7 +67,18 @@ impl Connection {
         let mut input = std::mem::take(&mut self.input);
         let result = match self.run_lagging_input(cx, shared, &input) {
             Some(result) => result,
-            None => self.run_requests(cx, shared, &input, true),
+            None if self.needed < SHARED_BYTES_MIN => self.run_requests(cx, shared, &input, true),
+            None => {
+                let buffer = self.session.shared_input.insert(Arc::new(input)).clone();
+                let result = self.run_requests(cx, shared, &buffer, true);
+                self.session.shared_input = None;
+                match Arc::try_unwrap(buffer) {
+                    Ok(unshared) => input = unshared,
+                    // A key has kept the buffer.
+                    Err(buffer) => return self.keep_rest(shared, &buffer, &result),
+                }
+                result
+            }
         };
         if self.session.close_mode == CloseMode::KeepOpen && result.consumed < input.len() {
             input.drain(..result.consumed);
@@ -107,7 +128,7 @@ impl Connection {
         let mut arguments: Vec<&[u8]> = std::mem::take(spare_arguments);
         // If a task has panicked, its replies are still in this buffer. No other client may get them.
         output.clear();
-        let mut consumed = 0;
+        let (mut consumed, import_began) = (0, self.session.slot_import.as_ref().map(|_| clock::raw_ticks()));
         let result = loop {
             arguments.clear();
             ends.clear();
@@ -125,7 +146,7 @@ impl Connection {
                     break RunResult::all_consumed(data);
                 }
                 let is_limited = self.output_limit(&executor.worker).hard_bytes > 0;
-                if output.len() >= SEND_BYTES && !is_limited || stopped {
+                if output.len() >= SEND_BYTES && !is_limited || stopped || self.session.attachment.is_some() {
                     self.send(cx, output, executor);
                 }
                 if self.session.close_mode != CloseMode::KeepOpen {
@@ -133,6 +154,9 @@ impl Connection {
                 }
                 if progress.delay_reason.is_some() || self.pending_bytes() > 0 && stopped {
                     break RunResult::stopped(consumed, progress.delay_reason);
+                }
+                if import_began.is_some_and(|began| clock::raw_ticks().nanos_since(began) > IMPORT_TIME_SLICE_NS) {
+                    break RunResult::stopped(consumed, Some(DelayReason::Yield));
                 }
                 if stopped {
                     continue;
@@ -154,6 +178,9 @@ impl Connection {
                     }
                     if self.close_if_over_limit(output, &executor.worker) {
                         break RunResult::all_consumed(data);
+                    }
+                    if self.session.attachment.is_some() {
+                        self.send(cx, output, executor);
                     }
                     if progress.delay_reason.is_some() {
                         break RunResult::stopped(consumed, progress.delay_reason);

@@ -1,6 +1,6 @@
 //! Sends replies and messages to the socket, and applies the output buffer limits.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
@@ -10,7 +10,7 @@ use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
 use crate::engine::clients::flag;
-use crate::engine::session::CloseMode;
+use crate::engine::session::{Attachment, CloseMode};
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
 use crate::replication::replica_progress;
@@ -31,22 +31,46 @@ impl Connection {
             self.wait_for_fsync(&executor.worker);
         }
         self.hold_if_needed(&executor.worker, has_changed);
-        self.send_bytes(cx, output, executor);
+        match self.session.attachment.take() {
+            None => self.send_bytes(cx, output, executor),
+            Some(Attachment { at, bytes }) => self.send_parts(cx, [&output[..at], &bytes, &output[at..]], executor),
+        }
         output.clear();
         // Free the memory of a large reply.
         output.shrink_to(2 * SEND_BYTES);
+    }
+
+    /// Like [`Connection::send_bytes`] for each part, but with one system call if the socket accepts all parts.
+    #[cold]
+    fn send_parts(&mut self, cx: &mut Context<'_>, parts: [&[u8]; 3], executor: &Executor) {
+        let mut sent = 0;
+        if self.held.is_none() && self.unsent.len() == 0 && self.awaited_ticket.is_none() {
+            // After an error, `send_bytes` tries again and handles it.
+            sent = self.socket.try_write_vectored(&parts.map(IoSlice::new)).unwrap_or(0);
+            self.count_output(sent, executor);
+        }
+        for part in parts {
+            let rest = &part[sent.min(part.len())..];
+            sent -= part.len() - rest.len();
+            if !rest.is_empty() {
+                self.send_bytes(cx, rest, executor);
+            }
+        }
+    }
+
+    #[inline]
+    fn count_output(&self, bytes: usize, executor: &Executor) {
+        let (stats, total) = (&executor.worker.stats, &self.handle.output_bytes_total);
+        stats.net_output_bytes.add(bytes as u64);
+        stats.writes_processed.add(1);
+        total.store(total.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
     }
 
     pub(super) fn send_bytes(&mut self, cx: &mut Context<'_>, output: &[u8], executor: &Executor) {
         if let Some(held) = &mut self.held {
             return held.bytes.extend_from_slice(output);
         }
-        let stats = &executor.worker.stats;
-        stats.net_output_bytes.add(output.len() as u64);
-        stats.writes_processed.add(1);
-        self.handle
-            .output_bytes_total
-            .store(self.handle.output_bytes_total.load(Ordering::Relaxed) + output.len() as u64, Ordering::Relaxed);
+        self.count_output(output.len(), executor);
         let mut sent = 0;
         if self.unsent.len() == 0 && self.awaited_ticket.is_none() {
             while sent < output.len() {
@@ -60,7 +84,9 @@ impl Connection {
                 }
             }
         }
-        self.unsent.push(&output[sent..]);
+        if sent < output.len() {
+            self.unsent.push(&output[sent..]);
+        }
     }
 
     /// Marks the connection for closing. But a primary that has ended may have sent more commands, so its link is read
@@ -157,12 +183,13 @@ impl Connection {
 
     /// If the unsent replies and `output` exceed the hard limit, marks the connection for closing, clears `output` and
     /// returns true. All replies since the last read count, even if the socket could accept some of them now.
-    pub(super) fn close_if_over_limit(&self, output: &mut Vec<u8>, worker: &Worker) -> bool {
+    pub(super) fn close_if_over_limit(&mut self, output: &mut Vec<u8>, worker: &Worker) -> bool {
         let hard_bytes = self.output_limit(worker).hard_bytes;
-        let over = hard_bytes > 0 && (self.pending_bytes() + output.len()) as u64 > hard_bytes;
+        let over = hard_bytes > 0 && (self.pending_bytes() + self.session.output_len(output)) as u64 > hard_bytes;
         if over {
             self.log_over_limit(worker);
             self.handle.set_flag(flag::CLOSE_ASAP, true);
+            self.session.attachment = None;
             output.clear();
             output.shrink_to(worker::READ_BUFFER_BYTES);
         }
