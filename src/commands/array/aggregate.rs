@@ -54,7 +54,7 @@ pub fn arop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let to_text = LongDouble::to_significant_text;
     let totals = || array?.totals(interval.ascending());
     let exact = match operation {
-        Operation::Sum => totals().map(|totals| totals.sum),
+        Operation::Sum => totals().and_then(|totals| totals.sum),
         Operation::Min => totals().map(|totals| totals.min),
         Operation::Max => totals().map(|totals| totals.max),
         Operation::Bits(_) | Operation::Match(_) | Operation::Used => None,

@@ -24,8 +24,8 @@ pub const INDEX_MAX: u64 = u64::MAX - 1;
 pub const ALL_INDEXES: RangeInclusive<u64> = 0..=INDEX_MAX;
 pub const LEAF_ELEMENTS_MAX: usize = leaf::ELEMENTS_MAX;
 
-/// Estimated memory of a leaf in the tree. Assumes that tree nodes are half full, as they are after appending.
-const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, LaterLeaf)>();
+/// Estimated memory of a leaf in the tree, with its totals. Assumes that tree nodes are half full, as after appending.
+const TREE_ENTRY_BYTES: usize = 2 * size_of::<(u64, LaterLeaf)>() + size_of::<Totals>();
 
 /// A leaf after the first. The first leaf has no totals, so that small arrays stay small.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ struct LaterLeaf {
 }
 
 impl LaterLeaf {
-    /// `indexes` must begin before the leaf.
+    /// Returns the totals of the elements in `indexes`, which must begin before the leaf. Keeps those of the whole leaf.
     fn totals(&self, indexes: RangeInclusive<u64>) -> Option<Totals> {
         let is_whole = self.leaf.last_index() <= Some(*indexes.end());
         if is_whole && let Some(totals) = self.totals.get() {
@@ -115,7 +115,7 @@ impl Array {
     pub fn totals(&self, indexes: RangeInclusive<u64>) -> Option<Totals> {
         let first = Totals::of(self.leaf_of(*indexes.start()).1.values(indexes.clone()))?;
         let mut later = self.later_leaves(indexes.clone()).map(|later| later.totals(indexes.clone()));
-        later.try_fold(first, |totals, next| totals.merge(next?)).filter(|totals| *totals != Totals::EMPTY)
+        later.try_fold(first, |totals, next| Some(totals.merge(next?))).filter(|totals| *totals != Totals::EMPTY)
     }
 
     /// Returns true if the index had no element before.
@@ -175,7 +175,7 @@ impl Array {
         std::iter::once(self.leaf_of(*indexes.start()).1).chain(self.later_leaves(indexes).map(|later| &later.leaf))
     }
 
-    /// Iterates over the leaves that start within `indexes`, but after their first index.
+    /// Iterates over the leaves in `indexes`, except the leaf of the first index.
     fn later_leaves(&self, indexes: RangeInclusive<u64>) -> impl DoubleEndedIterator<Item = &LaterLeaf> {
         let (first, last) = indexes.into_inner();
         assert!(first <= last);
