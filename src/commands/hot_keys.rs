@@ -80,6 +80,7 @@ fn parse_options(cx: &Cx<'_>, options: &[&[u8]]) -> Result<HotKeyOptions, ReplyE
 /// HOTKEYS START METRICS count [CPU] [NET] [COUNT count] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot ...]
 pub fn start(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let statistics = &cx.engine().statistics;
+    // As in Redis, this error comes before errors in the options.
     if statistics.hot_keys.status() == Some(true) {
         return Err(IN_PROGRESS);
     }

@@ -12,7 +12,7 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
 use crate::store::lcs::{LcsTable, table_bytes};
-use crate::store::shared_string::{SHARED_BYTES_MIN, SharedString};
+use crate::store::shared_string::SharedString;
 
 const TOO_LONG: ReplyError = ReplyError::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
@@ -28,15 +28,10 @@ pub(super) fn clip_range(start: i64, end: i64, len: u64) -> Option<(u64, u64)> {
 
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let value = cx.keyspace.read_string(args[1])?;
-    // Transactions, scripts, CLIENT REPLY and `replica-acks` may read or replace the bytes of a reply.
-    let can_attach = || {
-        cx.session.accepts_attachment
-            && !cx.in_exec
-            && cx.session.reply_mode == ReplyMode::On
-            && cx.worker.config().replica_acks == 0
-    };
+    // Transactions, CLIENT REPLY and `replica-acks` need the whole reply in the output.
+    let can_attach = || !cx.in_exec && cx.session.reply_mode == ReplyMode::On && cx.worker.config().replica_acks == 0;
     match value {
-        Some(value) if value.len() >= SHARED_BYTES_MIN && can_attach() => attach_string(cx, args[1]),
+        Some(value) if value.len() >= cx.session.attachment_bytes_min && can_attach() => attach_string(cx, args[1]),
         value => cx.reply.bulk_or_null(value),
     }
     Ok(())
@@ -47,7 +42,7 @@ pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn attach_string(cx: &mut Cx<'_>, key: &[u8]) {
     let bytes = cx.keyspace.share_string(key);
     let attachment = Attachment { at: cx.reply.bulk_without_bytes(bytes.len()), bytes };
-    assert!(cx.session.attachment.replace(attachment).is_none(), "the last attachment was sent");
+    assert!(cx.session.attachment.replace(attachment).is_none(), "the previous attachment must be sent first");
 }
 
 /// Replies with a string that the command changes next.

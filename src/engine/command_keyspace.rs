@@ -257,7 +257,7 @@ impl<'a> CommandKeyspace<'a> {
     #[inline]
     pub fn read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let (location, at) = self.find_counted(key)?;
-        Some(self.use_entry(location, at, true))
+        Some(self.access_entry(location, at, true))
     }
 
     /// Returns an entry for a command that only shows information about the key. Counts a hit or a miss, but does not
@@ -278,7 +278,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Updates the access time of an entry, and returns the entry.
     #[inline(always)]
-    fn use_entry(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) -> EntryRef<'_> {
+    fn access_entry(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) -> EntryRef<'_> {
         // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
         let db = self.slots.slot(location.slot).db_mut(self.db);
         db.update_lru(at, |before| {
@@ -308,7 +308,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn string_for_change(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        let entry = self.use_entry(location, at, false);
+        let entry = self.access_entry(location, at, false);
         if entry.is_string() { Ok(Some(entry.value())) } else { Err(ReplyError::WrongType) }
     }
 
@@ -375,7 +375,7 @@ impl<'a> CommandKeyspace<'a> {
     /// Like [`Self::set_string`], without a copy of the bytes.
     pub fn set_shared_string(&mut self, key: &[u8], value: SharedString, expiry: Expiry) {
         let create = |value, expiry_ms, lru| Entry::new_shared(key, value, expiry_ms, lru);
-        if let Some(old_type) = self.store(key, value, expiry, create, Entry::set_shared_value) {
+        if let Some(old_type) = self.insert_or_replace(key, value, expiry, create, Entry::set_shared_value) {
             self.notify_replaced(key, old_type, ValueType::String);
         }
     }
@@ -390,12 +390,12 @@ impl<'a> CommandKeyspace<'a> {
         encoding: StringEncoding,
     ) -> Option<ValueType> {
         let create = |value, expiry_ms, lru| Entry::new_string(key, value, expiry_ms, encoding, lru);
-        self.store(key, value, expiry, create, |entry, value| entry.set_value(value, encoding))
+        self.insert_or_replace(key, value, expiry, create, |entry, value| entry.set_value(value, encoding))
     }
 
     /// Passes `value` to `replace` if the key exists, and otherwise to `create`. Returns the type of the old value.
     #[inline(always)]
-    fn store<V>(
+    fn insert_or_replace<V>(
         &mut self,
         key: &[u8],
         value: V,

@@ -200,9 +200,9 @@ pub struct Session {
     pub redacted: Vec<usize>,
     /// The large buffer that contains the running requests. A key can keep this buffer as its string.
     pub shared_input: Option<Arc<Vec<u8>>>,
-    /// True if the owner of the output sends [`Session::attachment`] with it.
-    pub accepts_attachment: bool,
-    /// An attachment ends the batch.
+    /// Length of the shortest string that becomes an [`Attachment`]. Only a connection lowers it from `usize::MAX`.
+    pub attachment_bytes_min: usize,
+    /// The large string of the last reply. The batch stops until the connection sends this string.
     pub attachment: Option<Attachment>,
 }
 
@@ -253,7 +253,7 @@ impl Session {
             has_published: false,
             redacted: Vec::new(),
             shared_input: None,
-            accepts_attachment: false,
+            attachment_bytes_min: usize::MAX,
             attachment: None,
         }
     }

@@ -30,7 +30,7 @@ pub enum DelayReason {
     /// A long command holds a slot that the request needs. The client tries again after `retry_ms` milliseconds. `None`
     /// means that other clients have waited longer for the slot. Then the client is woken when its turn comes.
     SlotsBusy { retry_ms: Option<u64> },
-    /// The other clients of the worker must run first. Only used if there are several workers, or for an atomic move.
+    /// The other clients of the worker must run first. Only used if there are several workers, or during a slot import.
     Yield,
     /// The last command has blocked the client. `Session::blocked_on` contains the condition.
     Blocked,

@@ -42,7 +42,7 @@ use crate::store::blocked_clients::ReadyKey;
 /// Maximum number of requests in a batch.
 pub const BATCH_REQUESTS_MAX: usize = 32;
 /// If the replies of a batch are longer than this, they are sent before the next request runs.
-const OUTPUT_BYTES_PER_RUN: usize = 256 << 10;
+pub const OUTPUT_BYTES_PER_RUN: usize = 256 << 10;
 /// A client that has used its worker for longer than this must let the other clients run.
 pub const CLIENT_TIME_SLICE_NS: u64 = 500_000;
 

@@ -11,6 +11,7 @@ use crate::resp::ReplyError;
 /// Fails unless the import may run this command, which has locked its slots.
 pub(super) fn check_command(cx: &Cx<'_>, import: &SlotImport) -> Result<(), ReplyError> {
     let (locked, command) = (&cx.keyspace.slots, cx.command);
+    // The test of the flag avoids the comparison of names for most commands.
     if !command.has(WRITE) && matches!(command.full_name.as_str(), "select" | "ping" | "multi" | "cluster|syncslots") {
         return Ok(());
     }

@@ -83,7 +83,7 @@ impl<'b> Prefetcher<'b> {
         for key in &self.keys {
             self.keyspace.slot(key.location.slot).prefetch_home_bucket(key.location.hash);
         }
-        // Taking a lock waits for the address translation of earlier prefetches. So all locks come first.
+        // A lock instruction waits for earlier prefetches. So the loop reads all addresses, and then prefetches them.
         for keys in self.keys.chunks(KEYS_PER_STEP) {
             let mut addresses = [None; KEYS_PER_STEP];
             for (address, PrefetchKey { location, .. }) in addresses.iter_mut().zip(keys) {

@@ -115,7 +115,6 @@ impl Connection {
         user: Option<SharedUser>,
     ) -> Connection {
         let mut session = Session::new(handle.clone(), users);
-        session.accepts_attachment = true;
         if let Some(user) = user {
             session.log_in(user, users);
         }

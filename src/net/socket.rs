@@ -129,10 +129,10 @@ impl ClientSocket {
         }
     }
 
-    /// Writes several slices with one system call, without waiting. With TLS, writes nothing.
+    /// Writes several slices with one system call, without waiting. The socket must not use TLS.
     pub fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        assert!(!self.has_tls());
         match self {
-            ClientSocket::Tcp(_, output) if output.has_tls() => Ok(0),
             ClientSocket::Tcp(_, output) => output.socket.try_write_vectored(slices),
             ClientSocket::Unix(_, output) => output.try_write_vectored(slices),
         }

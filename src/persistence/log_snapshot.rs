@@ -23,7 +23,7 @@ use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::{KeyBuffer, SavedKey};
 use crate::store::{DbIndex, EntryRef};
 
-/// More threads would wait for the file.
+/// Maximum number of snapshot threads. More threads would only wait for the file.
 const THREADS_MAX: usize = 8;
 /// A snapshot gets one more thread for this many bytes of slot logs.
 const LOG_BYTES_PER_THREAD: u64 = 8 << 20;
@@ -52,7 +52,7 @@ impl From<SnapshotSlotError> for String {
 
 /// Writes one version of the slot logs, and these function libraries, to the snapshot file `path`. Each thread calls
 /// `new_pacer` with the number of threads.
-pub(super) fn write_slot_logs<P: Pacer>(
+pub(super) fn write_snapshot<P: Pacer>(
     version: &TablespaceVersion,
     libraries: &LibrarySet,
     path: &Path,
@@ -75,8 +75,8 @@ pub(super) fn write_slot_logs<P: Pacer>(
     let written = std::thread::scope(|scope| {
         let spawn =
             |_| std::thread::Builder::new().name("snapshot".into()).spawn_scoped(scope, || memory::run_job(work));
-        // If a thread cannot start, the others do its work.
-        let others: Vec<_> = (1..thread_count).flat_map(spawn).collect();
+        let warn = |error: &io::Error| tracing::warn!("The snapshot continues with fewer threads: {error}");
+        let others: Vec<_> = (1..thread_count).flat_map(|number| spawn(number).inspect_err(warn)).collect();
         let own = work();
         let others = others.into_iter().map(|thread| thread.join().unwrap_or_else(|_| Err("a thread panicked".into())));
         others.fold(own, Result::and)

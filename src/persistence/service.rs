@@ -642,7 +642,7 @@ impl PersistenceService {
                     let path = service.snapshot_path(&config);
                     let libraries = service.engine.scripting.libraries.current();
                     let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
-                    log_snapshot::write_slot_logs(&version, &libraries, &path, &config, used_bytes, new_pacer)
+                    log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
                 }),
             },
         };

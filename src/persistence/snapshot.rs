@@ -196,7 +196,7 @@ impl SnapshotFile {
         finished.inspect_err(|_| remove_or_warn(&temporary))
     }
 
-    /// Finishes the file if all keys were `written`. Otherwise removes it.
+    /// Finishes the file if `written` is `Ok`. Otherwise removes the file and returns the error.
     pub fn end(self, written: Result<(), String>) -> Result<SnapshotStats, String> {
         if let Err(error) = written {
             self.discard();

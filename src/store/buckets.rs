@@ -294,7 +294,7 @@ impl Buckets {
         result
     }
 
-    /// Changes the access clock of an entry, and returns the entry. It keeps its address.
+    /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
     pub fn update_lru(&mut self, index: usize, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
         let word = &self.slice()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
@@ -496,7 +496,7 @@ fn entry_of_word(word: &u64) -> EntryRef<'_> {
     unsafe { EntryRef::from_address((*word & ADDRESS_MASK) as usize) }
 }
 
-/// An address that is only used for a prefetch. So it needs no lock, and its memory may be freed.
+/// An address that is used only for a prefetch. A prefetch of freed memory is harmless, so it needs no lock.
 #[derive(Clone, Copy)]
 pub struct PrefetchAddress(usize);
 

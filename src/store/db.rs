@@ -177,7 +177,7 @@ impl Db {
         result
     }
 
-    /// Changes the access clock of an entry, and returns the entry. It keeps its address.
+    /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
     pub fn update_lru(&mut self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
         self.table.update_lru(at, change)

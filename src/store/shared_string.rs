@@ -9,7 +9,7 @@ use crate::base::memory::size_class;
 
 /// Length of the shortest string that is shared. Copying a shorter string is cheaper.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;
-/// A buffer becomes a string only if it needs at most 1/32 more memory than a copy.
+/// An entry keeps an input buffer only if the buffer needs at most 1/32 more memory than a copy.
 const WASTE_DIVISOR: usize = 32;
 
 pub struct SharedString {

@@ -36,7 +36,7 @@ fn random_request(random: &mut Random) -> Vec<u8> {
         "COPY b a REPLACE",
         "EVAL return(redis.call('get',KEYS[1])) 1 a",
     ]);
-    let value = pattern(random.pick(&[32_767, 32_768, 40_000, 100_000]), random.below(251));
+    let value = pattern(random.pick(&[32_767, 32_768, 40_000, 100_000, 270_000]), random.below(251));
     let word = |word: &str| if word == "*" { value.clone() } else { word.as_bytes().to_vec() };
     let request = encode_command(&line.split(' ').map(word).collect::<Vec<_>>());
     match random.below(10) {
@@ -85,6 +85,9 @@ fn the_output_limit_counts_a_large_string() {
     set(&mut client, "fits", &pattern(90_000, 0));
     set(&mut client, "too-large", &pattern(110_000, 0));
     assert_eq!(client.run("GET fits").bytes().len(), 90_000);
-    client.send_line("GET too-large");
-    assert_eq!(client.read_until_closed().len(), 0);
+    for requests in [encode_command(&["GET", "too-large"]), encode_command(&["GET", "fits"]).repeat(2)] {
+        let mut client = server.client();
+        client.send(&requests);
+        assert_eq!(client.read_until_closed().len(), 0);
+    }
 }

@@ -31,7 +31,7 @@ impl CommandKeyspace<'_> {
     ) -> Result<Option<EntryRef<'_>>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        of_type(self.use_entry(location, at, false), value_type).map(Some)
+        of_type(self.access_entry(location, at, false), value_type).map(Some)
     }
 
     /// Returns the entry of a key that the command has already looked up. Takes `&self`, so that a command can read

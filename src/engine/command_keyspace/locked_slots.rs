@@ -217,14 +217,14 @@ impl<'a> LockedSlots<'a> {
     #[inline(always)]
     pub fn slot(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
         if !matches!(self.guards, SlotGuards::One(held, _) if held == id) {
-            return self.one_of_many(id);
+            return self.find_among_several(id);
         }
         let SlotGuards::One(_, guard) = &mut self.guards else { unreachable!() };
         guard
     }
 
     #[inline(never)]
-    fn one_of_many(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
+    fn find_among_several(&mut self, id: SlotId) -> &mut SlotGuard<'a> {
         match &mut self.guards {
             SlotGuards::Several(guards) => match guards.binary_search_by_key(&id, |(held, _)| *held) {
                 Ok(at) => &mut guards[at].1,

@@ -10,7 +10,7 @@ use crate::engine::Session;
 use crate::engine::clients::flag;
 use crate::engine::session::CloseMode;
 use crate::execution::delays::DelayReason;
-use crate::execution::dispatch::BATCH_REQUESTS_MAX;
+use crate::execution::dispatch::{BATCH_REQUESTS_MAX, OUTPUT_BYTES_PER_RUN};
 use crate::execution::{Executor, RequestBatch, copy_check, import_checks};
 use crate::net::worker::WorkerShared;
 use crate::resp::ReplyWriter;
@@ -21,7 +21,7 @@ use crate::store::shared_string::SHARED_BYTES_MIN;
 const KEPT_INPUT_BYTES_MAX: usize = 32 * 1024;
 /// The vector of arguments keeps its memory for the next batch, up to this number of arguments.
 const KEPT_ARGUMENTS_MAX: usize = 8 * 1024;
-/// Time after which the source of an atomic move lets the clients of the same worker run.
+/// Time after which a slot import lets the other clients of its worker run.
 const IMPORT_TIME_SLICE_NS: u64 = 100_000;
 
 /// Result of [`Connection::run_requests`].
@@ -134,6 +134,14 @@ impl Connection {
             ends.clear();
             let partial = if is_buffered && consumed == 0 { Some(&mut self.partial_request) } else { None };
             let parsed = parse_batch(&data[consumed..], &self.session, executor, partial, &mut arguments, ends);
+            let is_last_request = parsed.request_ends.first() == Some(&(data.len() - consumed));
+            self.session.attachment_bytes_min = match is_last_request {
+                // TLS would put each part of the reply into records of its own.
+                _ if self.socket.has_tls() => usize::MAX,
+                true => SHARED_BYTES_MIN,
+                // An attachment needs its own system call. So in a pipeline, a shorter string is copied.
+                false => OUTPUT_BYTES_PER_RUN,
+            };
             let mut at = consumed;
             if !ends.is_empty() {
                 let source = Some((&data[consumed..], &parsed.request_ends[..]));

@@ -43,10 +43,10 @@ impl Connection {
     /// Like [`Connection::send_bytes`] for each part, but with one system call if the socket accepts all parts.
     #[cold]
     fn send_parts(&mut self, cx: &mut Context<'_>, parts: [&[u8]; 3], executor: &Executor) {
-        let mut sent = 0;
-        if self.held.is_none() && self.unsent.len() == 0 && self.awaited_ticket.is_none() {
-            // After an error, `send_bytes` tries again and handles it.
-            sent = self.socket.try_write_vectored(&parts.map(IoSlice::new)).unwrap_or(0);
+        let (can_write, mut sent) = (self.held.is_none() && self.unsent.len() == 0 && self.awaited_ticket.is_none(), 0);
+        // After an error, `send_bytes` tries again and handles it.
+        if can_write && let Ok(count) = self.socket.try_write_vectored(&parts.map(IoSlice::new)) {
+            sent = count;
             self.count_output(sent, executor);
         }
         for part in parts {

@@ -140,6 +140,7 @@ impl Entry {
     }
 
     fn write_external(&mut self, owner: u16, [address, len, owner_word]: [usize; 3]) {
+        assert!(self.view().meta() & EXTERNAL != 0, "the entry must have room for the three words");
         let at = self.view().value_offset();
         self.write(6, &owner.to_ne_bytes());
         self.write_pair(at, address, len);
