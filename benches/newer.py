@@ -26,7 +26,6 @@ PEERS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work"
 SERVER_CPU, LOAD_CPU = "0", "1"
 FIRST_PORT = 21900
 TLS_PORT_OFFSET = 10
-ROUNDS = 3
 KEYS = 100_000
 VALUE = "x" * 16
 RANDOM = "__rand_int__"
@@ -102,10 +101,10 @@ def cpu_us(server: Server, row: Row, requests: int) -> float:
     return (cpu.sample(server.pid).total_ns - before) / 1000 / requests
 
 
-def measure(row: Row, cairn: Server, peers: Sequence[Server]) -> None:
+def measure(row: Row, cairn: Server, peers: Sequence[Server], round_count: int) -> None:
     servers = [cairn, *peers]
     times: list[list[float]] = [[] for _ in servers]
-    for _ in range(ROUNDS):
+    for _ in range(round_count):
         for server, found in zip(servers, times, strict=True):
             fill(server, row)
             cpu_us(server, row, row.requests // 10)
@@ -120,6 +119,7 @@ def measure(row: Row, cairn: Server, peers: Sequence[Server]) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("server", type=Path)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--match", default="", help="measure only the rows whose names match this expression")
     arguments = parser.parse_args()
     stop_all_at_exit()
@@ -141,7 +141,7 @@ def main() -> None:
         print("| CPU time per request, or memory | the better peer | Cairn | ratio |\n|---|---:|---:|---:|")
         for row in ROWS:
             if re.search(arguments.match, row.name):
-                measure(row, servers["cairn"], [servers[name] for name in row.peers])
+                measure(row, servers["cairn"], [servers[name] for name in row.peers], arguments.rounds)
 
 
 if __name__ == "__main__":
