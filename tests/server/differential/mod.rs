@@ -53,6 +53,10 @@ const RESET: &[&str] = &[
     "CONFIG SET list-max-listpack-size -2 hash-max-listpack-entries 128 zset-max-listpack-entries 128 \
      set-max-intset-entries 512 stream-node-max-entries 100 stream-node-max-bytes 4096 hll-sparse-max-bytes 3000",
     "CONFIG SET slowlog-max-len 128 list-compress-depth 0 lfu-log-factor 10 lfu-decay-time 1 acllog-max-len 128",
+    // The comparison of the data sends more commands to the oracle. They must not stay in these logs.
+    "CONFIG SET commandlog-request-larger-than -1 commandlog-reply-larger-than -1",
+    "COMMANDLOG RESET large-request",
+    "COMMANDLOG RESET large-reply",
     "FUNCTION FLUSH",
     "SCRIPT FLUSH",
     "ACL DELUSER tester",
