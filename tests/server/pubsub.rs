@@ -178,6 +178,10 @@ fn messages_to_other_clients_arrive_before_the_reply() {
 fn one_worker_keeps_the_order_of_all_connections() {
     let server = Server::start_with(&["--io-threads", "1", "--enable-debug-command", "yes"]);
     let (mut subscriber, mut publisher) = (server.client(), server.client());
+    // The order holds only for connections that the worker has already accepted.
+    for client in [&mut subscriber, &mut publisher] {
+        assert_eq!(client.run("ECHO accepted"), Reply::bulk("accepted"));
+    }
     for round in 0..5 {
         subscriber.send_line("DEBUG SLEEP 0.03");
         // Waits until the worker runs this command. The next ones must arrive while it is busy.
