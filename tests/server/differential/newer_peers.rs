@@ -97,13 +97,14 @@ const REDIS_SERVER: &[&str] = &[
 
 /// Like [`REDIS_SERVER`], for Valkey. No client has the name `nobody`.
 const VALKEY_SERVER: &[&str] = &[
-    "CONFIG SET commandlog-request-larger-than|commandlog-reply-larger-than -1|0",
+    "CONFIG SET commandlog-request-larger-than -1|90",
+    "CONFIG SET commandlog-reply-larger-than -1|9",
     "COMMANDLOG LEN|RESET large-request|large-reply",
     "COMMANDLOG GET 0 slow|large-request|large-reply",
     "CLIENT CAPA redirect|other [redirect]",
     "CLIENT IMPORT-SOURCE OFF",
     "CLIENT KILL|LIST NAME nobody [IDLE|MAXAGE|DB|NOT-DB|ID|NOT-ID 1|5] [TYPE|NOT-TYPE normal|primary] [SKIPME yes|no]",
-    "CLIENT KILL|LIST NAME nobody [FLAGS|NOT-FLAGS N|x] [CAPA|NOT-CAPA r] [IP|NOT-IP 127.0.0.1] [USER|NOT-USER default]",
+    "CLIENT KILL|LIST NAME nobody [FLAGS|NOT-FLAGS b|x] [CAPA|NOT-CAPA r] [IP|NOT-IP 127.0.0.1] [USER|NOT-USER default]",
     "CLIENT KILL|LIST NAME nobody [LIB-NAME|LIB-VER|NOT-LIB-NAME|NOT-LIB-VER|NOT-NAME|NOT-ADDR|NOT-LADDR a]",
     "ACL SETUSER tester on +@all ~* db=0,1|db=2|db=0|alldbs|resetdbs",
     "ACL DRYRUN tester SELECT 0|1|2",
