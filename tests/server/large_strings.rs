@@ -80,7 +80,8 @@ fn a_slow_reader_gets_the_value_from_before_a_change() {
 
 #[test]
 fn the_output_limit_counts_a_large_string() {
-    let server = Server::start_with(&["--client-output-buffer-limit", "normal 100000 0 0"]);
+    // With several workers, a slow batch pauses for other clients, and sends its first replies early.
+    let server = Server::start_with(&["--client-output-buffer-limit", "normal 100000 0 0", "--io-threads", "1"]);
     let mut client = server.client();
     set(&mut client, "fits", &pattern(90_000, 0));
     set(&mut client, "too-large", &pattern(110_000, 0));
