@@ -82,7 +82,7 @@ pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
             for (index, db) in slot.dbs() {
                 let mut cursor = 0;
                 while !db.is_empty() && cursor < CURSOR_END {
-                    cursor = db.table().scan(cursor as u32, hasher, |entry| {
+                    cursor = db.scan(cursor as u32, hasher, |entry| {
                         if !entry.is_expired(now_ms) {
                             whole.combine(digest::of_entry(index, entry));
                         }
@@ -141,7 +141,7 @@ fn add_string(cx: &mut Cx<'_>, index: DbIndex, key: &[u8], value: &[u8]) {
     let immediate_propagator = cx.keyspace.pending_effects.propagator().filter(|_| !cx.keyspace.slots.has_any_locked());
     let (mut added, mut has_blocked_clients) = (false, false);
     cx.keyspace.slots.with_slot_for_change(location.slot, |slot| {
-        let db = slot.db_mut(index);
+        let mut db = slot.db_mut(index);
         if db.find(location.hash, key).is_some() {
             return;
         }
@@ -174,9 +174,9 @@ pub fn table_stats(cx: &mut Cx<'_>, db: &[u8]) -> CommandResult {
             let Some(db) = slot.db(index).filter(|db| !db.is_empty()) else { return };
             keys += db.len();
             expiring += db.expiring_count();
-            bytes += db.table().memory_bytes();
+            bytes += db.table_bytes();
             tables += 1;
-            rehashing += usize::from(db.table().capacity().1.is_some());
+            rehashing += usize::from(db.is_rehashing());
             largest = largest.max(db.len());
             soonest_ms = soonest_ms.min(db.earliest_expiry_ms());
         });

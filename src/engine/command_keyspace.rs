@@ -37,7 +37,7 @@ use crate::store::entry_table::EntryPosition;
 use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::shared_string::SharedString;
-use crate::store::{Db, DbIndex, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
+use crate::store::{DbIndex, DbMut, Entry, EntryRef, Keyspace, SlotGuard, StringEncoding, ValueType};
 
 /// What happens to the expiry of a key when its value is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,8 +168,7 @@ impl<'a> CommandKeyspace<'a> {
     fn find(&mut self, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
         let location = self.locate(key);
         let (index, now_ms) = (self.db, self.now_ms);
-        let slot = self.slots.slot(location.slot);
-        let Some(db) = slot.db(index) else { return (location, None) };
+        let db = self.slots.slot(location.slot).db_or_empty(index);
         match db.find(location.hash, key) {
             Some(at) if db.entry(at).is_expired(now_ms) => {
                 self.delete_expired(location, at, key);
@@ -199,7 +198,7 @@ impl<'a> CommandKeyspace<'a> {
     #[inline(always)]
     fn entry(&mut self, location: KeyLocation, at: EntryPosition) -> EntryRef<'_> {
         let index = self.db;
-        self.slots.slot(location.slot).db_mut(index).table().entry(at)
+        self.slots.slot(location.slot).db_or_empty(index).entry(at)
     }
 
     /// Returns a locked slot in which a key is about to change. Calls the observers first.
@@ -214,14 +213,14 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Returns the database of a key that is about to be added, replaced or removed.
     #[inline(always)]
-    fn db_for_change(&mut self, location: KeyLocation) -> &mut Db {
+    fn db_for_change(&mut self, location: KeyLocation) -> DbMut<'_> {
         let db = self.db;
         self.slot_for(location.slot, || Change::Key { db, hash: location.hash }).db_mut(db)
     }
 
     /// Returns the database of a key whose expiry or items are about to change.
     #[inline(always)]
-    fn db_for_item_change(&mut self, location: KeyLocation) -> &mut Db {
+    fn db_for_item_change(&mut self, location: KeyLocation) -> DbMut<'_> {
         let db = self.db;
         self.slot_for(location.slot, || Change::Items { db, hash: location.hash }).db_mut(db)
     }
@@ -405,7 +404,7 @@ impl<'a> CommandKeyspace<'a> {
     ) -> Option<ValueType> {
         let (location, at) = self.find(key);
         let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
-        let db = self.db_for_change(location);
+        let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
             Some(at) => db.update(at, |entry| {
@@ -442,7 +441,7 @@ impl<'a> CommandKeyspace<'a> {
     ) -> Result<T, ReplyError> {
         let (location, at) = self.find(key);
         let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
-        let db = self.db_for_change(location);
+        let mut db = self.db_for_change(location);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
             return Err(ReplyError::WrongType);
@@ -491,7 +490,7 @@ impl<'a> CommandKeyspace<'a> {
             len = len.max(range.end);
             self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range });
         }
-        let db = self.slots.slot(location.slot).db_mut(index);
+        let mut db = self.slots.slot(location.slot).db_mut(index);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
             return Err(ReplyError::WrongType);
@@ -531,7 +530,7 @@ impl<'a> CommandKeyspace<'a> {
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
         let (location, at) = self.find(&key);
         let keyspace = self.shared_keyspace;
-        let db = self.db_for_change(location);
+        let mut db = self.db_for_change(location);
         let replaced = at.map(|at| db.remove(at, keyspace.hasher()));
         db.insert(location.hash, entry, keyspace);
         for expiry_ms in expiries_ms.into_iter().flatten() {

@@ -141,8 +141,8 @@ impl SlotCursor {
     /// Returns false at the end of the slot.
     fn step(&mut self, slot: &mut SlotData, hasher: &KeyHasher, relocator: &mut Relocator) -> bool {
         let Some((index, _)) = slot.dbs().find(|(index, _)| *index >= self.db) else { return false };
-        let db = slot.db_mut(index);
-        let end = db.table().bucket_count().min(self.bucket + BUCKETS_PER_STEP);
+        let mut db = slot.db_mut(index);
+        let end = db.view().bucket_count().min(self.bucket + BUCKETS_PER_STEP);
         if let Some((key, part)) = self.large_keys.pop() {
             let at = db.find(hasher.hash(&key), &key);
             if at.is_some_and(|at| db.update(at, |entry| entry.defragment_part(part, relocator))) {

@@ -28,7 +28,7 @@ use crate::config::choices::MaxmemoryPolicy;
 use crate::store::access_clock::{AccessClock, LfuConfig};
 use crate::store::eviction_pool::EvictionCandidate;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
-use crate::store::{Db, EntryRef, Keyspace};
+use crate::store::{DbRef, EntryRef, Keyspace};
 
 /// A run ends after this many outdated candidates in a row. The pool is smaller, so some come from a new sample.
 const OUTDATED_CANDIDATES_MAX: u32 = 128;
@@ -221,7 +221,7 @@ impl EvictionRun<'_> {
     fn evict_key(&self, victim: EvictionCandidate, events: &mut BackgroundEvents<'_>) -> Result<u64, NotEvicted> {
         let (id, index) = (victim.slot, victim.db);
         let mut slot = self.engine.keyspace.slot(id).try_lock().ok_or(NotEvicted::Outdated)?;
-        let entry = slot.visible_db(index).and_then(|db| db.table().entry_of_word(victim.word));
+        let entry = slot.visible_db(index).and_then(|db| db.entry_of_word(victim.word));
         let entry = entry.filter(|entry| self.score(*entry) >= Some(victim.score)).ok_or(NotEvicted::Outdated)?;
         let key = &SmallVec::<[u8; 128]>::from_slice(entry.key())[..];
         if self.propagator.is_some_and(|propagator| propagator.reserve(del_effect_bytes(key)).is_err()) {
@@ -229,7 +229,7 @@ impl EvictionRun<'_> {
         }
         let before = memory::thread_bytes();
         let background_bytes = expiry::delete_key(self.engine, self.propagator, &mut slot, id, index, key, self.now_ms);
-        if slot.db(index).is_some_and(Db::is_empty) {
+        if slot.db(index).is_some_and(DbRef::is_empty) {
             // Frees the empty table. Otherwise many small tables would use the memory that eviction frees.
             drop(slot.take_db(index));
         }

@@ -17,7 +17,7 @@ use crate::store::keyspace::Change;
 use crate::store::lazyfree;
 use crate::store::slot::{DbIndex, NO_EXPIRY_MS};
 use crate::store::stream::Stream;
-use crate::store::{Db, EntryRef, SlotGuard, ValueType};
+use crate::store::{DbMut, EntryRef, SlotGuard, ValueType};
 
 use super::background_events::BackgroundEvents;
 use super::blocking;
@@ -157,7 +157,7 @@ fn expire_slot(
         // FLUSHDB can remove the database while the slot is unlocked.
         while guards.1.db(index).is_some() {
             let mut due = DueKeys::default();
-            let db = guards.1.db_mut(index);
+            let mut db = guards.1.db_mut(index);
             let Some(next) = db.scan_expiring(cursor, now_ms, hasher, |entry| due.visit(entry, now_ms)) else { break };
             let DueKeys { expired, with_fields, with_producers } = due;
             cursor = next;
@@ -227,7 +227,7 @@ impl DueKeys {
 }
 
 /// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate.
-fn sweep_producers(engine: &Engine, db: &mut Db, key: &[u8], now_ms: u64) {
+fn sweep_producers(engine: &Engine, mut db: DbMut<'_>, key: &[u8], now_ms: u64) {
     let at = db.find(engine.keyspace.hasher().hash(key), key).expect("the slot was locked since the key was found");
     db.update(at, |entry| entry.downcast_large_mut::<Stream>().producers.iter_mut().for_each(|all| all.sweep(now_ms)));
 }
@@ -247,7 +247,7 @@ impl ExpiringHash<'_> {
     /// expiry that remains.
     fn expire_fields(&self, slot: &mut SlotGuard<'_>, events: &mut BackgroundEvents<'_>) -> Option<u64> {
         let (key, hasher) = (self.key, self.engine.keyspace.hasher());
-        let db = slot.db_mut(self.index);
+        let db = slot.db_or_empty(self.index);
         // The key may have another type now.
         let at = db.find(hasher.hash(key), key).filter(|at| db.entry(*at).value_type() == ValueType::Hash)?;
         let names = HashRef::new(db.entry(at)).expired_fields(self.now_ms, FIELDS_PER_LOCK);
@@ -258,8 +258,7 @@ impl ExpiringHash<'_> {
         if self.engine.keyspace.has_observers() {
             self.engine.keyspace.notify(self.id, slot, &Change::Items { db: self.index, hash: hasher.hash(key) });
         }
-        let db = slot.db_mut(self.index);
-        let (left_ms, is_empty) = db.update(at, |entry| {
+        let (left_ms, is_empty) = slot.db_mut(self.index).update(at, |entry| {
             HashMut::for_removal(entry).remove_all(&names);
             (earliest_field_expiry_ms(entry.view()), entry.view().is_empty_collection())
         });

@@ -87,7 +87,7 @@ impl Engine {
         let mut keys = Vec::new();
         while *cursor < CURSOR_END && (!is_large || keys.len() < KEYS_PER_LOCK) {
             let keep = |entry: EntryRef<'_>| keys.push(entry.key().to_vec());
-            *cursor = db.table().scan(*cursor as u32, self.keyspace.hasher(), keep);
+            *cursor = db.scan(*cursor as u32, self.keyspace.hasher(), keep);
         }
         if is_large {
             let bytes = keys.iter().map(|key| del_effect_bytes(key)).sum();

@@ -134,10 +134,7 @@ impl Replayer {
                 if first.max(second) >= keyspace.database_count() {
                     return Err(ReplayError::NoSuchDatabase(first.max(second)));
                 }
-                let mut slot = keyspace.lock(slot);
-                let (from_first, from_second) = (slot.take_db(first), slot.take_db(second));
-                slot.put_db(first, from_second);
-                slot.put_db(second, from_first);
+                keyspace.lock(slot).swap_dbs(first, second, keyspace.hasher());
                 return Ok(());
             }
             _ => {}

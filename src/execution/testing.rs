@@ -213,7 +213,7 @@ impl TestServer {
         let (key, hasher) = (key.as_bytes(), keyspace.hasher());
         let hash = hasher.hash(key);
         let mut slot = keyspace.lock(SlotId::of_key(key));
-        let db = slot.db_mut(db);
+        let mut db = slot.db_mut(db);
         if let Some(at) = db.find(hash, key) {
             drop(db.remove(at, hasher));
         }
@@ -229,7 +229,7 @@ impl TestServer {
             for (index, db) in slot.dbs() {
                 let mut cursor = 0;
                 while cursor < CURSOR_END {
-                    cursor = db.table().scan(cursor as u32, keyspace.hasher(), |entry| {
+                    cursor = db.scan(cursor as u32, keyspace.hasher(), |entry| {
                         let (value, encoding) = (entry.value().to_vec(), entry.encoding_name());
                         let stored = StoredKey { value, expiry_ms: entry.expiry_ms(), encoding };
                         keys.insert((index, entry.key().to_vec()), stored);

@@ -37,8 +37,8 @@ use crate::rdb::aof::import_state::{self, BACKUP_SUFFIX, ImportState};
 use crate::rdb::aof::{AofEvent, AofFiles};
 use crate::rdb::{CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey};
 use crate::replication::command_failure::{CommandFailure, FailureCause};
+use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::{Db, DbIndex};
 
 /// Files of a Redis data set.
 pub enum ImportSource {
@@ -294,7 +294,7 @@ fn warn_if_not_marked(first: &Path, marked: std::io::Result<()>) -> bool {
 
 /// Returns the number of keys in all databases.
 pub fn key_count(engine: &Engine) -> u64 {
-    SlotId::all().map(|slot| engine.keyspace.lock(slot).dbs().map(|(_, db)| Db::len(db) as u64).sum::<u64>()).sum()
+    SlotId::all().map(|slot| engine.keyspace.lock(slot).dbs().map(|(_, db)| db.len() as u64).sum::<u64>()).sum()
 }
 
 /// Reads a data set into the keyspace, and propagates it. The caller must have called `begin_loading`. Updates the
@@ -622,7 +622,7 @@ impl<'e> Importer<'e> {
                 return Err(sink.and_then(|sink| sink.stop_reason()).unwrap_or_default());
             }
         }
-        let db = slot.db_mut(self.db);
+        let mut db = slot.db_mut(self.db);
         if let Some(at) = db.find(hash, saved.key) {
             drop(db.remove(at, keyspace.hasher()));
         }

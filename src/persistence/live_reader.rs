@@ -291,7 +291,7 @@ impl LiveReader {
             let (mut entries, mut batch_bytes) = (Vec::new(), 0);
             while cursor < CURSOR_END && batch_bytes < STEP_BYTES {
                 batch_bytes += ITEM_BYTES;
-                cursor = db.table().scan(cursor as u32, &self.hasher, |entry| {
+                cursor = db.scan(cursor as u32, &self.hasher, |entry| {
                     if progress.saved.is_empty() || !progress.saved.contains(&(index, self.hasher.hash(entry.key()))) {
                         batch_bytes += ITEM_BYTES + entry.memory_bytes().min(STEP_BYTES);
                         entry.prefetch_inline_bytes(0);
@@ -377,7 +377,7 @@ impl LiveReader {
         }
         let mut entries = Vec::new();
         if let Some(db) = slot.db(index).filter(|db| !db.is_empty()) {
-            db.table().scan(scan_position(hash), &self.hasher, |entry| {
+            db.scan(scan_position(hash), &self.hasher, |entry| {
                 entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
             });
         }

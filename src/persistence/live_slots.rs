@@ -35,7 +35,7 @@ impl LiveSlots for EngineSlots {
             };
             for _ in 0..BUCKETS_PER_LOCK {
                 let count = |entry: EntryRef<'_>| used_bytes += entry.memory_bytes() as u64;
-                cursor = db.table().scan(cursor as u32, keyspace.hasher(), count);
+                cursor = db.scan(cursor as u32, keyspace.hasher(), count);
                 if cursor >= CURSOR_END {
                     (next_db, cursor) = (u32::from(index) + 1, 0);
                     break;

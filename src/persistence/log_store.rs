@@ -30,7 +30,6 @@ use crate::log::segment::{self, SEGMENT_HEADER_BYTES};
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_batch::SlotLogChange;
 use crate::log::tablespace::{Tablespace, TablespaceUsage, TablespaceVersion};
-use crate::store::Db;
 use crate::store::entry_table::CURSOR_END;
 
 /// Options for opening a log.
@@ -105,7 +104,7 @@ struct KeyspaceKeyCounter(Arc<Engine>);
 
 impl LiveKeyCounter for KeyspaceKeyCounter {
     fn live_keys(&self, slot: SlotId) -> Option<u64> {
-        Some(self.0.keyspace.lock(slot).dbs().map(|(_, db)| Db::len(db) as u64).sum())
+        Some(self.0.keyspace.lock(slot).dbs().map(|(_, db)| db.len() as u64).sum())
     }
 
     fn live_memory_bytes(&self, slot: SlotId) -> Option<u64> {
@@ -113,7 +112,7 @@ impl LiveKeyCounter for KeyspaceKeyCounter {
         for (_, db) in keyspace.lock(slot).dbs().filter(|(_, db)| !db.is_empty()) {
             let mut cursor = 0;
             while cursor < CURSOR_END {
-                cursor = db.table().scan(cursor as u32, keyspace.hasher(), |entry| bytes += entry.memory_bytes());
+                cursor = db.scan(cursor as u32, keyspace.hasher(), |entry| bytes += entry.memory_bytes());
             }
         }
         Some(bytes as u64)

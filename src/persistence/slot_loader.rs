@@ -132,7 +132,7 @@ pub fn reencode_values(engine: &Engine) -> Result<(), String> {
             let mut saved = Vec::new();
             let mut cursor = 0;
             while !old.is_empty() && cursor < CURSOR_END {
-                cursor = old.table().scan(cursor as u32, hasher, |entry| {
+                cursor = old.scan(cursor as u32, hasher, |entry| {
                     let payload = payload::encode(to_rdb_value(entry), true);
                     saved.push((entry.key().to_vec(), payload, entry.expiry_ms(), entry.lru()));
                 });

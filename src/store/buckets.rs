@@ -110,6 +110,70 @@ fn is_live(word: u64) -> bool {
     word > TOMBSTONE
 }
 
+/// A word with the entry that it owns. Its methods panic if it is not live.
+#[repr(transparent)]
+pub(super) struct Word(u64);
+
+impl Word {
+    pub fn new(hash: u64, entry: Entry) -> Word {
+        Word(tagged_word(hash, entry.into_address()))
+    }
+
+    /// Returns the low 16 bits of the key's hash.
+    pub fn tag(&self) -> u16 {
+        (self.0 >> 48) as u16
+    }
+
+    #[inline]
+    pub fn entry(&self) -> EntryRef<'_> {
+        assert!(is_live(self.0));
+        entry_of_word(&self.0)
+    }
+
+    /// Takes the entry out, and leaves a tombstone.
+    #[inline(always)]
+    pub fn take(&mut self) -> Entry {
+        assert!(is_live(self.0));
+        let word = std::mem::replace(&mut self.0, TOMBSTONE);
+        // SAFETY: the word owned the entry and is overwritten, so the entry has one owner.
+        unsafe { Entry::from_address((word & ADDRESS_MASK) as usize) }
+    }
+
+    /// Calls `change` with the entry and stores the entry's new address. `change` must not change the key.
+    #[inline(always)]
+    pub fn update<R>(&mut self, change: impl FnOnce(&mut Entry) -> R) -> R {
+        // The word is a tombstone while `change` owns the entry. So a panic in `change` cannot free the entry twice.
+        let (tag, mut entry) = (self.0 & !ADDRESS_MASK, self.take());
+        let result = change(&mut entry);
+        self.0 = tag | entry.into_address() as u64;
+        result
+    }
+
+    /// Changes the access clock of the entry, and returns the entry. The entry keeps its address.
+    #[inline(always)]
+    pub fn update_lru(&mut self, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
+        assert!(is_live(self.0));
+        // SAFETY: the word still owns the entry. `ManuallyDrop` prevents a second owner from freeing it, and `self` is
+        // borrowed uniquely.
+        let mut entry = std::mem::ManuallyDrop::new(unsafe { Entry::from_address((self.0 & ADDRESS_MASK) as usize) });
+        let before = entry.view().lru();
+        let after = change(before);
+        // Avoids a write if the entry is read again within the same second.
+        if after != before {
+            entry.set_lru(after);
+        }
+        entry_of_word(&self.0)
+    }
+}
+
+impl Drop for Word {
+    fn drop(&mut self) {
+        if is_live(self.0) {
+            drop(self.take());
+        }
+    }
+}
+
 /// An array of buckets. It owns the entries that its words point to.
 #[derive(Default)]
 pub(super) struct Buckets {
@@ -279,36 +343,12 @@ impl Buckets {
         entry_of_word(word)
     }
 
-    /// Calls `change` with the entry and stores the entry's new address.
+    /// Returns a word for a change of its entry. The word must stay live.
     #[inline(always)]
-    pub fn update<R>(&mut self, index: usize, change: impl FnOnce(&mut Entry) -> R) -> R {
+    pub fn word_mut(&mut self, index: usize) -> &mut Word {
         let word = &mut self.slice_mut()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
-        assert!(is_live(*word));
-        // The word is a tombstone while `change` owns the entry. So a panic in `change` cannot free the entry twice.
-        let tag = *word & !ADDRESS_MASK;
-        // SAFETY: the word owned the entry and is overwritten, so the entry has one owner.
-        let mut entry = unsafe { Entry::from_address((*word & ADDRESS_MASK) as usize) };
-        *word = TOMBSTONE;
-        let result = change(&mut entry);
-        *word = tag | entry.into_address() as u64;
-        result
-    }
-
-    /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
-    #[inline(always)]
-    pub fn update_lru(&mut self, index: usize, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
-        let word = &self.slice()[index / BUCKET_WORDS].0[index % BUCKET_WORDS];
-        assert!(is_live(*word));
-        // SAFETY: the word still owns the entry. `ManuallyDrop` prevents a second owner from freeing it, and `self` is
-        // borrowed uniquely.
-        let mut entry = std::mem::ManuallyDrop::new(unsafe { Entry::from_address((word & ADDRESS_MASK) as usize) });
-        let before = entry.view().lru();
-        let after = change(before);
-        // Avoids a write if the entry is read again within the same second.
-        if after != before {
-            entry.set_lru(after);
-        }
-        entry_of_word(word)
+        // SAFETY: `Word` has the layout of `u64`, and a live word of a bucket owns its entry.
+        unsafe { &mut *std::ptr::from_mut(word).cast() }
     }
 
     /// Adds an entry and returns the index of its word. `hash` is the hash of the entry's key. The key must be new, and

@@ -12,7 +12,7 @@ use std::ptr::addr_of;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
 
-use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, hash_position};
+use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, Word, hash_position};
 use super::entry::{Entry, EntryRef};
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
@@ -36,15 +36,22 @@ pub const SHORT_CURSOR_BITS: u32 = 17;
 /// Position of an entry. Valid until the table changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryPosition {
-    index: usize,
+    pub(super) index: usize,
     in_old_buckets: bool,
     /// The [`scan_position`] of the key.
     pub(super) scan_position: u32,
 }
 
+impl EntryPosition {
+    /// Returns a position that is not in the old buckets of a rehash.
+    pub(super) fn new(index: usize, hash: u64) -> EntryPosition {
+        EntryPosition { index, in_old_buckets: false, scan_position: scan_position(hash) }
+    }
+}
+
 /// A word of the bucket arrays. It stays safe to use when the table changes, but may then have another entry or none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WordIndex(usize);
+pub struct WordIndex(pub(super) usize);
 
 #[derive(Default)]
 pub struct EntryTable {
@@ -66,6 +73,20 @@ struct Rehash {
 }
 
 impl EntryTable {
+    /// Creates a table of one bucket. Each entry comes with its hash.
+    pub(super) fn of_few(entries: impl ExactSizeIterator<Item = (u64, Entry)>) -> EntryTable {
+        assert!(entries.len() <= USED_WORDS_MAX as usize);
+        let mut current = Buckets::with_count(1);
+        entries.for_each(|(hash, entry)| _ = current.insert(hash, entry));
+        EntryTable { current, extra: None }
+    }
+
+    /// Passes each entry to `take`. The table must not be in a rehash.
+    pub(super) fn drain(mut self, mut take: impl FnMut(Entry)) {
+        assert!(self.rehash().is_none());
+        (0..self.current.bucket_count()).for_each(|bucket| self.current.drain_bucket(bucket, &mut take));
+    }
+
     #[inline]
     fn rehash(&self) -> Option<&Rehash> {
         self.extra.as_ref()?.rehash.as_ref()
@@ -121,7 +142,7 @@ impl EntryTable {
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPosition> {
         if let Some(index) = self.current.find(hash, key) {
-            return Some(EntryPosition { index, in_old_buckets: false, scan_position: scan_position(hash) });
+            return Some(EntryPosition::new(index, hash));
         }
         let rehash = self.rehash()?;
         rehash.old.find(hash, key).map(|index| EntryPosition {
@@ -152,15 +173,9 @@ impl EntryTable {
         self.buckets(at).entry(at.index)
     }
 
-    /// Changes an entry. `change` must not change the key.
     #[inline(always)]
-    pub fn update<R>(&mut self, at: EntryPosition, change: impl FnOnce(&mut Entry) -> R) -> R {
-        self.buckets_mut(at).update(at.index, change)
-    }
-
-    #[inline(always)]
-    pub fn update_lru(&mut self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
-        self.buckets_mut(at).update_lru(at.index, change)
+    pub(super) fn word_mut(&mut self, at: EntryPosition) -> &mut Word {
+        self.buckets_mut(at).word_mut(at.index)
     }
 
     /// Adds an entry. The table must not contain its key. `hash` is the hash of the key.
@@ -169,11 +184,7 @@ impl EntryTable {
         if self.current.used_words() >= self.current.bucket_count() * USED_WORDS_MAX {
             self.grow(hasher);
         }
-        EntryPosition {
-            index: self.current.insert(hash, entry),
-            in_old_buckets: false,
-            scan_position: scan_position(hash),
-        }
+        EntryPosition::new(self.current.insert(hash, entry), hash)
     }
 
     /// Removes an entry and returns it.
@@ -350,7 +361,7 @@ impl EntryTable {
             array.defragment(relocator);
         }
         for index in array.live_indexes(bucket) {
-            array.update(index, |entry| entry.defragment(relocator));
+            array.word_mut(index).update(|entry| entry.defragment(relocator));
             visit(array.entry(index));
         }
     }

@@ -152,7 +152,7 @@ impl Keyspace {
     /// Calls the observers before expiry or eviction removes an entry.
     #[cold]
     pub fn notify_before_removal(&self, id: SlotId, slot: &mut SlotGuard<'_>, db: DbIndex, at: EntryPosition) {
-        let hash = self.hasher.hash(slot.db_mut(db).entry(at).key());
+        let hash = self.hasher.hash(slot.db_or_empty(db).entry(at).key());
         self.notify(id, slot, &Change::Key { db, hash });
     }
 

@@ -1,4 +1,5 @@
-//! The keyspace in memory: 16,384 hash slots. Each slot has its own lock and one hash table per database.
+//! The keyspace in memory: 16,384 hash slots. Each slot has its own lock, and a hash table for each database that has
+//! more than a few keys in it.
 //!
 //! ```text
 //! Keyspace -> [Slot; 16384] -> lock -> Db (one per database) -> EntryTable -> Buckets -> Entry (key and value)
@@ -13,6 +14,7 @@ mod buckets;
 pub mod change_guard;
 pub mod collection;
 mod db;
+mod db_access;
 pub mod digest;
 pub mod encoding_limits;
 pub mod entry;
@@ -31,6 +33,7 @@ pub mod listpack;
 pub mod member;
 pub mod member_table;
 mod occupied_slots;
+mod other_dbs;
 pub mod redis_digest;
 pub mod set;
 pub mod shared_string;
@@ -45,6 +48,7 @@ pub mod zset;
 pub use buckets::PrefetchAddress;
 pub use collection::{CollectionValue, Encoding, LargeCollection, ValueType};
 pub use db::Db;
+pub use db_access::{DbMut, DbRef};
 pub use entry::{Entry, EntryRef, StringEncoding};
 pub use keyspace::Keyspace;
 pub use slot::{DbIndex, SlotData, SlotGuard, SlotState, WatchFlag};

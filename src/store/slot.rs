@@ -1,7 +1,7 @@
 //! One hash slot with its lock. The changes of a slot are numbered and logged in order.
 //!
-//! A slot has one hash table per database. The table of database 0 is stored in the slot itself. Other databases,
-//! watched keys and blocked clients are allocated only if a slot has them. So a slot fits into one cache line:
+//! The hash table of database 0 is stored in the slot itself. Other databases (`other_dbs.rs`), watched keys and blocked
+//! clients are allocated only if a slot has them. So a slot fits into one cache line:
 //!
 //! ```text
 //! 0   1 byte    lock
@@ -23,10 +23,14 @@ use smallvec::SmallVec;
 use super::blocked_clients::{BlockedClients, QueuedClient};
 use super::buckets::{Buckets, PrefetchAddress, prefetch};
 use super::db::Db;
-use super::entry::EntryRef;
-use super::entry_table::EntryTable;
+use super::db_access::{DbMut, DbRef, KeysMut};
+use super::entry::{Entry, EntryRef};
+use super::entry_table::{EntryPosition, EntryTable};
+use super::other_dbs::OtherDbs;
 use super::spin_lock::SpinLock;
+use crate::base::hash::KeyHasher;
 use crate::base::lock_order::{self, LockRank};
+use crate::base::relocator::Relocator;
 
 /// The number of a database, below the value of the `databases` directive.
 pub type DbIndex = u16;
@@ -86,14 +90,13 @@ type WatchedKeys = HashMap<(DbIndex, Box<[u8]>), SmallVec<[WatchFlag; 1]>>;
 /// Data that few slots have: databases other than 0, watched keys and blocked clients.
 #[derive(Default)]
 struct ExtraSlotData {
-    /// The databases except database 0, sorted by number.
-    other_dbs: SmallVec<[Db; 1]>,
+    other_dbs: OtherDbs,
     interested_clients: Option<Box<InterestedClients>>,
 }
 
 // Keep this struct small. In a small database other than 0, most keys are alone in their slot. So each key costs one
 // `ExtraSlotData`.
-const _: () = assert!(size_of::<ExtraSlotData>() == 64);
+const _: () = assert!(size_of::<ExtraSlotData>() == 80);
 
 /// The clients that must be notified when a key changes: transactions that watch the key, and clients that are blocked
 /// on it.
@@ -105,8 +108,7 @@ struct InterestedClients {
 
 impl ExtraSlotData {
     fn is_unused(&self) -> bool {
-        self.interested_clients.as_ref().is_none_or(|clients| clients.is_empty())
-            && self.other_dbs.iter().all(|db| db.is_empty() && db.table.memory_bytes() == 0)
+        self.interested_clients.as_ref().is_none_or(|clients| clients.is_empty()) && self.other_dbs.is_unused()
     }
 }
 
@@ -127,40 +129,71 @@ impl SlotData {
     }
 
     /// Like [`SlotData::db`], but returns `None` if the slot is hidden.
-    pub fn visible_db(&self, index: DbIndex) -> Option<&Db> {
+    pub fn visible_db(&self, index: DbIndex) -> Option<DbRef<'_>> {
         self.db(index).filter(|_| !self.is_hidden())
     }
 
     /// Returns a database, or `None` if the slot has allocated no memory for this database.
-    #[inline]
-    pub fn db(&self, index: DbIndex) -> Option<&Db> {
-        match index {
-            0 => Some(&self.db0),
-            _ => {
-                let others = &self.extra.as_ref()?.other_dbs;
-                others.binary_search_by_key(&index, |db| db.index).ok().map(|at| &others[at])
-            }
+    #[inline(always)]
+    pub fn db(&self, index: DbIndex) -> Option<DbRef<'_>> {
+        Some(self.db_or_empty(index)).filter(|db| !matches!(db, DbRef::Listed([])))
+    }
+
+    #[inline(always)]
+    pub fn db_or_empty(&self, index: DbIndex) -> DbRef<'_> {
+        match &self.extra {
+            _ if index == 0 => DbRef::Table(&self.db0),
+            Some(extra) => extra.other_dbs.get(index),
+            None => DbRef::Listed(&[]),
         }
     }
 
     #[inline(always)]
-    pub fn db_mut(&mut self, index: DbIndex) -> &mut Db {
-        if index == 0 { &mut self.db0 } else { self.other_db_mut(index) }
+    pub fn db_mut(&mut self, index: DbIndex) -> DbMut<'_> {
+        DbMut { slot: self, index }
     }
 
-    fn other_db_mut(&mut self, index: DbIndex) -> &mut Db {
-        let others = &mut self.extra.get_or_insert_default().other_dbs;
-        let at = others.binary_search_by_key(&index, |db| db.index).unwrap_or_else(|at| {
-            others.insert(at, Db::with_index(index));
-            at
-        });
-        &mut others[at]
+    #[inline(always)]
+    pub(super) fn keys_mut(&mut self, index: DbIndex) -> KeysMut<'_> {
+        match &mut self.extra {
+            _ if index == 0 => KeysMut::Table(&mut self.db0),
+            Some(extra) => extra.other_dbs.get_mut(index),
+            None => KeysMut::Listed(&mut []),
+        }
+    }
+
+    fn other_dbs_mut(&mut self) -> &mut OtherDbs {
+        &mut self.extra.get_or_insert_default().other_dbs
+    }
+
+    #[inline]
+    pub(super) fn insert(&mut self, index: DbIndex, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryPosition {
+        match index {
+            0 => self.db0.insert(hash, entry, hasher),
+            _ => self.other_dbs_mut().insert(index, hash, entry, hasher),
+        }
+    }
+
+    #[inline]
+    pub(super) fn remove(&mut self, index: DbIndex, at: EntryPosition, hasher: &KeyHasher) -> Entry {
+        if index == 0 {
+            return self.db0.remove(at, hasher);
+        }
+        let entry = self.other_dbs_mut().remove(index, at, hasher);
+        self.drop_unused_extra();
+        entry
+    }
+
+    pub(super) fn defragment_listed_keys(&mut self, index: DbIndex, relocator: &mut Relocator) {
+        if let Some(extra) = &mut self.extra {
+            extra.other_dbs.defragment_list(index, relocator);
+        }
     }
 
     /// Iterates over database 0 and the other databases for which this slot has allocated memory, sorted by number.
-    pub fn dbs(&self) -> impl Iterator<Item = (DbIndex, &Db)> {
-        let others = self.extra.as_ref().map_or(&[][..], |extra| &extra.other_dbs);
-        std::iter::once((0, &self.db0)).chain(others.iter().map(|db| (db.index, db)))
+    pub fn dbs(&self) -> impl Iterator<Item = (DbIndex, DbRef<'_>)> {
+        let mut others = self.extra.as_ref().map(|extra| extra.other_dbs.iter());
+        std::iter::once((0, DbRef::Table(&self.db0))).chain(std::iter::from_fn(move || others.as_mut()?.next()))
     }
 
     /// Returns the highest database number in [`SlotData::dbs`], plus one.
@@ -183,17 +216,31 @@ impl SlotData {
 
     /// Removes the database with all its keys and returns it.
     pub fn take_db(&mut self, index: DbIndex) -> Db {
-        let empty = Db::with_index(index);
-        let taken = if self.db(index).is_some() { self.db_mut(index).replace(empty) } else { empty };
+        let taken = match &mut self.extra {
+            _ if index == 0 => self.db0.replace(Db::default()),
+            Some(extra) => extra.other_dbs.take(index),
+            None => Db::with_index(index),
+        };
         self.drop_unused_extra();
         taken
     }
 
-    /// If the keys come from another keyspace, the caller must add this slot to [`super::Keyspace::occupied`].
-    pub fn put_db(&mut self, index: DbIndex, mut db: Db) {
+    /// Stores `db` in place of a database that was taken. If the keys come from another keyspace, the caller must add
+    /// this slot to [`super::Keyspace::occupied`].
+    pub fn put_db(&mut self, index: DbIndex, mut db: Db, hasher: &KeyHasher) {
         db.index = index;
-        if index == 0 || self.db(index).is_some() || db.table.memory_bytes() > 0 {
-            drop(self.db_mut(index).replace(db));
+        if index == 0 {
+            drop(self.db0.replace(db));
+        } else if !db.is_empty() {
+            self.other_dbs_mut().put(db, hasher);
+        }
+    }
+
+    pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex, hasher: &KeyHasher) {
+        if first != second {
+            let (from_first, from_second) = (self.take_db(first), self.take_db(second));
+            self.put_db(first, from_second, hasher);
+            self.put_db(second, from_first, hasher);
         }
     }
 

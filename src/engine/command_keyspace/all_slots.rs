@@ -16,7 +16,7 @@ use crate::log::journal_health::JournalError;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::keyspace::DbStats;
 use crate::store::lazyfree;
-use crate::store::{Db, DbIndex, EntryRef, SlotData};
+use crate::store::{Db, DbIndex, DbRef, EntryRef, SlotData};
 
 /// Number of attempts to find a random key that has not expired. If all attempts fail, a scan looks for such a key.
 const RANDOM_TRIES_MAX: usize = 16;
@@ -31,10 +31,10 @@ const TTL_SAMPLES: u64 = 256;
 const TTL_SAMPLE_STEPS: usize = 8;
 
 /// Adds the remaining lifetimes of a few keys to `counts`.
-fn sample_ttls(db: &Db, now_ms: u64, hasher: &KeyHasher, counts: &mut DbStats) {
+fn sample_ttls(db: DbRef<'_>, now_ms: u64, hasher: &KeyHasher, counts: &mut DbStats) {
     let mut cursor = 0;
     for _ in 0..TTL_SAMPLE_STEPS {
-        cursor = db.table().scan(cursor as u32, hasher, |entry| {
+        cursor = db.scan(cursor as u32, hasher, |entry| {
             if let Some(expiry_ms) = entry.expiry_ms() {
                 counts.ttl_sample_sum_ms += expiry_ms.saturating_sub(now_ms);
                 counts.ttl_sample_count += 1;
@@ -63,7 +63,7 @@ impl CommandKeyspace<'_> {
     /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
     pub fn key_count(&mut self) -> u64 {
         let (index, mut count) = (self.db, 0);
-        self.visit_occupied_slots(|_, slot| count += slot.visible_db(index).map_or(0, Db::len));
+        self.visit_occupied_slots(|_, slot| count += slot.visible_db(index).map_or(0, DbRef::len));
         count as u64
     }
 
@@ -76,15 +76,15 @@ impl CommandKeyspace<'_> {
     /// them.
     pub fn slot_memory_bytes(&mut self, id: SlotId) -> u64 {
         let hasher = self.shared_keyspace.hasher();
-        let of_db = |db: &Db| {
+        let of_db = |db: DbRef<'_>| {
             let (mut count, mut bytes, mut cursor) = (0, 0, 0);
             while cursor < CURSOR_END && count < MEMORY_SAMPLES {
-                cursor = db.table().scan(cursor as u32, hasher, |entry| {
+                cursor = db.scan(cursor as u32, hasher, |entry| {
                     count += 1;
                     bytes += entry.memory_bytes() as u128;
                 });
             }
-            (bytes * db.len() as u128 / count.max(1)) as u64 + db.table().memory_bytes() as u64
+            (bytes * db.len() as u128 / count.max(1)) as u64 + db.table_bytes() as u64
         };
         self.slots.with_slot(id, |slot| slot.dbs().filter(|(_, db)| !db.is_empty()).map(|(_, db)| of_db(db)).sum())
     }
@@ -92,7 +92,7 @@ impl CommandKeyspace<'_> {
     /// Returns the number of keys in one slot of the database.
     pub fn slot_len(&mut self, id: SlotId) -> usize {
         let index = self.db;
-        self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, Db::len))
+        self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, DbRef::len))
     }
 
     /// Returns statistics of each database. If the command holds no slots, locks one slot after another.
@@ -104,7 +104,7 @@ impl CommandKeyspace<'_> {
                 let counts = &mut counts[usize::from(index)];
                 counts.keys += db.len() as u64;
                 counts.expiring_keys += db.expiring_count() as u64;
-                counts.table_bytes += db.table().memory_bytes() as u64;
+                counts.table_bytes += db.table_bytes() as u64;
                 if db.expiring_count() > 0 && counts.ttl_sample_count < TTL_SAMPLES {
                     sample_ttls(db, now_ms, hasher, counts);
                 }
@@ -139,7 +139,7 @@ impl CommandKeyspace<'_> {
             let db = slot.visible_db(index).filter(|db| !db.is_empty())?;
             let (mut seen, mut next) = (0, u64::from(cursor));
             while next < CURSOR_END && seen < limit {
-                next = db.table().scan(next as u32, hasher, |entry| {
+                next = db.scan(next as u32, hasher, |entry| {
                     seen += 1;
                     visit(entry);
                 });
@@ -201,7 +201,7 @@ impl CommandKeyspace<'_> {
         for _ in 0..RANDOM_TRIES_MAX {
             let id = self.random_slot()?;
             let drawn = self.slots.with_slot(id, |slot| {
-                let entry = slot.db(index)?.table().sample(random::below(u64::MAX))?;
+                let entry = slot.db(index)?.sample(random::below(u64::MAX))?;
                 Some((entry.key().to_vec(), entry.is_expired(now_ms)))
             });
             match drawn {
@@ -219,7 +219,7 @@ impl CommandKeyspace<'_> {
         let index = self.db;
         let (mut total, mut chosen) = (0, None);
         self.visit_occupied_slots(|id, slot| {
-            let count = slot.visible_db(index).map_or(0, Db::len) as u64;
+            let count = slot.visible_db(index).map_or(0, DbRef::len) as u64;
             total += count;
             if count > 0 && random::below(total) < count {
                 chosen = Some(id);
@@ -335,16 +335,11 @@ impl CommandKeyspace<'_> {
                 }
             }
             let slot = self.slots.slot_for_change(id);
-            if slot.db(first).is_some() || slot.db(second).is_some() {
-                let (from_first, from_second) = (slot.take_db(first), slot.take_db(second));
-                let had_keys = !from_first.is_empty() || !from_second.is_empty();
-                slot.put_db(first, from_second);
-                slot.put_db(second, from_first);
-                if had_keys {
-                    keyspace.number_unlogged_change(slot);
-                    let (one, other) = (first.to_string(), second.to_string());
-                    self.add_log_effect(id, before, &[b"SWAPDB", one.as_bytes(), other.as_bytes()]);
-                }
+            if !slot.db_or_empty(first).is_empty() || !slot.db_or_empty(second).is_empty() {
+                slot.swap_dbs(first, second, hasher);
+                keyspace.number_unlogged_change(slot);
+                let (one, other) = (first.to_string(), second.to_string());
+                self.add_log_effect(id, before, &[b"SWAPDB", one.as_bytes(), other.as_bytes()]);
             }
         }
         self.db = before;

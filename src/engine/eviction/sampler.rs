@@ -13,7 +13,7 @@ use crate::config::choices::MaxmemoryPolicy;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{Db, DbIndex, SlotData};
+use crate::store::{DbIndex, DbMut, SlotData};
 
 const DRAWS_PER_BATCH: usize = 16;
 /// After this many batches without a key, the search counts the slots again. The second time, it gives up.
@@ -88,31 +88,31 @@ impl Sampler {
         for id in slots.into_iter().flatten() {
             let Some(mut slot) = lock(id) else { continue };
             let Some((index, bucket)) = random_draw(&slot, run.is_volatile()) else { continue };
-            let db = slot.db_mut(index);
+            let db = slot.db_or_empty(index);
             if is_sparse(db, run.is_volatile()) {
-                self.sample_range(run, id, index, db);
+                self.sample_range(run, id, index, slot.db_mut(index));
             } else {
-                db.table().prefetch_bucket(bucket);
+                db.prefetch_bucket(bucket);
                 buckets.push((id, index, bucket));
             }
         }
         for &(id, index, bucket) in &buckets {
             if let Some(db) = lock(id).as_ref().and_then(|slot| slot.db(index)) {
-                db.table().prefetch_bucket_entries(bucket);
+                db.prefetch_bucket_entries(bucket);
             }
         }
         for &(id, index, bucket) in &buckets {
             let slot = lock(id);
             let Some(db) = slot.as_ref().and_then(|slot| slot.db(index)) else { continue };
-            for (word, entry) in db.table().bucket_entries(bucket) {
+            db.visit_bucket(bucket, |word, entry| {
                 self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db: index, word }));
-            }
+            });
         }
     }
 
     /// Samples a random range of the table that has expiry times.
     #[cold]
-    fn sample_range(&mut self, run: &EvictionRun<'_>, id: SlotId, index: DbIndex, db: &mut Db) {
+    fn sample_range(&mut self, run: &EvictionRun<'_>, id: SlotId, index: DbIndex, mut db: DbMut<'_>) {
         let (hasher, mut found) = (run.engine.keyspace.hasher(), Vec::new());
         [random::below(CURSOR_END), 0].into_iter().find_map(|cursor| {
             db.scan_expiring(cursor, NO_EXPIRY_MS, hasher, |entry| {
@@ -121,7 +121,7 @@ impl Sampler {
             })
         });
         for (score, key) in found {
-            let word = db.find(hasher.hash(&key), &key).map(|at| db.table().word_of(at));
+            let word = db.find(hasher.hash(&key), &key).map(|at| db.view().word_of(at));
             self.add(word.map(|word| EvictionCandidate { score, slot: id, db: index, word }));
         }
     }

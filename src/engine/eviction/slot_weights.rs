@@ -9,23 +9,23 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use super::EvictionRun;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
-use crate::store::Db;
+use crate::store::DbRef;
 use crate::store::expiry_ranges::RANGE_ENTRIES;
 
 const AGE_MS_MAX: u64 = 1000;
 
 /// Returns true if a random bucket of this table would rarely have a key that can be evicted.
 #[inline]
-pub(super) fn is_sparse(db: &Db, is_volatile: bool) -> bool {
+pub(super) fn is_sparse(db: DbRef<'_>, is_volatile: bool) -> bool {
     is_volatile && db.expiring_count() * 16 < db.len()
 }
 
 #[inline]
-pub(super) fn weight(db: &Db, is_volatile: bool) -> u32 {
+pub(super) fn weight(db: DbRef<'_>, is_volatile: bool) -> u32 {
     match is_sparse(db, is_volatile) {
         _ if db.is_empty() => 0,
         true => db.expiring_count().min(db.len().div_ceil(RANGE_ENTRIES)) as u32,
-        false => db.table().bucket_count(),
+        false => db.bucket_count(),
     }
 }
 

@@ -128,7 +128,7 @@ fn contents(engine: &Engine) -> BTreeMap<(DbIndex, Vec<u8>), Digest> {
     for (index, db) in engine.keyspace.lock(slot()).dbs().filter(|(_, db)| !db.is_empty()) {
         let mut cursor = 0;
         while cursor < CURSOR_END {
-            cursor = db.table().scan(cursor as u32, engine.keyspace.hasher(), |entry| {
+            cursor = db.scan(cursor as u32, engine.keyspace.hasher(), |entry| {
                 let mut digest = digest::of_entry(index, entry);
                 if entry.value_type() == ValueType::Stream {
                     for consumer in entry.downcast_large::<Stream>().groups().flat_map(|(_, group)| group.consumers()) {

@@ -144,7 +144,7 @@ mod tests {
             for (index, db) in keyspace.lock(id).dbs() {
                 let mut cursor = 0;
                 while !db.is_empty() && cursor < crate::store::entry_table::CURSOR_END {
-                    cursor = db.table().scan(cursor as u32, keyspace.hasher(), |entry| {
+                    cursor = db.scan(cursor as u32, keyspace.hasher(), |entry| {
                         found.insert((index, entry.key().to_vec()), ());
                     });
                 }

@@ -1,0 +1,305 @@
+//! Access to the keys of one database inside a locked slot. The keys are in a hash table (`db.rs`), or in a short list
+//! (`other_dbs.rs`). Such a list behaves like a table with one bucket.
+
+use super::Keyspace;
+use super::buckets::Word;
+use super::change_guard::ChangeGuard;
+use super::db::Db;
+use super::entry::{Entry, EntryRef};
+use super::entry_table::{CURSOR_END, EntryPosition, WordIndex, scan_position};
+use super::other_dbs::ListedKey;
+use super::slot::{DbIndex, NO_EXPIRY_MS, SlotData};
+use crate::base::hash::KeyHasher;
+use crate::base::key_slot::SlotId;
+use crate::base::relocator::Relocator;
+
+#[cfg(test)]
+mod tests;
+
+/// Read access to a database.
+#[derive(Clone, Copy)]
+pub enum DbRef<'a> {
+    Table(&'a Db),
+    Listed(&'a [ListedKey]),
+}
+
+#[inline(never)]
+fn find_listed(keys: &[ListedKey], hash: u64, key: &[u8]) -> Option<EntryPosition> {
+    let is_match = |listed: &ListedKey| listed.scan_position == scan_position(hash) && listed.word.entry().has_key(key);
+    keys.iter().position(is_match).map(|index| EntryPosition::new(index, hash))
+}
+
+impl<'a> DbRef<'a> {
+    #[inline]
+    pub fn len(self) -> usize {
+        match self {
+            DbRef::Table(db) => db.len(),
+            DbRef::Listed(keys) => keys.len(),
+        }
+    }
+
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the number of keys that have an expiry.
+    #[inline]
+    pub fn expiring_count(self) -> usize {
+        match self {
+            DbRef::Table(db) => db.expiring_count(),
+            DbRef::Listed(keys) => keys.iter().filter(|key| key.has_expiry).count(),
+        }
+    }
+
+    /// Returns a lower bound of the expiry times of the keys and their parts, in Unix milliseconds.
+    pub fn earliest_expiry_ms(self) -> u64 {
+        match self {
+            DbRef::Table(db) => db.earliest_expiry_ms(),
+            DbRef::Listed(keys) => keys.iter().map(|key| key.earliest_expiry_ms).min().unwrap_or(NO_EXPIRY_MS),
+        }
+    }
+
+    /// Returns the bytes of the table, without the entries.
+    pub fn table_bytes(self) -> usize {
+        match self {
+            DbRef::Table(db) => db.table.memory_bytes(),
+            DbRef::Listed(keys) => size_of_val(keys),
+        }
+    }
+
+    pub fn is_rehashing(self) -> bool {
+        matches!(self, DbRef::Table(db) if db.table.capacity().1.is_some())
+    }
+
+    #[inline(always)]
+    pub fn find(self, hash: u64, key: &[u8]) -> Option<EntryPosition> {
+        match self {
+            DbRef::Table(db) => db.table.find(hash, key),
+            DbRef::Listed(keys) => find_listed(keys, hash, key),
+        }
+    }
+
+    #[inline(always)]
+    pub fn entry(self, at: EntryPosition) -> EntryRef<'a> {
+        match self {
+            DbRef::Table(db) => db.table.entry(at),
+            DbRef::Listed(keys) => keys[at.index].word.entry(),
+        }
+    }
+
+    /// See [`super::entry_table::EntryTable::scan`].
+    pub fn scan(self, cursor: u32, hasher: &KeyHasher, visit: impl FnMut(EntryRef<'a>)) -> u64 {
+        match self {
+            DbRef::Table(db) => db.table.scan(cursor, hasher, visit),
+            DbRef::Listed(keys) => {
+                keys.iter().filter(|key| key.scan_position >= cursor).map(|key| key.word.entry()).for_each(visit);
+                CURSOR_END
+            }
+        }
+    }
+
+    /// Returns a random entry, selected by the random number `random`. Every entry can be selected.
+    pub fn sample(self, random: u64) -> Option<EntryRef<'a>> {
+        match self {
+            DbRef::Table(db) => db.table.sample(random),
+            DbRef::Listed(keys) => (random as usize).checked_rem(keys.len()).map(|at| keys[at].word.entry()),
+        }
+    }
+
+    // ---- access by bucket, for eviction and defragmentation -------------------------------------------------------
+
+    #[inline]
+    pub fn bucket_count(self) -> u32 {
+        match self {
+            DbRef::Table(db) => db.table.bucket_count(),
+            DbRef::Listed(_) => 1,
+        }
+    }
+
+    #[inline]
+    pub fn prefetch_bucket(self, bucket: u32) {
+        if let DbRef::Table(db) = self {
+            db.table.prefetch_bucket(bucket);
+        }
+    }
+
+    #[inline]
+    pub fn prefetch_bucket_entries(self, bucket: u32) {
+        if let DbRef::Table(db) = self {
+            db.table.prefetch_bucket_entries(bucket);
+        }
+    }
+
+    /// Visits the entries of a bucket. A bucket that does not exist has none.
+    #[inline]
+    pub fn visit_bucket(self, bucket: u32, mut visit: impl FnMut(WordIndex, EntryRef<'a>)) {
+        match self {
+            DbRef::Table(db) => db.table.bucket_entries(bucket).for_each(|(word, entry)| visit(word, entry)),
+            DbRef::Listed(_) if bucket > 0 => {}
+            DbRef::Listed(keys) => keys.iter().enumerate().for_each(|(at, key)| visit(WordIndex(at), key.word.entry())),
+        }
+    }
+
+    #[inline]
+    pub fn entry_of_word(self, word: WordIndex) -> Option<EntryRef<'a>> {
+        match self {
+            DbRef::Table(db) => db.table.entry_of_word(word),
+            DbRef::Listed(keys) => keys.get(word.0).map(|key| key.word.entry()),
+        }
+    }
+
+    pub fn word_of(self, at: EntryPosition) -> WordIndex {
+        match self {
+            DbRef::Table(db) => db.table.word_of(at),
+            DbRef::Listed(_) => WordIndex(at.index),
+        }
+    }
+}
+
+/// The keys of a database, for changes that neither add nor remove a key.
+pub(super) enum KeysMut<'a> {
+    Table(&'a mut Db),
+    Listed(&'a mut [ListedKey]),
+}
+
+impl<'a> KeysMut<'a> {
+    #[inline(always)]
+    fn word(self, at: EntryPosition) -> &'a mut Word {
+        match self {
+            KeysMut::Table(db) => db.table.word_mut(at),
+            KeysMut::Listed(keys) => &mut keys[at.index].word,
+        }
+    }
+}
+
+/// Write access to a database.
+pub struct DbMut<'a> {
+    pub(super) slot: &'a mut SlotData,
+    pub(super) index: DbIndex,
+}
+
+impl<'a> DbMut<'a> {
+    #[inline(always)]
+    pub fn view(&self) -> DbRef<'_> {
+        self.slot.db_or_empty(self.index)
+    }
+
+    #[inline(always)]
+    fn keys(&mut self) -> KeysMut<'_> {
+        self.slot.keys_mut(self.index)
+    }
+
+    #[inline(always)]
+    pub fn find(&self, hash: u64, key: &[u8]) -> Option<EntryPosition> {
+        self.view().find(hash, key)
+    }
+
+    #[inline(always)]
+    pub fn entry(&self, at: EntryPosition) -> EntryRef<'_> {
+        self.view().entry(at)
+    }
+
+    /// Adds an entry. The database must not contain its key, and the slot must belong to `keyspace`.
+    #[inline]
+    pub fn insert(&mut self, hash: u64, entry: Entry, keyspace: &Keyspace) -> EntryPosition {
+        let change = ChangeGuard;
+        if self.view().is_empty() {
+            keyspace.occupied.insert(SlotId::of_key(entry.view().key()));
+        }
+        let at = self.slot.insert(self.index, hash, entry, keyspace.hasher());
+        change.complete();
+        at
+    }
+
+    pub fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
+        let change = ChangeGuard;
+        let entry = self.slot.remove(self.index, at, hasher);
+        change.complete();
+        entry
+    }
+
+    /// Changes the value or the expiry of an entry. `edit` must not change the key.
+    #[inline(always)]
+    pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
+        let change = ChangeGuard;
+        let (before, after, result) = self.keys().word(at).update(|entry| {
+            let before = entry.view().expiry_ms();
+            let result = edit(entry);
+            (before, entry.view().expiry_ms(), result)
+        });
+        if before != after {
+            self.on_expiry_change(at, before, after);
+        }
+        change.complete();
+        result
+    }
+
+    fn on_expiry_change(&mut self, at: EntryPosition, before: Option<u64>, after: Option<u64>) {
+        match self.keys() {
+            KeysMut::Table(db) => db.update_expiry_stats(at, before, after),
+            KeysMut::Listed(keys) => {
+                let key = &mut keys[at.index];
+                key.has_expiry = after.is_some();
+                key.earliest_expiry_ms = key.earliest_expiry_ms.min(after.unwrap_or(NO_EXPIRY_MS));
+            }
+        }
+    }
+
+    /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
+    #[inline(always)]
+    pub fn update_lru(self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'a> {
+        self.slot.keys_mut(self.index).word(at).update_lru(change)
+    }
+
+    /// Lowers the bounds for the key at this position of a scan. Must be called for every new expiry of a hash field,
+    /// when the key exists.
+    pub fn update_earliest_expiry(&mut self, scan_position: u32, expiry_ms: u64) {
+        match self.keys() {
+            KeysMut::Table(db) => db.update_earliest_expiry(scan_position, expiry_ms),
+            KeysMut::Listed(keys) => {
+                for key in keys.iter_mut().filter(|key| key.scan_position == scan_position) {
+                    key.earliest_expiry_ms = key.earliest_expiry_ms.min(expiry_ms);
+                }
+            }
+        }
+    }
+
+    /// Runs one step of a scan for the entries that expire before `before_ms`. It visits a few hundred entries at most.
+    /// It skips the parts of the table without such entries, but may also visit entries that expire later. Returns the
+    /// next cursor, or `None` if no part is left. The first cursor is 0.
+    ///
+    /// `visit` returns the time at which a scan must visit the entry again, or [`NO_EXPIRY_MS`].
+    pub fn scan_expiring(
+        &mut self,
+        cursor: u64,
+        before_ms: u64,
+        hasher: &KeyHasher,
+        mut visit: impl FnMut(EntryRef<'_>) -> u64,
+    ) -> Option<u64> {
+        match self.keys() {
+            KeysMut::Table(db) => db.scan_expiring(cursor, before_ms, hasher, visit),
+            KeysMut::Listed(_) if cursor >= CURSOR_END => None,
+            KeysMut::Listed(keys) => {
+                for key in keys.iter_mut().filter(|key| key.earliest_expiry_ms < before_ms) {
+                    key.earliest_expiry_ms = visit(key.word.entry());
+                }
+                Some(CURSOR_END)
+            }
+        }
+    }
+
+    /// Moves the entries of a bucket to fuller pages, and visits them. With bucket 0, it also moves the table.
+    pub fn defragment_bucket(&mut self, bucket: u32, relocator: &mut Relocator, mut visit: impl FnMut(EntryRef<'_>)) {
+        match self.keys() {
+            KeysMut::Table(db) => db.table.defragment_bucket(bucket, relocator, visit),
+            KeysMut::Listed(keys) => {
+                for key in keys {
+                    key.word.update(|entry| entry.defragment(relocator));
+                    visit(key.word.entry());
+                }
+                self.slot.defragment_listed_keys(self.index, relocator);
+            }
+        }
+    }
+}

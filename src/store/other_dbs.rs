@@ -1,0 +1,179 @@
+//! The databases of one slot, except database 0. The lock of the slot guards them.
+//!
+//! A small database has only one or two keys in most of its slots. A hash table for them would be larger than the keys.
+//! So the few keys of all such databases share one sorted list. A database gets its own table when it has too many keys
+//! in the slot. Its keys are either all in the list, or all in its table.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::buckets::Word;
+use super::db::Db;
+use super::db_access::{DbRef, KeysMut};
+use super::entry::Entry;
+use super::entry_table::{EntryPosition, EntryTable, scan_position};
+use super::slot::DbIndex;
+use crate::base::hash::KeyHasher;
+use crate::base::relocator::Relocator;
+
+/// With more keys of one database, a table needs less memory than the list.
+const DB_KEYS_MAX: usize = 4;
+/// Limits the bytes that a change of the list moves.
+const LISTED_KEYS_MAX: usize = 512;
+
+/// A key of a database that has no table in this slot.
+pub struct ListedKey {
+    pub(super) word: Word,
+    /// Lower bound of the expiry times of the key and its parts, in Unix milliseconds.
+    pub(super) earliest_expiry_ms: u64,
+    pub(super) scan_position: u32,
+    db: DbIndex,
+    pub(super) has_expiry: bool,
+}
+
+const _: () = assert!(size_of::<ListedKey>() == 24);
+
+impl ListedKey {
+    fn new(db: DbIndex, hash: u64, entry: Entry) -> ListedKey {
+        let (earliest_expiry_ms, has_expiry) = (entry.view().next_expiry_ms(), entry.view().expiry_ms().is_some());
+        let (word, scan_position) = (Word::new(hash, entry), scan_position(hash));
+        ListedKey { word, earliest_expiry_ms, scan_position, db, has_expiry }
+    }
+
+    /// Returns the bits of the hash that a table uses. The other bits are zero.
+    fn table_hash(&self) -> u64 {
+        u64::from(self.scan_position) << u32::BITS | u64::from(self.word.tag())
+    }
+}
+
+#[derive(Default)]
+pub(super) struct OtherDbs {
+    /// Sorted by number.
+    tables: SmallVec<[Db; 1]>,
+    /// Sorted by database.
+    listed: Box<[ListedKey]>,
+}
+
+impl OtherDbs {
+    pub fn is_unused(&self) -> bool {
+        self.tables.is_empty() && self.listed.is_empty()
+    }
+
+    /// Returns the place of a table, or the place at which it would be inserted.
+    fn table_at(&self, index: DbIndex) -> Result<usize, usize> {
+        self.tables.binary_search_by_key(&index, |db| db.index)
+    }
+
+    fn listed_range(&self, index: DbIndex) -> Range<usize> {
+        let start = self.listed.partition_point(|key| key.db < index);
+        start..start + self.listed[start..].iter().take_while(|key| key.db == index).count()
+    }
+
+    pub fn get(&self, index: DbIndex) -> DbRef<'_> {
+        match self.table_at(index) {
+            Ok(at) => DbRef::Table(&self.tables[at]),
+            Err(_) => DbRef::Listed(&self.listed[self.listed_range(index)]),
+        }
+    }
+
+    pub fn get_mut(&mut self, index: DbIndex) -> KeysMut<'_> {
+        match self.table_at(index) {
+            Ok(at) => KeysMut::Table(&mut self.tables[at]),
+            Err(_) => {
+                let range = self.listed_range(index);
+                KeysMut::Listed(&mut self.listed[range])
+            }
+        }
+    }
+
+    /// Iterates over the databases that have a table or keys, sorted by number.
+    pub fn iter(&self) -> impl Iterator<Item = (DbIndex, DbRef<'_>)> {
+        let mut tables = self.tables.iter().peekable();
+        let mut lists = self.listed.chunk_by(|one, other| one.db == other.db).peekable();
+        std::iter::from_fn(move || match tables.next_if(|db| lists.peek().is_none_or(|keys| db.index < keys[0].db)) {
+            Some(db) => Some((db.index, DbRef::Table(db))),
+            None => lists.next().map(|keys| (keys[0].db, DbRef::Listed(keys))),
+        })
+    }
+
+    /// Changes the length of the list, which keeps no spare memory.
+    fn edit_list<R>(&mut self, edit: impl FnOnce(&mut Vec<ListedKey>) -> R) -> R {
+        let mut keys = std::mem::take(&mut self.listed).into_vec();
+        let result = edit(&mut keys);
+        self.listed = keys.into();
+        result
+    }
+
+    fn has_room_in_list(&self, db_keys: usize) -> bool {
+        db_keys <= DB_KEYS_MAX && self.listed.len() < LISTED_KEYS_MAX
+    }
+
+    fn add_to_list(&mut self, index: DbIndex, hash: u64, entry: Entry) -> EntryPosition {
+        let (range, key) = (self.listed_range(index), ListedKey::new(index, hash, entry));
+        self.edit_list(|keys| {
+            keys.reserve_exact(1);
+            keys.insert(range.end, key);
+        });
+        EntryPosition::new(range.len(), hash)
+    }
+
+    /// Adds an entry. The database must not contain its key.
+    pub fn insert(&mut self, index: DbIndex, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryPosition {
+        let at = match self.table_at(index) {
+            Ok(at) => at,
+            Err(_) if self.has_room_in_list(self.listed_range(index).len() + 1) => {
+                return self.add_to_list(index, hash, entry);
+            }
+            Err(at) => {
+                let db = self.take(index);
+                self.tables.insert(at, db);
+                at
+            }
+        };
+        self.tables[at].insert(hash, entry, hasher)
+    }
+
+    pub fn remove(&mut self, index: DbIndex, at: EntryPosition, hasher: &KeyHasher) -> Entry {
+        if let Ok(table) = self.table_at(index) {
+            return self.tables[table].remove(at, hasher);
+        }
+        let place = self.listed_range(index).nth(at.index).expect("the position is valid");
+        self.edit_list(|keys| keys.remove(place)).word.take()
+    }
+
+    /// Removes a database, and returns it as a table.
+    pub fn take(&mut self, index: DbIndex) -> Db {
+        if let Ok(at) = self.table_at(index) {
+            return self.tables.remove(at);
+        }
+        let range = self.listed_range(index);
+        if range.is_empty() {
+            return Db::with_index(index);
+        }
+        let listed = DbRef::Listed(&self.listed[range.clone()]);
+        let (earliest_expiry_ms, expiring_keys) = (listed.earliest_expiry_ms(), listed.expiring_count() as u32);
+        let table = self
+            .edit_list(|keys| EntryTable::of_few(keys.drain(range).map(|mut key| (key.table_hash(), key.word.take()))));
+        Db::from_table(index, table, earliest_expiry_ms, expiring_keys)
+    }
+
+    /// Adds a database, which must have neither a table nor keys here.
+    pub fn put(&mut self, db: Db, hasher: &KeyHasher) {
+        let index = db.index;
+        let at = self.table_at(index).expect_err("the database was taken");
+        assert!(self.listed_range(index).is_empty(), "the database was taken");
+        if db.table.bucket_count() == 1 && self.has_room_in_list(db.len()) {
+            db.table.drain(|entry| _ = self.add_to_list(index, hasher.hash(entry.view().key()), entry));
+        } else {
+            self.tables.insert(at, db);
+        }
+    }
+
+    /// Moves the list to a fuller page. Only the call for the first database of the list does this.
+    pub fn defragment_list(&mut self, index: DbIndex, relocator: &mut Relocator) {
+        if self.listed.first().is_some_and(|key| key.db == index) {
+            relocator.relocate_slice(&mut self.listed);
+        }
+    }
+}
