@@ -159,9 +159,9 @@ impl<'a> FieldSampler<'a> {
         {
             let mut seen = HashSet::new();
             while needed > 0 {
-                let Some(entry) = large.sample(random::below(u64::MAX)) else { break };
-                let field = HashField::from(entry);
-                if !field.is_expired(self.now_ms) && seen.insert(entry.address()) {
+                let Some(stored) = large.sample(random::below(u64::MAX)) else { break };
+                let field = HashField::from(stored);
+                if !field.is_expired(self.now_ms) && seen.insert(stored.name.as_ptr()) {
                     self.write_field(reply, field);
                     needed -= 1;
                 }

@@ -106,7 +106,9 @@ fn emit_collection(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8
             emit_in_chunks(key, b"HSET", emit, |push| {
                 hash.for_each(|field| push(&[field.name.text().into(), field.value.text().into()]));
             });
-            hash.for_each(|field| emit_field_expiry(key, &field.name.text(), field.expiry_ms, emit));
+            if hash.may_have_expiries() {
+                hash.for_each(|field| emit_field_expiry(key, &field.name.text(), field.expiry_ms, emit));
+            }
         }
         ValueType::Array => {
             let array = entry.downcast_large::<Array>();
@@ -198,7 +200,7 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
             }
             Item::Field(field) => {
                 command = Some(b"HSET");
-                arguments.extend([field.key().into(), field.value().into()]);
+                arguments.extend([field.name.into(), field.value.into()]);
             }
         }
     }
@@ -207,7 +209,7 @@ pub fn emit_items(key: &[u8], items: &[Item<'_>], emit: &mut impl FnMut(&[&[u8]]
     }
     for item in items {
         if let Item::Field(field) = item {
-            emit_field_expiry(key, field.key(), field.expiry_ms(), emit);
+            emit_field_expiry(key, field.name, field.expiry_ms, emit);
         }
     }
 }

@@ -348,6 +348,7 @@ impl<'a> EntryRef<'a> {
 }
 
 /// The owner of an entry. Dropping it frees the key and the value.
+#[repr(transparent)]
 pub struct Entry(NonNull<u8>);
 
 // SAFETY: only the entry owns its memory, and nothing in it is bound to a thread.

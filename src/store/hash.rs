@@ -15,10 +15,12 @@
 mod build;
 mod edit;
 mod large;
+mod stored_field;
 
 pub use build::{HashBuilder, from_listpack, pack_pairs};
 pub use edit::HashMut;
 pub use large::LargeHash;
+pub use stored_field::FieldRef;
 
 use super::listpack::{Element, Listpack, Needle};
 use super::{Encoding, EntryRef, LargeCollection, ValueType};
@@ -57,11 +59,10 @@ impl HashField<'_> {
     }
 }
 
-impl<'a> From<EntryRef<'a>> for HashField<'a> {
+impl<'a> From<FieldRef<'a>> for HashField<'a> {
     #[inline]
-    fn from(entry: EntryRef<'a>) -> HashField<'a> {
-        let (name, value) = (Element::Bytes(entry.key()), Element::Bytes(entry.value()));
-        HashField { name, value, expiry_ms: entry.expiry_ms() }
+    fn from(FieldRef { name, value, expiry_ms }: FieldRef<'a>) -> HashField<'a> {
+        HashField { name: Element::Bytes(name), value: Element::Bytes(value), expiry_ms }
     }
 }
 
@@ -137,7 +138,7 @@ impl<'a> HashRef<'a> {
                     at = next;
                 }
             }
-            HashRef::Large(hash) => hash.iter().for_each(|entry| visit(entry.into())),
+            HashRef::Large(hash) => hash.iter().for_each(|field| visit(field.into())),
         }
     }
 
@@ -167,7 +168,7 @@ impl<'a> HashRef<'a> {
                 self.for_each(visit);
                 0
             }
-            HashRef::Large(hash) => hash.scan(cursor, count, |entry| visit(entry.into())),
+            HashRef::Large(hash) => hash.scan(cursor, count, |field| visit(field.into())),
         }
     }
 
@@ -192,7 +193,7 @@ impl<'a> HashRef<'a> {
                 }
             }),
             HashRef::Large(hash) => {
-                names.extend(hash.expired_fields(now_ms).take(count).map(|entry| entry.key().to_vec()))
+                names.extend(hash.expired_fields(now_ms).take(count).map(|field| field.name.to_vec()))
             }
         }
         names

@@ -234,8 +234,13 @@ impl<T: TableItem> TableSegment<T> {
         self.groups[group].items[place].take()
     }
 
+    /// Prefetches the items of each group while the caller reads those of the group before it.
     fn iter(&self) -> impl Iterator<Item = &T> {
-        self.groups.iter().flat_map(|group| &group.items).flatten()
+        let mut next_groups = self.groups.iter().skip(1);
+        self.groups.iter().flat_map(move |group| {
+            next_groups.next().into_iter().flat_map(|next| &next.items).flatten().for_each(T::prefetch);
+            group.items.iter().flatten()
+        })
     }
 
     fn into_items(self) -> impl Iterator<Item = T> {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use super::array::{ALL_INDEXES, Array, UnreadIndexes};
-use super::hash::LargeHash;
+use super::hash::{FieldRef, LargeHash};
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
 use super::stream::{
@@ -48,7 +48,7 @@ pub enum Item<'a> {
     Node(&'a ListNode),
     Member(&'a [u8]),
     ScoredMember(&'a [u8], f64),
-    Field(EntryRef<'a>),
+    Field(FieldRef<'a>),
     /// The elements of an array from the index `first` to the index `last`.
     Elements {
         array: &'a Array,
@@ -408,7 +408,7 @@ impl Reading {
                     *cursor = table.scan(*cursor, |name, item| {
                         bytes += ITEM_BYTES + name.len();
                         if let Item::Field(field) = item {
-                            bytes += field.value().len();
+                            bytes += field.value.len();
                         }
                         if saved.is_empty() || !saved.contains(&member::hash(name)) {
                             items.push(item);
@@ -457,7 +457,7 @@ impl<'a> Table<'a> {
                 visit(member.as_bytes(), Item::Member(member.as_bytes()));
             }),
             Table::Zset(zset) => zset.scan(cursor, 1, |member, score| visit(member, Item::ScoredMember(member, score))),
-            Table::Hash(hash) => hash.scan(cursor, 1, |field| visit(field.key(), Item::Field(field))),
+            Table::Hash(hash) => hash.scan(cursor, 1, |field| visit(field.name, Item::Field(field))),
         }
     }
 }

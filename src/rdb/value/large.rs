@@ -47,7 +47,7 @@ pub fn write_item<W: Write>(encoder: &mut RdbEncoder<W>, head: &ValueHead, item:
         Item::ScoredMember(member, score) => zset::write_member(encoder, member, score),
         Item::Field(field) => {
             let ValueHead::Hash { earliest_expiry_ms, .. } = *head else { unreachable!("only a hash has fields") };
-            hash::write_field(encoder, field.key(), field.value(), field.expiry_ms(), earliest_expiry_ms)
+            hash::write_field(encoder, field.name, field.value, field.expiry_ms, earliest_expiry_ms)
         }
         Item::Elements { array, first, last } => array::write_elements(encoder, array, first..=last),
         Item::Block(id, block) => stream::write_block(encoder, id, block),

@@ -45,12 +45,12 @@ impl HashBuilder {
         } else if !fits {
             Some(CollectionValue::Large(Box::new(self.hash)))
         } else if self.hash.expiring_count() == 0 {
-            let texts = self.hash.iter().flat_map(|entry| [entry.key(), entry.value()]);
+            let texts = self.hash.iter().flat_map(|field| [field.name, field.value]);
             Some(CollectionValue::Packed(ValueType::Hash, Encoding::Packed, edit::pack(texts.map(Element::from_text))))
         } else {
-            let triples = self.hash.iter().flat_map(|entry| {
-                let expiry = Element::Integer(entry.expiry_ms().unwrap_or(0) as i64);
-                [Element::from_text(entry.key()), Element::from_text(entry.value()), expiry]
+            let triples = self.hash.iter().flat_map(|field| {
+                let expiry = Element::Integer(field.expiry_ms.unwrap_or(0) as i64);
+                [Element::from_text(field.name), Element::from_text(field.value), expiry]
             });
             Some(CollectionValue::Packed(ValueType::Hash, Encoding::PackedAlternative, edit::pack(triples)))
         }

@@ -1,55 +1,26 @@
 //! A hash that is too large to be packed: a table of fields, and their expiries in order.
 //!
-//! Each field is one allocation: an [`Entry`] with the field's name, value and expiry. A new value is written in place
-//! if the entry keeps its allocator size class. `expiries` is an index of the expiring fields, sorted by time. It finds
-//! expired fields without visiting the others.
+//! `expiries` is an index of the expiring fields, sorted by time. It finds expired fields without visiting the others.
 
 #![allow(unsafe_code)]
 
 use std::collections::BTreeSet;
 
 use super::FieldExpiry;
+use super::stored_field::{FieldRef, StoredField};
 use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
 use crate::store::member;
-use crate::store::member_table::{MemberTable, TableItem};
+use crate::store::member_table::MemberTable;
 use crate::store::value_reader::{Readers, Table};
-use crate::store::{Entry, EntryRef, LargeCollection, StringEncoding, ValueType};
+use crate::store::{LargeCollection, ValueType};
 
 /// Memory per element of `expiries`, including its share of the tree's nodes, in bytes.
 const EXPIRY_BYTES: usize = 24;
 
-/// A field with its value and expiry.
-struct FieldPair(Entry);
-
-impl TableItem for FieldPair {
-    #[inline]
-    fn prefetch(&self) {
-        self.0.prefetch();
-    }
-}
-
-impl FieldPair {
-    #[inline]
-    fn view(&self) -> EntryRef<'_> {
-        self.0.view()
-    }
-
-    #[inline]
-    fn hash(&self) -> u64 {
-        member::hash(self.view().key())
-    }
-}
-
-impl Clone for FieldPair {
-    fn clone(&self) -> FieldPair {
-        FieldPair(self.view().clone_with_key(self.view().key(), 0))
-    }
-}
-
 #[derive(Clone, Default)]
 pub struct LargeHash {
-    fields: MemberTable<FieldPair>,
+    fields: MemberTable<StoredField>,
     /// Index of the expiring fields: (expiry in Unix milliseconds, hash of the field's name).
     expiries: BTreeSet<(u64, u64)>,
     /// Allocated bytes of all fields.
@@ -81,7 +52,7 @@ unsafe impl LargeCollection for LargeHash {
     }
 
     fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
-        self.fields.defragment(part, relocator, |pair, relocator| pair.0.defragment(relocator))
+        self.fields.defragment(part, relocator, StoredField::defragment)
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {
@@ -109,23 +80,22 @@ impl LargeHash {
         self.expiries.first().map(|(expiry_ms, _)| *expiry_ms)
     }
 
-    /// Returns the entry of a field. The entry's key is the name of the field.
     #[inline]
-    pub fn get(&self, field: &[u8]) -> Option<EntryRef<'_>> {
-        self.fields.find(member::hash(field), |pair| pair.view().key() == field).map(FieldPair::view)
+    pub fn get(&self, field: &[u8]) -> Option<FieldRef<'_>> {
+        self.fields.find(member::hash(field), |pair| pair.view().name == field).map(StoredField::view)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
-        self.fields.iter().map(FieldPair::view)
+    pub fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
+        self.fields.iter().map(StoredField::view)
     }
 
-    pub fn sample(&self, random: u64) -> Option<EntryRef<'_>> {
-        self.fields.sample(random).map(FieldPair::view)
+    pub fn sample(&self, random: u64) -> Option<FieldRef<'_>> {
+        self.fields.sample(random).map(StoredField::view)
     }
 
     /// Visits about `count` fields, starting at `cursor`. Returns the next cursor, or 0 at the end.
-    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(EntryRef<'a>)) -> u64 {
-        self.fields.scan(cursor, count, FieldPair::hash, |pair| visit(pair.view()))
+    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(FieldRef<'a>)) -> u64 {
+        self.fields.scan(cursor, count, StoredField::hash, |pair| visit(pair.view()))
     }
 
     #[inline]
@@ -139,27 +109,22 @@ impl LargeHash {
     pub fn set(&mut self, field: &[u8], value: &[u8], expiry: FieldExpiry) -> bool {
         let hash = member::hash(field);
         self.before_change(hash);
-        let Some(FieldPair(entry)) = self.fields.find_mut(hash, |pair| pair.view().key() == field) else {
-            let expiry_ms = if let FieldExpiry::At(expiry_ms) = expiry { Some(expiry_ms) } else { None };
-            let entry = Entry::new_string(field, value, expiry_ms, StringEncoding::Auto, 0);
-            self.pair_bytes += entry.view().memory_bytes();
-            self.expiries.extend(expiry_ms.map(|expiry_ms| (expiry_ms, hash)));
-            self.fields.insert(hash, FieldPair(entry), FieldPair::hash);
-            return true;
-        };
-        let old_bytes = entry.view().memory_bytes();
-        entry.set_value(value, StringEncoding::Auto);
-        let old_ms = entry.view().expiry_ms();
-        let new_ms = match expiry {
+        let new_ms = |old_ms| match expiry {
             FieldExpiry::Keep => old_ms,
             FieldExpiry::Clear => None,
             FieldExpiry::At(expiry_ms) => Some(expiry_ms),
         };
-        if new_ms != old_ms {
-            entry.set_expiry(new_ms);
-        }
-        self.pair_bytes = self.pair_bytes + entry.view().memory_bytes() - old_bytes;
-        self.update_expiry_order(hash, old_ms, new_ms);
+        let Some(pair) = self.fields.find_mut(hash, |pair| pair.view().name == field) else {
+            let pair = StoredField::new(FieldRef { name: field, value, expiry_ms: new_ms(None) });
+            self.pair_bytes += pair.memory_bytes();
+            self.update_expiry_order(hash, None, new_ms(None));
+            self.fields.insert(hash, pair, StoredField::hash);
+            return true;
+        };
+        let (old_bytes, old_ms) = (pair.memory_bytes(), pair.view().expiry_ms);
+        pair.set(value, new_ms(old_ms));
+        self.pair_bytes = self.pair_bytes + pair.memory_bytes() - old_bytes;
+        self.update_expiry_order(hash, old_ms, new_ms(old_ms));
         false
     }
 
@@ -167,12 +132,12 @@ impl LargeHash {
     pub fn set_expiry(&mut self, field: &[u8], expiry_ms: Option<u64>) -> bool {
         let hash = member::hash(field);
         self.before_change(hash);
-        let Some(FieldPair(entry)) = self.fields.find_mut(hash, |pair| pair.view().key() == field) else {
+        let Some(pair) = self.fields.find_mut(hash, |pair| pair.view().name == field) else {
             return false;
         };
-        let (old_bytes, old_ms) = (entry.view().memory_bytes(), entry.view().expiry_ms());
-        entry.set_expiry(expiry_ms);
-        self.pair_bytes = self.pair_bytes + entry.view().memory_bytes() - old_bytes;
+        let (old_bytes, old_ms) = (pair.memory_bytes(), pair.view().expiry_ms);
+        pair.set_expiry(expiry_ms);
+        self.pair_bytes = self.pair_bytes + pair.memory_bytes() - old_bytes;
         self.update_expiry_order(hash, old_ms, expiry_ms);
         true
     }
@@ -190,21 +155,20 @@ impl LargeHash {
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let hash = member::hash(field);
         self.before_change(hash);
-        let Some(FieldPair(entry)) = self.fields.remove(hash, |pair| pair.view().key() == field, FieldPair::hash)
-        else {
+        let Some(pair) = self.fields.remove(hash, |pair| pair.view().name == field, StoredField::hash) else {
             return false;
         };
-        self.pair_bytes -= entry.view().memory_bytes();
-        self.update_expiry_order(hash, entry.view().expiry_ms(), None);
+        self.pair_bytes -= pair.memory_bytes();
+        self.update_expiry_order(hash, pair.view().expiry_ms, None);
         true
     }
 
     /// Iterates over the fields that expired before `now_ms`, in the order of their expiry.
-    pub fn expired_fields(&self, now_ms: u64) -> impl Iterator<Item = EntryRef<'_>> {
+    pub fn expired_fields(&self, now_ms: u64) -> impl Iterator<Item = FieldRef<'_>> {
         let due = self.expiries.iter().take_while(move |(expiry_ms, _)| *expiry_ms < now_ms);
         due.filter_map(|&(expiry_ms, hash)| {
-            let is_due = |pair: &FieldPair| pair.view().expiry_ms() == Some(expiry_ms) && pair.hash() == hash;
-            self.fields.find(hash, is_due).map(FieldPair::view)
+            let is_due = |pair: &StoredField| pair.view().expiry_ms == Some(expiry_ms) && pair.hash() == hash;
+            self.fields.find(hash, is_due).map(StoredField::view)
         })
     }
 }
