@@ -1,4 +1,4 @@
-//! A block of stream entries in one listpack. The format is that of Redis, so saving a stream copies the bytes.
+//! A block of stream entries in one listpack. A new block has the format of Redis:
 //!
 //! ```text
 //! header   existing entries, deleted entries, field count, each field, 0
@@ -11,6 +11,13 @@
 //! The number at the end of an entry is for reading backwards: it leads to the start of the entry. The 0 at the end of
 //! the header stops a reader that goes backwards.
 //!
+//! If all entries of a full block have the same fields, the block gets the short form, which saves four bytes for each
+//! entry. This form exists only in memory:
+//! ```text
+//! header   as above, but the field count is negative
+//! entry    2 * ms + the flag `DELETED`, seq, each value
+//! ```
+//!
 //! Bytes from a file are checked by [`StreamBlock::from_framed`]. It is the only way to create a block from such bytes.
 
 use smallvec::SmallVec;
@@ -18,7 +25,7 @@ use smallvec::SmallVec;
 use super::StreamId;
 use crate::store::buckets::prefetch;
 use crate::store::lazyfree;
-use crate::store::listpack::edit::{pack, push_back, replace};
+use crate::store::listpack::edit::{pack, pack_exact_size, push_back, replace};
 use crate::store::listpack::{BYTES_MAX, Element, HEADER_BYTES, Listpack, unframe};
 
 const DELETED: i64 = 1;
@@ -27,6 +34,19 @@ const SAME_FIELDS: i64 = 2;
 const ELEMENTS_ON_STACK: usize = 12;
 /// Number of elements before the values of an entry with `SAME_FIELDS`: flags, ms and seq.
 const ENTRY_HEADER_ELEMENTS: i64 = 3;
+/// Number of elements before the values of an entry in the short form.
+const SHORT_HEADER_ELEMENTS: usize = 2;
+/// If the entries of a block are longer than this on average, the short form would save too little.
+const SHORTENED_ENTRY_BYTES_MAX: usize = 256;
+/// Larger blocks keep their form, because the change would take too long.
+const SHORTENED_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum BlockForm {
+    #[default]
+    Redis,
+    Short,
+}
 
 /// The limits of a block. If a block has reached one of them, the next entry starts a new block.
 #[derive(Clone, Copy, Debug)]
@@ -49,11 +69,12 @@ impl Drop for StreamBlock {
 }
 
 /// The values in the header of a block, and their offsets.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct BlockHeader {
     live: u64,
     deleted: u64,
     fields: usize,
+    form: BlockForm,
     deleted_count_at: usize,
     fields_at: usize,
     /// End of the header and start of the first entry.
@@ -75,9 +96,11 @@ impl BlockHeader {
         let deleted_count_at = list.next_offset(HEADER_BYTES)?;
         let deleted = as_unsigned(list.get(deleted_count_at)?)?;
         let count_at = list.next_offset(deleted_count_at)?;
-        let fields = usize::try_from(as_unsigned(list.get(count_at)?)?).ok()?;
+        let Element::Integer(count) = list.get(count_at)? else { return None };
+        let (fields, form) =
+            (count.unsigned_abs() as usize, if count < 0 { BlockForm::Short } else { BlockForm::Redis });
         let fields_at = list.next_offset(count_at)?;
-        Some(BlockHeader { live, deleted, fields, deleted_count_at, fields_at, end: fields_at })
+        Some(BlockHeader { live, deleted, fields, form, deleted_count_at, fields_at, end: fields_at })
     }
 
     fn read(list: Listpack<'_>) -> Option<BlockHeader> {
@@ -92,8 +115,9 @@ impl BlockHeader {
 pub struct StreamEntry<'a> {
     pub id: StreamId,
     list: Listpack<'a>,
+    form: BlockForm,
     flags: i64,
-    /// Offset of the flags, which are the start of the entry.
+    /// Start of the entry. The lowest bit of its first element is the flag `DELETED`.
     at: usize,
     pub field_count: usize,
     /// Offset of the first field. With `SAME_FIELDS`, the fields are in the header of the block. Otherwise each field
@@ -108,17 +132,20 @@ impl<'a> StreamEntry<'a> {
             Element::Integer(value) => Some((value, list.next_offset(at)?)),
             Element::Bytes(_) => None,
         };
-        let (flags, ms_at) = integer_at(at)?;
-        let (ms, seq_at) = integer_at(ms_at)?;
+        let (form, (first, second_at)) = (header.form, integer_at(at)?);
+        let (flags, (ms, seq_at)) = match form {
+            BlockForm::Redis => (first, integer_at(second_at)?),
+            BlockForm::Short => (first & DELETED | SAME_FIELDS, (first >> 1, second_at)),
+        };
         let (seq, behind_at) = integer_at(seq_at)?;
         let id = StreamId::new(base.ms.wrapping_add(ms as u64), base.seq.wrapping_add(seq as u64));
         if flags & SAME_FIELDS != 0 {
             let (field_count, fields_at) = (header.fields, header.fields_at);
-            return Some(StreamEntry { id, list, flags, at, field_count, fields_at, values_at: behind_at });
+            return Some(StreamEntry { id, list, form, flags, at, field_count, fields_at, values_at: behind_at });
         }
         let (count, fields_at) = integer_at(behind_at)?;
         let field_count = usize::try_from(count).ok()?;
-        Some(StreamEntry { id, list, flags, at, field_count, fields_at, values_at: fields_at })
+        Some(StreamEntry { id, list, form, flags, at, field_count, fields_at, values_at: fields_at })
     }
 
     fn is_live(&self) -> bool {
@@ -138,7 +165,7 @@ impl<'a> StreamEntry<'a> {
     /// Returns the offset of the next entry.
     fn end(&self) -> Option<usize> {
         let values = if self.has_same_fields() { self.field_count } else { self.field_count.checked_mul(2)? };
-        self.list.next_offset(self.list.offset_after(self.values_at, values)?)
+        self.list.offset_after(self.values_at, values.checked_add(usize::from(self.form == BlockForm::Redis))?)
     }
 
     /// Iterates over the fields and their values.
@@ -187,7 +214,10 @@ impl<'a> StreamEntryIter<'a> {
             return None;
         }
         let mut at = self.list.previous_offset(self.back)?;
-        let elements = as_unsigned(self.list.get(at)?)?;
+        let elements = match self.header.form {
+            BlockForm::Redis => as_unsigned(self.list.get(at)?)?,
+            BlockForm::Short => (SHORT_HEADER_ELEMENTS + self.header.fields - 1) as u64,
+        };
         for _ in 0..elements {
             at = self.list.previous_offset(at)?;
         }
@@ -245,8 +275,9 @@ impl StreamBlock {
     /// Creates a block from a listpack in RDB format. Returns `None` if the bytes are invalid. `base` is the id of the
     /// block.
     pub fn from_framed(framed: &[u8], base: StreamId) -> Option<StreamBlock> {
-        let block = StreamBlock { bytes: unframe(framed)?.to_vec() };
-        block.is_valid(base).then_some(block)
+        let mut block = Some(StreamBlock { bytes: unframe(framed)?.to_vec() }).filter(|block| block.is_valid(base))?;
+        block.seal();
+        Some(block)
     }
 
     /// Returns true if the stored entry counts and element counts are correct, and the ids ascend. The caller must have
@@ -254,6 +285,7 @@ impl StreamBlock {
     fn is_valid(&self, base: StreamId) -> bool {
         let list = Listpack::new(&self.bytes);
         let Some(header) = BlockHeader::read(list)
+            .filter(|header| header.form == BlockForm::Redis)
             .filter(|header| list.previous_offset(header.end).and_then(|at| list.get(at)) == ZERO)
         else {
             return false;
@@ -283,7 +315,35 @@ impl StreamBlock {
 
     /// Returns the bytes of the block in a file.
     pub fn framed(&self) -> Vec<u8> {
-        Listpack::new(&self.bytes).framed()
+        Listpack::new(self.converted(BlockForm::Redis).as_ref().unwrap_or(&self.bytes)).framed()
+    }
+
+    /// Returns the bytes in another form. Returns `None` if the block has this form, or if an entry does not fit it.
+    fn converted(&self, form: BlockForm) -> Option<Vec<u8>> {
+        let list = Listpack::new(&self.bytes);
+        let header = BlockHeader::read(list).filter(|header| header.form != form)?;
+        let field_count = header.fields as i64 * if form == BlockForm::Short { -1 } else { 1 };
+        let mut elements = Vec::with_capacity(2 * list.count());
+        elements.extend([header.live as i64, header.deleted as i64, field_count].map(Element::Integer));
+        elements.extend(list.between(header.fields_at..header.end));
+        // With this id of the block, the entries have the stored differences as their ids.
+        let mut entries = self.iter_from(header, StreamId::MIN);
+        while let Some(entry) = entries.advance() {
+            let (ms, seq) = (entry.id.ms as i64, entry.id.seq as i64);
+            let values = list.between(entry.values_at..entries.front).take(header.fields);
+            match form {
+                BlockForm::Redis => {
+                    elements.extend([entry.flags, ms, seq].map(Element::Integer));
+                    elements.extend(values.chain([Element::Integer(entry.element_count())]));
+                }
+                BlockForm::Short if entry.flags & !DELETED != SAME_FIELDS => return None,
+                BlockForm::Short => {
+                    elements.extend([ms.checked_mul(2)? | entry.flags & DELETED, seq].map(Element::Integer));
+                    elements.extend(values);
+                }
+            }
+        }
+        pack_exact_size(&elements)
     }
 
     /// Prefetches the start and the end of the block.
@@ -318,10 +378,7 @@ impl StreamBlock {
         let list = Listpack::new(&self.bytes);
         match BlockHeader::read(list) {
             Some(header) => self.iter_from(header, base),
-            None => {
-                let header = BlockHeader { live: 0, deleted: 0, fields: 0, deleted_count_at: 0, fields_at: 0, end: 0 };
-                StreamEntryIter { list, header, base, front: 0, back: 0 }
-            }
+            None => StreamEntryIter { list, header: BlockHeader::default(), base, front: 0, back: 0 },
         }
     }
 
@@ -354,17 +411,27 @@ impl StreamBlock {
         bytes: usize,
         limits: StreamBlockLimits,
     ) -> bool {
-        let list = Listpack::new(&self.bytes);
+        let Some(header) = self.open_header() else { return false };
         let bytes_max = if limits.bytes_max == 0 { BYTES_MAX } else { limits.bytes_max.min(BYTES_MAX) };
-        if list.framed_bytes() + bytes >= bytes_max {
+        if Listpack::new(&self.bytes).framed_bytes() + bytes >= bytes_max {
             return false;
         }
-        let Some(header) = BlockHeader::read_counts(list) else { return false };
         let has_room = limits.entries_max == 0 || header.live + header.deleted < limits.entries_max;
         if has_room {
             self.append_entry(&header, base, id, pairs);
         }
         has_room
+    }
+
+    /// Gives the block the form of Redis, to which the limits refer. Returns its counts.
+    #[inline]
+    fn open_header(&mut self) -> Option<BlockHeader> {
+        let header = BlockHeader::read_counts(Listpack::new(&self.bytes))?;
+        if header.form == BlockForm::Redis {
+            return Some(header);
+        }
+        self.bytes = self.converted(BlockForm::Redis)?;
+        BlockHeader::read_counts(Listpack::new(&self.bytes))
     }
 
     #[inline]
@@ -412,9 +479,9 @@ impl StreamBlock {
             if entry.is_live() {
                 match choose(entry.id) {
                     Some(true) => {
-                        let (flags_at, flags) = (entry.at, entry.flags);
-                        // The old and the new flags need one byte each, so no other byte moves.
-                        replace(&mut self.bytes, flags_at, Element::Integer(flags | DELETED));
+                        let Some(Element::Integer(first)) = list.get(at) else { break };
+                        // The lowest bit does not change the size of an integer, so no other byte moves.
+                        replace(&mut self.bytes, at, Element::Integer(first | DELETED));
                         count += 1;
                     }
                     Some(false) => {}
@@ -431,9 +498,15 @@ impl StreamBlock {
         count
     }
 
-    /// Frees the memory that was reserved for more entries.
-    pub fn shrink_to_fit(&mut self) {
-        self.bytes.shrink_to_fit();
+    /// Makes a full block as small as possible.
+    pub fn seal(&mut self) {
+        let list = Listpack::new(&self.bytes);
+        let entries = BlockHeader::read_counts(list).map_or(0, |header| (header.live + header.deleted) as usize);
+        let is_worthwhile = self.bytes.len() <= SHORTENED_BYTES_MAX.min(entries * SHORTENED_ENTRY_BYTES_MAX);
+        match is_worthwhile.then(|| self.converted(BlockForm::Short)).flatten() {
+            Some(short) => self.bytes = short,
+            None => self.bytes.shrink_to_fit(),
+        }
     }
 }
 
@@ -526,6 +599,36 @@ mod tests {
         assert!(rejected > framed.len() * 3, "{rejected}");
         let no_entry = StreamBlock::with_fields(&[b"a", b"1"]);
         assert!(StreamBlock::from_framed(&no_entry.framed(), BASE).is_none());
+    }
+
+    #[test]
+    fn a_sealed_block_behaves_like_an_open_one() {
+        let mut rng = crate::base::random::Rng::from_seed(1);
+        let read = |block: &StreamBlock| {
+            let entries = block.entries(BASE).chain(block.entries(BASE).rev());
+            (entries.map(format_entry).collect::<Vec<_>>(), block.len(), block.last_id(BASE), block.framed())
+        };
+        let mut short_count = 0;
+        for _ in 0..500 {
+            let (mut open, mut id) = (StreamBlock::new(&[b"a", b"1", b"b", b""]), BASE);
+            let mut sealed = open.clone();
+            for _ in 0..rng.below(30) {
+                let (bits, value) = (if rng.below(60) == 0 { 63 } else { rng.below(20) }, rng.below(9000).to_string());
+                id = StreamId::new(id.ms.saturating_add(1 + rng.below(1 << bits)), rng.below(10));
+                let pairs: [&[u8]; 4] = [if rng.below(60) == 0 { b"c" } else { b"a" }, value.as_bytes(), b"b", b"x"];
+                let (bytes_max, divisor) = (200 + rng.below(200) as usize, 2 + rng.below(20));
+                assert_eq!(push(&mut sealed, id, &pairs, bytes_max, 0), push(&mut open, id, &pairs, bytes_max, 0));
+                sealed.seal();
+                let choose = |id: StreamId| Some(id.ms % divisor == 1);
+                assert_eq!(sealed.delete(BASE, choose), open.delete(BASE, choose));
+                assert_eq!(read(&sealed), read(&open));
+            }
+            if sealed.bytes.len() < open.bytes.len() {
+                short_count += 1;
+                assert!(StreamBlock::from_framed(&Listpack::new(&sealed.bytes).framed(), BASE).is_none());
+            }
+        }
+        assert!((200..500).contains(&short_count), "{short_count}");
     }
 
     #[test]

@@ -192,7 +192,7 @@ impl StreamEntries {
             let before = block.memory_bytes();
             has_room = block.try_push(*base, id, pairs, bytes, limits);
             if !has_room {
-                block.shrink_to_fit();
+                block.seal();
             }
             self.bytes = self.bytes + block.memory_bytes() - before;
         }
