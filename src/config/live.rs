@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use super::directive::{Directive, FILE_ONLY, HIDDEN, MULTI_ARG, NOT_WHILE_LOADING, PROTECTED, ParseState, REAPPLY};
 use super::load::ConfigFile;
@@ -30,6 +32,7 @@ pub struct LiveConfig {
     current: RwLock<Arc<Config>>,
     generation: AtomicU64,
     change_lock: Mutex<()>,
+    changed: Notify,
     file: Option<ConfigFile>,
 }
 
@@ -82,6 +85,7 @@ impl LiveConfig {
             current: RwLock::new(Arc::new(config)),
             generation: AtomicU64::new(1),
             change_lock: Mutex::new(()),
+            changed: Notify::new(),
             file,
         }
     }
@@ -94,6 +98,11 @@ impl LiveConfig {
     /// Returns a number that increases with every change and is never 0. Reading it is faster than `load`.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Relaxed)
+    }
+
+    /// Returns a future that ends at the first change after this call.
+    pub fn next_change(&self) -> Notified<'_> {
+        self.changed.notified()
     }
 
     /// Returns the configuration file that the server was started with.
@@ -158,6 +167,7 @@ impl LiveConfig {
         let mut current = self.current.write();
         *current = Arc::new(config);
         self.generation.fetch_add(1, Ordering::Relaxed);
+        self.changed.notify_waiters();
     }
 }
 

@@ -82,6 +82,10 @@ impl Defragmenter {
         }
     }
 
+    pub fn is_running(&self) -> bool {
+        self.pass.is_some()
+    }
+
     /// Begins a pass if there is much waste. Gives a running pass more time if the waste has grown.
     fn check(&mut self, config: &Config) {
         let (waste_bytes, waste_percent) = measure_waste();

@@ -151,6 +151,13 @@ impl GlobalLock {
         RunningBatches(counters.filter(|(_, taken)| taken % 2 == 1).collect())
     }
 
+    /// Returns a number that grows with each batch of the first `workers` workers. Returns `None` while one of them runs
+    /// a batch, or a thread has the exclusive lock.
+    pub fn batch_count(&self, workers: usize) -> Option<u64> {
+        let counts = self.worker_counters[..workers].iter().map(|counter| counter.0.load(Ordering::SeqCst));
+        counts.map(|count| (count % 2 == 0).then_some(count / 2)).sum::<Option<u64>>().filter(|_| !self.is_exclusive())
+    }
+
     /// Returns true if all these batches have ended.
     pub fn are_finished(&self, batches: &RunningBatches) -> bool {
         batches.0.iter().all(|(at, taken)| self.worker_counters[*at].0.load(Ordering::SeqCst) != *taken)

@@ -19,6 +19,7 @@ pub mod feeds;
 pub mod foreign_keys;
 pub mod global_lock;
 pub mod hot_keys;
+pub mod idle;
 mod link_attempt;
 pub mod lock_timeout;
 pub mod mailbox;

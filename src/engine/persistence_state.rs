@@ -152,6 +152,8 @@ struct PendingTasks {
     log_switch: Option<bool>,
     /// The log was turned on, but does not contain the whole data set yet.
     is_building_log: bool,
+    /// The thread must not begin its next wait.
+    is_woken: bool,
     stop: bool,
 }
 
@@ -379,8 +381,17 @@ impl PersistenceState {
         if let Some(task) = self.take_task(&mut tasks) {
             return Some(task);
         }
-        self.task_added.wait_for(&mut tasks, timeout);
+        if !tasks.is_woken {
+            self.task_added.wait_for(&mut tasks, timeout);
+        }
+        tasks.is_woken = false;
         self.take_task(&mut tasks)
+    }
+
+    /// Ends the wait of [`PersistenceState::next_task`].
+    pub fn wake(&self) {
+        self.pending_tasks.lock().is_woken = true;
+        self.task_added.notify_all();
     }
 
     fn take_task(&self, tasks: &mut PendingTasks) -> Option<BackgroundTask> {

@@ -13,6 +13,7 @@ use super::eviction::{self, OverLimitTimer, SharedSlotWeights};
 use super::failover::Failover;
 use super::feeds::Feeds;
 use super::global_lock::GlobalLock;
+use super::idle::Idle;
 use super::migration::MigrateTransport;
 use super::pause::Pause;
 use super::persistence_state::PersistenceState;
@@ -69,6 +70,9 @@ pub struct Engine {
     pub global_lock: GlobalLock,
     /// Lets one background thread at a time use [`Engine::background_lane`], in the log and in the global lock.
     pub background_lock: OrderedMutex<()>,
+    pub idle: Idle,
+    /// Asks the workers for help when the expiry cycle has run out of time.
+    pub expiry_overdue: tokio::sync::Notify,
     pub pause: Pause,
     /// Clients that wait for slots that long commands hold.
     pub slot_reservations: SlotReservations,
@@ -168,6 +172,8 @@ impl Engine {
             // The additional worker stands for background work.
             global_lock: GlobalLock::new(workers + 1),
             background_lock: OrderedMutex::new(LockRank::Background, ()),
+            idle: Idle::default(),
+            expiry_overdue: tokio::sync::Notify::new(),
             pause: Pause::default(),
             slot_reservations: SlotReservations::default(),
             registration_cleanup: RegistrationCleanup::default(),

@@ -155,6 +155,7 @@ impl Executor {
         self.worker.refresh();
         loop {
             let guard = engine.global_lock.lock_shared_unless(self.worker.index, engine.scripting.busy.busy_flag())?;
+            engine.idle.end();
             if self.worker.is_effect_sink_current() {
                 return Some(guard);
             }
@@ -195,6 +196,7 @@ impl<'e> BatchRunner<'e> {
         let first_byte = out.len();
         // If a busy script holds the global lock, this is `None`, and most requests get a BUSY error.
         let mut shared_guard = self.lock_shared();
+        self.engine.idle.end();
         if shared_guard.is_some() && !self.worker.is_effect_sink_current() {
             return None;
         }

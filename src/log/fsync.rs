@@ -30,7 +30,8 @@
 //! to the ends of the second pass, and the `synced` records contain the ends of the first pass.
 //!
 //! **Policy.** Every policy runs rounds on request. If there are new changes, `Always` and `EverySecond` also run a
-//! round once per `fsync_period_ms`. With `Always`, the server requests a round for every write.
+//! round once per `fsync_period_ms`. With `Always`, the server requests a round for every write. Without new changes,
+//! the thread sleeps until a lane wakes it.
 
 use std::io;
 use std::sync::Arc;
@@ -90,6 +91,8 @@ struct RoundState {
     stats: FsyncStats,
     /// How far each lane was durable when the fsync thread stopped after `close`.
     lane_ends: Vec<SyncedPosition>,
+    /// True if a lane got a new change, or the policy has changed, since the fsync thread last checked the lanes.
+    must_check_lanes: bool,
     is_closing: bool,
     is_stopped: bool,
 }
@@ -116,7 +119,15 @@ impl FsyncRounds {
     }
 
     pub fn set_policy(&self, policy: FsyncPolicy) {
-        self.policy.store(policy as u8, Ordering::Relaxed);
+        if self.policy.swap(policy as u8, Ordering::Relaxed) != policy as u8 {
+            self.wake_idle_thread();
+        }
+    }
+
+    /// Makes the fsync thread check the lanes when its period has passed. The caller may hold the lock of a lane.
+    #[cold]
+    pub fn wake_idle_thread(&self) {
+        self.state.lock().must_check_lanes = true;
         self.round_requested.notify_one();
     }
 
@@ -274,15 +285,16 @@ fn next_task(core: &JournalCore, begun: Ticks) -> FsyncTask {
             rounds.round_requested.wait_for(&mut state, Duration::from_nanos(period_ns - passed_ns));
             continue;
         }
+        state.must_check_lanes = false;
         // The locks of lanes must not be taken while `state` is locked.
         drop(state);
         if rounds.policy() != FsyncPolicy::No && core.lanes.iter().any(|lane| lane.0.lock().needs_synced_record) {
             return FsyncTask::Round;
         }
         state = rounds.state.lock();
-        if !state.is_stopped && !state.is_closing && state.last_requested <= rounds.last_started.load(Ordering::Relaxed)
-        {
-            rounds.round_requested.wait_for(&mut state, Duration::from_nanos(period_ns / 10));
+        let is_requested = state.last_requested > rounds.last_started.load(Ordering::Relaxed);
+        if !(state.is_stopped || state.is_closing || state.must_check_lanes || is_requested) {
+            rounds.round_requested.wait(&mut state);
         }
     }
 }

@@ -397,12 +397,16 @@ impl Journal {
 
     /// Returns how many bytes were appended since the start, including headers of segments.
     pub fn appended_bytes(&self) -> u64 {
-        let live = self.core.live_segments.lock();
-        live.segments.iter().fold(live.released_bytes, |bytes, segment| bytes.wrapping_add(segment.end() as u64))
+        self.core.appended_bytes()
     }
 
-    /// Returns how much disk space the journal can still use. The value is at most about one second old. The space that
-    /// checkpoints need is not included.
+    /// Updates [`Journal::free_bytes`] in the background, and removes written pages from the memory of the process.
+    pub fn check_disk(&self) {
+        self.core.preallocator.wake();
+    }
+
+    /// Returns how much disk space the journal can still use, as of the last check. The space that checkpoints need is
+    /// not included.
     pub fn free_bytes(&self) -> u64 {
         self.core.free_bytes.load(Ordering::Relaxed)
     }

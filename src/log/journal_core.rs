@@ -88,6 +88,11 @@ pub struct SpareFiles {
 }
 
 impl JournalCore {
+    pub fn appended_bytes(&self) -> u64 {
+        let live = self.live_segments.lock();
+        live.segments.iter().fold(live.released_bytes, |bytes, segment| bytes.wrapping_add(segment.end() as u64))
+    }
+
     /// Returns how many bytes one write preallocates.
     pub fn preallocate_step_bytes(&self) -> usize {
         if self.fsync_rounds.policy() == FsyncPolicy::Always {

@@ -111,7 +111,10 @@ impl Lane {
         }
         self.writer.append(bytes, write);
         self.has_changes = true;
-        self.needs_synced_record = true;
+        if !self.needs_synced_record {
+            self.needs_synced_record = true;
+            core.fsync_rounds.wake_idle_thread();
+        }
         self.reserved_bytes = self.reserved_bytes.saturating_sub(bytes);
         Ok(())
     }

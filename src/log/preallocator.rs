@@ -20,7 +20,7 @@ use super::journal_core::JournalCore;
 use super::journal_health::is_disk_full;
 use crate::base::clock;
 
-/// Time after which the thread runs again if nothing wakes it.
+/// Time after which the thread runs again. If the journal has not grown meanwhile, the thread then sleeps until it is woken.
 const CHECK_PERIOD_MS: u64 = 1000;
 /// Delay until the thread retries. Used after an error, and while released segments still have readers.
 const RETRY_MS: u64 = 100;
@@ -65,7 +65,7 @@ impl PreallocatorSignal {
 
 /// Runs the preallocator thread.
 pub fn run(core: &JournalCore) {
-    let mut last_check = None;
+    let (mut last_check, mut checked_bytes) = (None, None);
     // Numbers of the sealed segments whose pages were removed since the last regular check.
     let mut released = Vec::new();
     loop {
@@ -108,8 +108,15 @@ pub fn run(core: &JournalCore) {
                 true
             }
         };
-        let longest_ms = if has_readers || has_failed { RETRY_MS } else { CHECK_PERIOD_MS };
-        if !core.preallocator.wait(Duration::from_millis(longest_ms)) {
+        let appended_bytes = core.appended_bytes();
+        let timeout = if has_readers || has_failed {
+            Duration::from_millis(RETRY_MS)
+        } else if is_due && checked_bytes.replace(appended_bytes) == Some(appended_bytes) {
+            Duration::MAX
+        } else {
+            Duration::from_millis(CHECK_PERIOD_MS)
+        };
+        if !core.preallocator.wait(timeout) {
             return;
         }
     }

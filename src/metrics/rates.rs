@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 /// Number of samples in an average. With the default `hz` of 10 they cover 1.6 seconds.
-const SAMPLES_MAX: usize = 16;
+pub const SAMPLES_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RateMetric {

@@ -9,6 +9,7 @@
 //! ```
 
 mod export_slots;
+mod idle;
 mod load_full_sync;
 mod replace_data_set;
 mod rewind;
@@ -325,7 +326,7 @@ impl PersistenceService {
 
     fn run(self: &Arc<PersistenceService>) {
         loop {
-            let task = self.engine.persistence.next_task(TICK_PERIOD);
+            let task = self.engine.persistence.next_task(self.time_until_tick());
             if task == Some(BackgroundTask::Stop) {
                 return;
             }
@@ -456,16 +457,25 @@ impl PersistenceService {
         self.engine.slots.has_refused()
     }
 
+    fn unsaved_changes(&self) -> u64 {
+        let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
+        changes.saturating_sub(self.engine.persistence.changes_at_last_save.load(Ordering::Relaxed))
+    }
+
+    /// Returns the time at which a save point is due with this number of changes.
+    fn next_save_ms(&self, config: &Config, changes: u64) -> Option<u64> {
+        let seconds = config.save.iter().filter(|(_, least)| changes >= *least).map(|(seconds, _)| *seconds).min()?;
+        Some(seconds.saturating_add(self.state.lock().saved_ms / 1000 + 1).saturating_mul(1000))
+    }
+
     fn check_save_points(&self, config: &Config) {
         let engine = &self.engine;
-        let changes = engine.statistics.worker_total(|stats| stats.dirty.get());
-        let changes = changes.saturating_sub(engine.persistence.changes_at_last_save.load(Ordering::Relaxed));
-        let now_ms = clock::steady_ms();
+        let (changes, now_ms) = (self.unsaved_changes(), clock::steady_ms());
         let since_s = (now_ms / 1000).saturating_sub(self.state.lock().saved_ms / 1000);
         let failed_ms = self.state.lock().save_failed_ms;
         let is_due = !self.has_refused_slots()
             && !self.is_shutting_down()
-            && config.save.iter().any(|&(seconds, least)| changes >= least && since_s > seconds);
+            && self.next_save_ms(config, changes).is_some_and(|at_ms| now_ms >= at_ms);
         if is_due && now_ms >= failed_ms + SAVE_RETRY_MS && engine.persistence.request(JobKind::Save).is_ok() {
             tracing::info!("{changes} changes in {since_s} seconds. Saving...");
         }
@@ -480,6 +490,9 @@ impl PersistenceService {
         let now_ms = clock::steady_ms();
         // The disk usage is not updated in every tick, because this counts the keys and locks all slots.
         let is_due = now_ms >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
+        if is_due {
+            log.journal.check_disk();
+        }
         let space = is_due.then(|| (log.usage(), restore::earliest_in(&log.tablespace.current())));
         let has_new_changes = log.journal.has_new_changes();
         let mut state = self.state.lock();

@@ -1,10 +1,11 @@
 //! Background work that runs `hz` times per second: expiry, eviction, defragmentation, idle clients, replicas that
-//! time out, and statistics.
+//! time out, and statistics. It stops while the server is idle.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::idle::{IdleWatch, timeout_at_ms};
 use crate::base::{clock, memory, supervisor, time_slice};
 use crate::config::Config;
 use crate::engine::Engine;
@@ -27,6 +28,7 @@ pub fn run(engine: &Arc<Engine>) {
     let mut cycle = ExpiryCycle::default();
     let mut evictor = Evictor::default();
     let mut defragmenter = Defragmenter::default();
+    let mut idle_watch = IdleWatch::default();
     let mut clients_checked_ms = 0;
     loop {
         let period_ms = 1000 / u64::from(engine.config.load().hz.max(1));
@@ -54,6 +56,9 @@ pub fn run(engine: &Arc<Engine>) {
             engine.migrate_transport.get().inspect(|transport| transport.close_idle());
             check_clients(engine, now_ms, u64::from(config.timeout) * 1000);
         }
+        if !defragmenter.is_running() {
+            idle_watch.sleep_if_idle(engine, &config, period_ms);
+        }
     }
 }
 
@@ -61,11 +66,7 @@ pub fn run(engine: &Arc<Engine>) {
 /// buffer limits. Without this, the task would sleep forever if its client stopped reading.
 fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
     for client in engine.clients.all() {
-        let idle_ms = now_ms.saturating_sub(client.last_active_ms.load(Ordering::Relaxed));
-        if timeout_ms > 0
-            && idle_ms > timeout_ms
-            && !client.has_flag(flag::MONITOR | flag::PUBSUB | flag::BLOCKED | flag::REPLICA | flag::PRIMARY)
-        {
+        if timeout_at_ms(&client, timeout_ms).is_some_and(|at_ms| now_ms > at_ms) {
             tracing::debug!("Closing idle client id={}", client.id);
             client.kill();
         } else if client.output_bytes.load(Ordering::Relaxed) > 0 || client.has_flag(flag::REPLICA) {

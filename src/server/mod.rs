@@ -4,6 +4,7 @@ pub mod arguments;
 pub mod boot;
 pub mod cron;
 pub mod daemon;
+mod idle;
 pub mod logging;
 mod oom_score;
 mod shutdown;

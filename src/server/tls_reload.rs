@@ -14,6 +14,11 @@ use crate::tls::TlsContext;
 pub async fn run(engine: Arc<Engine>) {
     let (mut loaded, mut waited_seconds) = (file_versions(&engine.config.load()), 0);
     loop {
+        let change = engine.config.next_change();
+        if engine.config.load().tls_auto_reload_interval == 0 {
+            change.await;
+            continue;
+        }
         tokio::time::sleep(Duration::from_secs(1)).await;
         let interval = engine.config.load().tls_auto_reload_interval;
         waited_seconds = if interval == 0 { 0 } else { (waited_seconds + 1) % interval };

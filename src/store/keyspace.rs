@@ -230,6 +230,11 @@ impl Keyspace {
         }
     }
 
+    /// Returns a lower bound of all expiry times. It is not valid during an expiry scan.
+    pub fn earliest_expiry_ms(&self) -> u64 {
+        self.earliest_expiry_ms.load(Ordering::SeqCst)
+    }
+
     /// Returns true if a key may have expired by `now_ms`, and in this case resets `earliest_expiry_ms`. The caller
     /// must then scan all slots and report the remaining expiries to [`Keyspace::update_earliest_expiry`].
     pub fn begin_expiry_scan(&self, now_ms: u64) -> bool {

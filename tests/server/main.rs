@@ -26,6 +26,7 @@ mod failover;
 mod fairness;
 mod full_disk;
 mod generic;
+mod idle;
 mod introspection;
 mod large_strings;
 mod latency;

@@ -1,0 +1,35 @@
+//! Lets the thread `persistence` sleep while the server is idle. The background thread wakes it when this ends.
+
+use std::time::Duration;
+
+use super::{IDLE_MS, PersistenceService, TICK_PERIOD, USAGE_PERIOD_MS};
+use crate::base::clock;
+use crate::engine::idle::SLEEP_MAX;
+use crate::engine::persistence_state::JobKind;
+
+/// The ticks continue for this long after a job. They free its disk space, update the status, and retry after an error.
+const SETTLE_MS: u64 = 2 * USAGE_PERIOD_MS;
+
+impl PersistenceService {
+    pub(super) fn time_until_tick(&self) -> Duration {
+        if !self.engine.idle.is_idle() || self.has_periodic_work() {
+            return TICK_PERIOD;
+        }
+        let save_ms = self.next_save_ms(&self.engine.config.load(), self.unsaved_changes()).unwrap_or(u64::MAX);
+        Duration::from_millis(save_ms.saturating_sub(clock::steady_ms())).clamp(TICK_PERIOD, SLEEP_MAX)
+    }
+
+    fn has_periodic_work(&self) -> bool {
+        let is_saving = self.engine.persistence.is_running(JobKind::Save);
+        let state = self.state.lock();
+        let status = &state.log_status;
+        let ends_ms =
+            [state.last_active_ms + IDLE_MS, state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
+        is_saving
+            || state.log_retry_at_ms.is_some()
+            || state.waiting_base_ms.is_some()
+            || status.stop_reason.is_some()
+            || status.write_delay_ms > 0
+            || ends_ms.into_iter().any(|end_ms| clock::steady_ms() < end_ms + SETTLE_MS)
+    }
+}
