@@ -4,6 +4,7 @@ use super::mailbox::PendingWakes;
 use super::notify;
 use super::state::Engine;
 use super::tracking::BroadcastKeys;
+use crate::config::Config;
 use crate::store::DbIndex;
 
 /// Sends keyspace events and invalidation messages. Dropping this value wakes the clients that got messages.
@@ -15,8 +16,8 @@ pub struct BackgroundEvents<'a> {
 }
 
 impl<'a> BackgroundEvents<'a> {
-    pub fn new(engine: &'a Engine) -> BackgroundEvents<'a> {
-        let enabled_events = notify::enabled_events(engine.config.load().notify_keyspace_events);
+    pub fn new(engine: &'a Engine, config: &Config) -> BackgroundEvents<'a> {
+        let enabled_events = notify::enabled_events(config.notify_keyspace_events);
         BackgroundEvents {
             engine,
             enabled_events,

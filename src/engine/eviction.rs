@@ -156,7 +156,7 @@ impl Evictor {
         let limit_ns = time_limit_ns(run.config.maxmemory_eviction_tenacity).saturating_mul(1 + excess_percent);
         let started = clock::ticks();
         let (mut freed, mut evicted, mut result) = (0, 0u32, EvictionResult::UnderLimit);
-        let mut events = BackgroundEvents::new(run.engine);
+        let mut events = BackgroundEvents::new(run.engine, run.config);
         let (mut failures, spare_bytes) = (0, spare_bytes(run.config.maxmemory));
         while freed < excess + spare_bytes {
             let bytes = match self.sampler.choose_key(run).map(|victim| run.evict_key(victim, &mut events)) {

@@ -55,7 +55,7 @@ impl Engine {
 
     /// Removes the keys of a slot in all databases, as long as it is one of `foreign`. Returns their number.
     pub fn remove_foreign_keys(&self, id: SlotId, foreign: ForeignSlots) -> usize {
-        let (mut count, mut cursor, mut events) = (0, 0, BackgroundEvents::new(self));
+        let (mut count, mut cursor, mut events) = (0, 0, BackgroundEvents::new(self, &self.config.load()));
         loop {
             let background = self.background_lock.lock();
             let shared_guard = self.global_lock.lock_shared(self.background_lane());

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
@@ -26,6 +26,7 @@ use smallvec::SmallVec;
 use super::clients::{ClientHandle, flag};
 use super::mailbox::{Message, PendingWakes};
 use crate::base::glob;
+use crate::store::member;
 
 /// Kind of a subscription. The values are indexes of [`ClientHandle::subscription_counts`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,15 +75,33 @@ impl Subscriptions {
     }
 }
 
+/// Counts the subscriptions by the hash of their channel. A publisher needs no lock if the count is zero. So keyspace
+/// events without subscribers write to no memory that the workers share.
+struct ChannelFilter(Box<[AtomicU32]>);
+
+impl Default for ChannelFilter {
+    fn default() -> ChannelFilter {
+        ChannelFilter((0..1024).map(|_| AtomicU32::new(0)).collect())
+    }
+}
+
+impl ChannelFilter {
+    fn count(&self, name: &[u8]) -> &AtomicU32 {
+        &self.0[member::hash(name) as usize % self.0.len()]
+    }
+}
+
 #[derive(Default)]
 struct ChannelMap {
     channels: DashMap<Name, Subscribers>,
+    filter: ChannelFilter,
     /// Number of channels that were ever removed.
     removals: AtomicUsize,
 }
 
 impl ChannelMap {
     fn add(&self, name: &[u8], client: &Arc<ClientHandle>) {
+        self.filter.count(name).fetch_add(1, Ordering::SeqCst);
         self.channels.entry(name.into()).or_default().insert(client.id, client.clone());
     }
 
@@ -91,6 +110,7 @@ impl ChannelMap {
             subscribers.remove(&client.id);
             subscribers.is_empty()
         });
+        self.filter.count(name).fetch_sub(1, Ordering::SeqCst);
         // The check is rare, because it locks all shards.
         if removed.is_some()
             && self.removals.fetch_add(1, Ordering::Relaxed).is_multiple_of(KEPT_NAMES)
@@ -112,7 +132,8 @@ impl ChannelMap {
     ) -> usize {
         // The entry is locked for writing, although it does not change. Otherwise two publishers could reach the
         // subscribers in different orders.
-        let subscribers = self.channels.get_mut(name);
+        let may_have_subscribers = self.filter.count(name).load(Ordering::SeqCst) > 0;
+        let subscribers = may_have_subscribers.then(|| self.channels.get_mut(name)).flatten();
         let sent =
             subscribers.as_ref().map_or(0, |found| send(found, &[message_type.as_bytes(), name, payload], wakes));
         then(wakes);

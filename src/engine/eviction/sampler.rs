@@ -168,7 +168,7 @@ mod tests {
             now_ms,
             clock: engine.keyspace.access_clock(now_ms),
         };
-        let (mut sampler, mut events) = (Sampler::default(), BackgroundEvents::new(engine));
+        let (mut sampler, mut events) = (Sampler::default(), BackgroundEvents::new(engine, &config));
         random::seed_this_thread(1);
         let chosen = (0..20 * count).map(|_| sampler.choose_key(&run));
         let victims = chosen.take_while(|victim| *victim != Err(EvictionResult::Failed)).flatten();
