@@ -1,5 +1,6 @@
-//! Active expiry: removes expired keys and expired hash fields that no command uses. Runs only on the background
-//! thread.
+//! Active expiry: removes expired keys and expired hash fields that no command uses. It runs on the background thread. If
+//! that thread runs out of time, the workers help in short slices. Only the background thread updates the bound of the
+//! keyspace.
 //!
 //! The keyspace stores a lower bound of its expiry times. If this bound is in the future, the cycle ends at once. Each
 //! database of each slot has such a bound too, so the cycle skips most slots. In a large table, it also skips most keys:
@@ -8,8 +9,11 @@
 //! The server can become a replica or pause its writes between two steps. So each step checks [`may_expire`] after it
 //! has taken the global lock.
 
-use crate::base::clock;
-use crate::base::key_slot::SlotId;
+use std::sync::atomic::Ordering;
+
+use crate::base::clock::{self, Ticks};
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::random;
 use crate::base::time_slice::TimeSlice;
 use crate::store::entry_table::scan_position;
 use crate::store::hash::{HashMut, HashRef, earliest_field_expiry_ms};
@@ -26,12 +30,15 @@ use super::feeds::Propagator;
 use super::global_lock::SharedGuard;
 use super::notify;
 use super::state::Engine;
+use super::worker::Worker;
 
 /// Number of hash fields that are removed before the slot is unlocked.
 const FIELDS_PER_LOCK: usize = 200;
 /// The Unix time is read once for this many slots, because reading it takes longer than skipping a slot.
 const SLOTS_PER_CLOCK_READ: usize = 64;
 const NANOS_PER_MS: u64 = 1_000_000;
+/// Time for which a worker removes keys before it serves its clients again.
+const WORKER_SLICE_NS: u64 = 300_000;
 
 /// The position at which the next cycle starts.
 #[derive(Default)]
@@ -53,15 +60,16 @@ impl ExpiryCycle {
         if must_stop() || !engine.keyspace.begin_expiry_scan(now_ms) {
             return;
         }
-        let (mut events, mut time_slice) = (BackgroundEvents::new(engine), TimeSlice::start());
+        let mut events = BackgroundEvents::new(engine, &engine.config.load());
+        let mut thread = ExpiryThread::Background(TimeSlice::start());
         let mut earliest_ms = NO_EXPIRY_MS;
         for (step, id) in engine.keyspace.occupied.iter_wrapping(self.next_slot).enumerate() {
             let number = id.index();
             if step % SLOTS_PER_CLOCK_READ == 0 {
                 now_ms = clock::unix_ms();
-                time_slice.yield_if_due();
+                thread.yield_if_due();
             }
-            let slot_earliest_ms = expire_slot(engine, sink.as_deref(), &mut events, &mut time_slice, id, now_ms);
+            let slot_earliest_ms = expire_slot(engine, sink.as_deref(), &mut events, &mut thread, id, now_ms);
             earliest_ms = earliest_ms.min(slot_earliest_ms);
             if must_stop() {
                 self.next_slot = number;
@@ -71,6 +79,7 @@ impl ExpiryCycle {
             if clock::ticks().nanos_since(started) > budget_us * 1000 {
                 self.next_slot = number + 1;
                 engine.statistics.totals.time_limited_expire_cycles.add(1);
+                engine.expiry_overdue.notify_waiters();
                 // The remaining slots may have expired keys.
                 earliest_ms = now_ms;
                 break;
@@ -88,6 +97,58 @@ impl ExpiryCycle {
     }
 }
 
+/// Removes expired keys on a worker for a short time, from a random slot on. Returns false if it has ended early. The
+/// caller holds the global lock shared, and no slot.
+pub fn run_slice(worker: &Worker) -> bool {
+    let (engine, sink) = (&*worker.engine, worker.effect_sink());
+    let must_stop = || sink.is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
+    if engine.persistence.is_loading() || !engine.debug.active_expiry.load(Ordering::Relaxed) {
+        return false;
+    }
+    let mut events = BackgroundEvents::new(engine, worker.config());
+    let mut thread = ExpiryThread::Worker { lane: worker.index, began: clock::ticks() };
+    let slots = engine.keyspace.occupied.iter_wrapping(random::below(SLOT_COUNT as u64) as usize);
+    slots.take_while(|_| !must_stop()).any(|id| {
+        expire_slot(engine, sink, &mut events, &mut thread, id, worker.now_ms);
+        thread.is_out_of_time()
+    })
+}
+
+/// The thread that removes expired keys.
+enum ExpiryThread {
+    /// Takes the global lock for each step.
+    Background(TimeSlice),
+    /// Holds the global lock for its whole slice.
+    Worker { lane: usize, began: Ticks },
+}
+
+impl ExpiryThread {
+    fn is_out_of_time(&self) -> bool {
+        matches!(self, ExpiryThread::Worker { began, .. } if clock::ticks().nanos_since(*began) > WORKER_SLICE_NS)
+    }
+
+    fn yield_if_due(&mut self) {
+        if let ExpiryThread::Background(time_slice) = self {
+            time_slice.yield_if_due();
+        }
+    }
+
+    /// Locks a slot for the next step. Returns `None` if the thread must leave the slot to a later cycle.
+    fn lock<'e>(&self, engine: &'e Engine, id: SlotId) -> Option<(Option<SharedGuard<'e>>, SlotGuard<'e>)> {
+        match self {
+            ExpiryThread::Background(_) => try_lock_slot(engine, id).map(|(shared, slot)| (Some(shared), slot)),
+            ExpiryThread::Worker { .. } if self.is_out_of_time() => None,
+            ExpiryThread::Worker { .. } => Some((None, engine.keyspace.slot(id).try_lock()?)),
+        }
+    }
+
+    /// Returns the receivers of effects, or `None` if there are none. The caller must have locked the slot of the effects.
+    fn propagator<'e>(&self, engine: &'e Engine, sink: Option<&'e dyn EffectSink>) -> Option<Propagator<'e>> {
+        let lane = if let ExpiryThread::Worker { lane, .. } = self { *lane } else { engine.background_lane() };
+        Propagator::for_engine(engine, sink, lane, true)
+    }
+}
+
 /// Removes expired keys on a writable replica. Only keys whose expiry was set by clients of this replica are checked,
 /// because the primary does not know about these expiries.
 pub fn expire_local_keys(engine: &Engine) {
@@ -98,7 +159,7 @@ pub fn expire_local_keys(engine: &Engine) {
         let (hasher, now_ms) = (engine.keyspace.hasher(), clock::unix_ms());
         let entry = slot.db(index).and_then(|db| Some(db.entry(db.find(hasher.hash(&key), &key)?)));
         let Some(entry) = entry.filter(|entry| entry.expiry_ms().is_some()) else { continue };
-        let propagator = current_propagator(engine, sink.as_deref());
+        let propagator = Propagator::for_engine(engine, sink.as_deref(), engine.background_lane(), true);
         if !entry.is_expired(now_ms)
             || propagator.is_some_and(|propagator| propagator.reserve(del_effect_bytes(&key)).is_err())
         {
@@ -129,21 +190,16 @@ pub(super) fn try_lock_slot(engine: &Engine, id: SlotId) -> Option<(SharedGuard<
     Some((shared_guard, engine.keyspace.slot(id).try_lock_while(keep_waiting)?))
 }
 
-/// Returns the receivers of effects, or `None` if there are none. The caller must have locked the slot of the effects.
-fn current_propagator<'e>(engine: &'e Engine, sink: Option<&'e dyn EffectSink>) -> Option<Propagator<'e>> {
-    Propagator::for_engine(engine, sink, engine.background_lane(), true)
-}
-
 /// Removes the expired keys and fields of one slot. Returns a lower bound of the expiries that remain.
 fn expire_slot(
     engine: &Engine,
     sink: Option<&dyn EffectSink>,
     events: &mut BackgroundEvents<'_>,
-    time_slice: &mut TimeSlice,
+    thread: &mut ExpiryThread,
     id: SlotId,
     now_ms: u64,
 ) -> u64 {
-    let Some((shared_guard, slot)) = try_lock_slot(engine, id) else { return now_ms };
+    let Some((shared_guard, slot)) = thread.lock(engine, id) else { return now_ms };
     if slot.is_hidden() {
         // The source of the move may still change the expiry times.
         return slot.dbs().map(|(_, db)| db.earliest_expiry_ms()).min().unwrap_or(NO_EXPIRY_MS);
@@ -162,7 +218,7 @@ fn expire_slot(
             let DueKeys { expired, with_fields, with_producers } = due;
             cursor = next;
             let bytes: usize = expired.iter().map(|key| del_effect_bytes(key)).sum();
-            let propagator = current_propagator(engine, sink);
+            let propagator = thread.propagator(engine, sink);
             if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
                 expired.iter().for_each(|key| db.update_earliest_expiry(scan_position(hasher.hash(key)), 0));
                 return 0;
@@ -178,7 +234,7 @@ fn expire_slot(
             }
             for key in &with_fields {
                 loop {
-                    let propagator = current_propagator(engine, sink);
+                    let propagator = thread.propagator(engine, sink);
                     if !may_expire(engine) || propagator.is_some_and(|propagator| !propagator.is_running()) {
                         return 0;
                     }
@@ -188,13 +244,14 @@ fn expire_slot(
                         break;
                     }
                     drop(guards);
-                    time_slice.yield_if_due();
-                    guards = lock_slot(engine, id);
+                    thread.yield_if_due();
+                    let Some(relocked) = thread.lock(engine, id) else { return now_ms };
+                    guards = relocked;
                 }
             }
             drop(guards);
-            time_slice.yield_if_due();
-            let Some(relocked) = try_lock_slot(engine, id) else { return now_ms };
+            thread.yield_if_due();
+            let Some(relocked) = thread.lock(engine, id) else { return now_ms };
             guards = relocked;
         }
     }
@@ -337,6 +394,24 @@ mod tests {
                 Interruption::PausesForFailover => self.0.pause.set_failover(Some(u64::MAX)),
             }
         }
+    }
+
+    #[test]
+    fn a_worker_removes_expired_keys_only_on_a_primary() {
+        let mut server = TestServer::new();
+        (0..3000).for_each(|number| server.insert_expired(number % 3, &format!("{{{}}}{number}", number % 2)));
+        server.run("SET kept value EX 1000");
+        let (engine, worker) = (server.engine.clone(), Worker::new(server.engine.clone(), 0));
+        let count_after_slices = || {
+            let _shared_guard = engine.global_lock.lock_shared(0);
+            assert!((0..100_000).any(|_| !run_slice(&worker)));
+            engine.statistics.totals.actively_expired_keys.get()
+        };
+        engine.persistence.set_restriction(restriction::IS_REPLICA, true);
+        assert_eq!(count_after_slices(), 0);
+        engine.persistence.set_restriction(restriction::IS_REPLICA, false);
+        assert_eq!(count_after_slices(), 3000);
+        assert_eq!(server.run("DBSIZE"), ":1\r\n");
     }
 
     /// `fill` adds `total` keys or fields that expire at once. One step removes at most `step_max` of them.

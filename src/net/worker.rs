@@ -19,7 +19,7 @@ use crate::acl::user::SharedUser;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
-use crate::engine::{Engine, Worker, lock_timeout};
+use crate::engine::{Engine, Worker, expiry, lock_timeout};
 use crate::execution::{CommandLookup, Executor};
 use crate::replication::link_to_primary::LinkEnd;
 
@@ -139,6 +139,9 @@ pub fn start(
             runtime.block_on(async {
                 tokio::task::spawn_local(retry_unserved_keys(worker_thread.clone()));
                 tokio::task::spawn_local(release_old_logs(worker_thread.clone()));
+                if worker_thread.engine.statistics.workers.len() > 1 {
+                    tokio::task::spawn_local(help_with_expiry(worker_thread.clone()));
+                }
                 serve_connections(worker_thread).await;
             });
         })?;
@@ -180,6 +183,23 @@ async fn release_old_logs(worker_thread: Rc<WorkerThread>) {
         worker_thread.shared.borrow_mut().executor.worker.refresh_effect_sink();
         worker_thread.busy_script_executor.borrow_mut().worker.refresh_effect_sink();
         change.await;
+    }
+}
+
+/// Removes expired keys for about one period of the background thread, each time that this thread has run out of time.
+async fn help_with_expiry(worker_thread: Rc<WorkerThread>) {
+    const SLICES: usize = 50;
+    const PAUSE: Duration = Duration::from_millis(1);
+    let engine = &worker_thread.engine;
+    let run_slice = || {
+        let executor = &mut worker_thread.shared.borrow_mut().executor;
+        executor.lock_shared(engine).is_some_and(|_shared_guard| expiry::run_slice(&executor.worker))
+    };
+    loop {
+        engine.expiry_overdue.notified().await;
+        for _ in (0..SLICES).take_while(|_| run_slice()) {
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 }
 
