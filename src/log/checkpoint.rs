@@ -4,9 +4,10 @@
 //! sealed segments --> SlotIndex --> for each slot: drop superseded records, append the rest --> SlotLogBatch
 //!                                   or:            compact them together with the slot log --> SlotLogBatch
 //! ```
-//! When the batch is published, the segments can be released. One checkpoint runs at a time, on its own thread. A
-//! checkpoint locks a slot only to measure it, and to read a large slot: see `checkpoint/large_slots.rs`. Between short
-//! steps, the checkpoint calls the [`Pacer`], which can sleep.
+//! When the batch is published, the segments can be released. One checkpoint runs at a time, on its own thread.
+//! Other threads can prepare the records of small slots for it: see `checkpoint/helpers.rs`. A checkpoint locks a slot
+//! only to measure it, and to read a large slot: see `checkpoint/large_slots.rs`. Between short steps, the checkpoint
+//! calls the [`Pacer`], which can sleep.
 //!
 //! - The segments are synced before any of their records is published. So a record is never durable without the earlier
 //!   records.
@@ -16,7 +17,9 @@
 //! - If a checkpoint fails, the slot logs keep the changes that were already published. The next checkpoint processes
 //!   the same segments again, and skips the records that are already in slot logs.
 
+mod helpers;
 mod large_slots;
+mod small_slots;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,24 +27,21 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::helpers::Helpers;
 use self::large_slots::{Base, SlotJob};
 pub use self::large_slots::{BaseMoment, LiveSlots};
-use super::compaction::{Compactor, EffectClassifier, HistoryRebuilder, LiveKeyCounter, RawRecord};
+use self::small_slots::{SlotPlan, SlotRewriter, SlotRules};
+use super::compaction::{EffectClassifier, HistoryRebuilder, LiveKeyCounter, RawRecord};
 use super::journal::{Journal, JournalHeads};
 use super::manifest::{JournalBounds, SlotLog};
 use super::segment::Segment;
 use super::slot_index::{RecordPosition, SlotIndex};
-use super::slot_log_batch::{SlotLogBatch, SlotLogChange, SlotLogError};
+use super::slot_log_batch::{SlotLogBatch, SlotLogError};
 use super::slot_log_reader::SlotFault;
 use super::tablespace::Tablespace;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 
-/// Extra growth that a slot log needs before its next compaction. The log must reach
-/// `1.5 * compacted_bytes + COMPACTION_SLACK_BYTES` bytes.
-const COMPACTION_SLACK_BYTES: u64 = 4096;
-/// Threshold for compaction: at least one third of the records in a slot log must be superseded.
-const DEAD_RECORDS_DIVISOR: u64 = 3;
 /// Upper limit of [`JournalSource::publish_bytes`]. A checkpoint must publish a new manifest regularly. Only then can
 /// the space of replaced slot logs be freed.
 const PUBLISH_BYTES_MAX: u64 = 64 << 20;
@@ -63,6 +63,11 @@ pub trait Pacer {
     /// Returns true if the checkpoint must stop, because its result is no longer needed.
     fn is_cancelled(&self) -> bool {
         false
+    }
+
+    /// Returns the number of other threads that a checkpoint may start now. They never pause.
+    fn helper_count(&self) -> usize {
+        0
     }
 }
 
@@ -141,12 +146,21 @@ pub struct CheckpointOutcome {
 }
 
 impl CheckpointOutcome {
-    /// Counts an append that wrote `records` of the pending records.
-    fn count_append(&mut self, pending: &PendingRecords<'_>, records: u64, bytes: u64) {
-        self.records += pending.positions.len() as u64;
-        self.superseded += pending.positions.len() as u64 - records;
+    /// Counts an append that wrote `records` of the `pending` records.
+    fn count_append(&mut self, pending: u64, records: u64, bytes: u64) {
+        self.records += pending;
+        self.superseded += pending - records;
         self.appended_bytes += bytes;
         self.appended_slots += 1;
+    }
+
+    /// Counts a compaction that replaced `old` and the `pending` records by `records` new ones.
+    fn count_compaction(&mut self, old: &SlotLog, pending: u64, records: u64, bytes: u64) {
+        self.records += pending;
+        self.superseded += (old.records + pending).saturating_sub(records);
+        self.compacted_bytes += bytes;
+        self.replaced_bytes += old.bytes;
+        self.compacted_slots += 1;
     }
 
     /// Returns true if the disk had no space for one of the slot logs.
@@ -205,45 +219,32 @@ impl fmt::Display for SlotProblem {
 /// Runs checkpoints.
 pub struct Checkpointer {
     tablespace: Arc<Tablespace>,
-    classifier: Arc<dyn EffectClassifier>,
-    rebuilder: Box<dyn HistoryRebuilder>,
-    key_counter: Arc<dyn LiveKeyCounter>,
-    hasher: KeyHasher,
-    compactor: Compactor,
-    /// Content of the slot log that is being compacted.
-    read_buffer: Vec<u8>,
-    /// Source of the bases of large slots. Without it, no slot counts as large.
-    live_slots: Option<Box<dyn LiveSlots>>,
-    /// A slot is large if its records or its keys have more bytes than this.
-    large_slot_bytes: u64,
+    rules: Arc<SlotRules>,
+    rewriter: SlotRewriter,
     waiting_bases: BTreeMap<SlotId, Base>,
 }
 
 impl Checkpointer {
-    pub fn new(
+    /// `new_rebuilder` is called once for each thread.
+    pub fn new<R: HistoryRebuilder + 'static>(
         tablespace: Arc<Tablespace>,
         classifier: Arc<dyn EffectClassifier>,
-        rebuilder: Box<dyn HistoryRebuilder>,
+        new_rebuilder: impl Fn() -> R + Send + Sync + 'static,
         key_counter: Arc<dyn LiveKeyCounter>,
         hasher: KeyHasher,
     ) -> Checkpointer {
-        Checkpointer {
-            tablespace,
-            classifier,
-            rebuilder,
-            key_counter,
-            compactor: Compactor::new(hasher.clone()),
-            hasher,
-            read_buffer: Vec::new(),
-            live_slots: None,
-            large_slot_bytes: u64::MAX,
-            waiting_bases: BTreeMap::new(),
-        }
+        let new_rebuilder = Box::new(move || Box::new(new_rebuilder()) as Box<dyn HistoryRebuilder>);
+        let rules =
+            SlotRules { classifier, new_rebuilder, key_counter, hasher, live_slots: None, large_slot_bytes: u64::MAX };
+        let rewriter = SlotRewriter::new(&rules);
+        Checkpointer { tablespace, rules: Arc::new(rules), rewriter, waiting_bases: BTreeMap::new() }
     }
 
     /// Makes slots of more than `large_slot_bytes` large. `live_slots` must have the data of this log.
-    pub fn with_live_slots(self, live_slots: Box<dyn LiveSlots>, large_slot_bytes: u64) -> Checkpointer {
-        Checkpointer { live_slots: Some(live_slots), large_slot_bytes, ..self }
+    pub fn with_live_slots(mut self, live_slots: Box<dyn LiveSlots>, large_slot_bytes: u64) -> Checkpointer {
+        let rules = Arc::get_mut(&mut self.rules).expect("no checkpoint runs");
+        (rules.live_slots, rules.large_slot_bytes) = (Some(live_slots), large_slot_bytes);
+        self
     }
 
     /// Runs a checkpoint. Afterwards the caller must release `releasable_segments` and call
@@ -262,7 +263,7 @@ impl Checkpointer {
             std::mem::take(&mut self.waiting_bases).into_values().for_each(|base| batch.abandon(base.log));
         }
         // The buffers would count as data until the next checkpoint.
-        (self.compactor, self.read_buffer) = (Compactor::new(self.hasher.clone()), Vec::new());
+        self.rewriter.free_buffers(&self.rules);
         outcome
     }
 
@@ -274,44 +275,52 @@ impl Checkpointer {
     ) -> io::Result<CheckpointOutcome> {
         let index = SlotIndex::build(options.segments, &mut || pacer.pause());
         source.sync()?;
-        let tablespace = self.tablespace.clone();
+        let (tablespace, rules) = (self.tablespace.clone(), self.rules.clone());
         let mut batch = tablespace.start_batch();
         let mut outcome = CheckpointOutcome::default();
         let damaged = options.segments.iter().filter(|segment| segment.is_damaged());
         let mut blocked_segments: BTreeSet<u64> = damaged.map(|segment| segment.number()).collect();
-        for slot in SlotId::all() {
-            if pacer.is_cancelled() {
-                return Err(io::ErrorKind::Interrupted.into());
-            }
-            let positions = index.positions(slot);
-            if let Some(next) = SlotId::new(slot.number() + 1) {
-                index.positions(next).iter().take(PREFETCH_RECORDS).for_each(|position| index.prefetch(*position));
-            }
-            let is_due = options.compact_all && batch.base_version().slot_log(slot).records > 0;
-            if positions.is_empty() && !is_due && !self.waiting_bases.contains_key(&slot) {
-                continue;
-            }
-            let checkpointed = batch.base_version().slot_log(slot).last_sequence;
-            let moved = PendingRecords::find(&index, slot, checkpointed).map_err(Into::into).and_then(|pending| {
-                let (pending, batch, outcome, pacer) = (&pending, &mut batch, &mut outcome, &mut *pacer);
-                self.checkpoint_slot(&mut SlotJob { slot, pending, options, batch, outcome, pacer })
-            });
-            match moved {
-                Ok(()) => {}
-                Err(CheckpointSlotError::Io(error)) => return Err(error),
-                Err(CheckpointSlotError::Problem(problem)) => {
-                    outcome.problems.push(problem);
-                    blocked_segments.extend(positions.iter().map(|position| index.record_bytes(*position).1));
+        std::thread::scope(|scope| {
+            let work = helpers::Work { tablespace: &tablespace, rules: &rules, index: &index, options };
+            let mut helpers = Helpers::start(scope, pacer.helper_count(), work);
+            for slot in SlotId::all() {
+                if pacer.is_cancelled() {
+                    return Err(io::ErrorKind::Interrupted.into());
+                }
+                let prepared = helpers.take(slot).filter(|_| !self.waiting_bases.contains_key(&slot));
+                let moved = match prepared.map(|(new, records)| new.store_copy(records, &mut batch, &mut outcome)) {
+                    Some(stored @ (Ok(()) | Err(CheckpointSlotError::Io(_)))) => stored,
+                    // The second attempt finds the problem again, and handles it.
+                    Some(Err(CheckpointSlotError::Problem(_))) | None => {
+                        prefetch_next_slot(&index, slot);
+                        let log = batch.base_version().slot_log(slot);
+                        if !has_work(&index, slot, log, options) && !self.waiting_bases.contains_key(&slot) {
+                            continue;
+                        }
+                        PendingRecords::find(&index, slot, log.last_sequence).map_err(Into::into).and_then(|pending| {
+                            let (pending, batch, outcome, pacer) = (&pending, &mut batch, &mut outcome, &mut *pacer);
+                            self.checkpoint_slot(&mut SlotJob { slot, pending, options, batch, outcome, pacer })
+                        })
+                    }
+                };
+                match moved {
+                    Ok(()) => {}
+                    Err(CheckpointSlotError::Io(error)) => return Err(error),
+                    Err(CheckpointSlotError::Problem(problem)) => {
+                        outcome.problems.push(problem);
+                        blocked_segments.extend(index.positions(slot).iter().map(|at| index.record_bytes(*at).1));
+                    }
+                }
+                pacer.pause();
+                batch.flush_if_full(&mut || pacer.pause())?;
+                // The space of replaced logs can be freed only after a publication. So a checkpoint publishes often if
+                // the disk has little space.
+                if batch.added_bytes() >= source.publish_bytes() {
+                    batch.publish(source.journal_bounds(&[]), &mut || pacer.pause())?;
                 }
             }
-            pacer.pause();
-            batch.flush_if_full(&mut || pacer.pause())?;
-            // The space of replaced logs can be freed only after a publication. So a checkpoint publishes often if the
-            // disk has little space.
-            if batch.added_bytes() >= source.publish_bytes() {
-                batch.publish(source.journal_bounds(&[]), &mut || pacer.pause())?;
-            }
-        }
+            Ok(())
+        })?;
         let releasable: Vec<Arc<Segment>> =
             options.segments.iter().filter(|segment| !blocked_segments.contains(&segment.number())).cloned().collect();
         batch.publish(source.journal_bounds(&releasable), &mut || pacer.pause())?;
@@ -332,25 +341,12 @@ impl Checkpointer {
         if job.pending.positions.is_empty() {
             return Ok(());
         }
-        if job.pending.bytes > self.large_slot_bytes {
+        if job.pending.bytes > self.rules.large_slot_bytes {
             return self.append_to_large_slot(job);
         }
-        let SlotJob { slot, pending, options, ref mut batch, ref mut outcome, .. } = *job;
-        let from = batch.buffer().len();
-        let stats =
-            self.compactor.drop_superseded(&*self.classifier, pending.records(), options.keep_from_ms, batch.buffer());
-        SlotProblem::check_space(slot, batch, from)?;
-        let bytes = (batch.buffer().len() - from) as u64;
-        batch.append(
-            slot,
-            SlotLogChange {
-                buffer_start: from,
-                last_sequence: pending.last_sequence,
-                restorable_from_ms: stats.restorable_from_ms,
-            },
-        )?;
-        outcome.count_append(pending, stats.records, bytes);
-        Ok(())
+        let start = job.batch.buffer().len();
+        let new = self.rewriter.drop_superseded(&self.rules, job.slot, job.pending, job.options, job.batch.buffer());
+        new.store(start, job.batch, job.outcome)
     }
 
     /// Returns true if it has replaced the log of the slot. The new log includes the pending records.
@@ -360,73 +356,26 @@ impl Checkpointer {
         if self.waiting_bases.contains_key(&slot) {
             return self.compact_large_slot(job);
         }
-        let log = job.batch.base_version().slot_log(slot);
-        if !options.compact_all && (pending.positions.is_empty() || !self.needs_compaction(slot, log, pending)) {
-            return Ok(false);
+        match self.rules.plan(slot, job.batch.base_version().slot_log(slot), pending, options, job.pacer) {
+            SlotPlan::Append => Ok(false),
+            SlotPlan::CompactLarge => self.compact_large_slot(job),
+            SlotPlan::Compact => {
+                let (version, start) = (job.batch.base_version().clone(), job.batch.buffer().len());
+                let new = self.rewriter.compact(&self.rules, &version, slot, pending, options, job.batch.buffer())?;
+                new.store(start, job.batch, job.outcome).map(|()| true)
+            }
         }
-        let is_large = log.bytes + pending.bytes > self.large_slot_bytes
-            || self.live_slots.as_ref().is_some_and(|live| live.is_larger_than(slot, self.large_slot_bytes, job.pacer));
-        if is_large {
-            return self.compact_large_slot(job);
-        }
-        self.compact_slot(options, pending, slot, job.batch, job.outcome).map(|()| true)
     }
+}
 
-    /// Returns true if the slot log has grown enough and has enough superseded records for a compaction.
-    fn needs_compaction(&self, slot: SlotId, log: &SlotLog, pending: &PendingRecords<'_>) -> bool {
-        let bytes = log.bytes + pending.bytes;
-        if bytes < log.compacted_bytes + log.compacted_bytes / 2 + COMPACTION_SLACK_BYTES {
-            return false;
-        }
-        let records = log.records + pending.positions.len() as u64;
-        self.key_counter
-            .live_keys(slot)
-            .is_none_or(|live| records.saturating_sub(live) >= records.div_ceil(DEAD_RECORDS_DIVISOR))
-    }
+/// Returns true if a slot has new records, or a log that must be compacted.
+fn has_work(index: &SlotIndex, slot: SlotId, log: &SlotLog, options: &CheckpointOptions<'_>) -> bool {
+    !index.positions(slot).is_empty() || options.compact_all && log.records > 0
+}
 
-    fn compact_slot(
-        &mut self,
-        options: &CheckpointOptions<'_>,
-        pending: &PendingRecords<'_>,
-        slot: SlotId,
-        batch: &mut SlotLogBatch<'_>,
-        outcome: &mut CheckpointOutcome,
-    ) -> Result<(), CheckpointSlotError> {
-        let version = batch.base_version().clone();
-        let log = version.slot_log(slot);
-        let mut stored = version.read_log(slot, &mut self.read_buffer).map_err(SlotProblem::SlotLog)?;
-        let (mut fault, mut stored_records) = (None, 0);
-        let checked = stored.by_ref().map_while(|stored| {
-            stored_records += 1;
-            stored.map(|stored| (stored.raw, 0)).map_err(|found| fault = Some(found)).ok()
-        });
-        let from = batch.buffer().len();
-        let stats = self.compactor.compact(
-            &*self.classifier,
-            &mut *self.rebuilder,
-            slot,
-            checked.chain(pending.records()),
-            options.keep_from_ms,
-            batch.buffer(),
-        );
-        if let Some(fault) = fault {
-            batch.buffer().truncate(from);
-            return Err(SlotProblem::SlotLog(fault).into());
-        }
-        let stats = stats.map_err(|error| SlotProblem::Rebuild { slot, error })?;
-        SlotProblem::check_space(slot, batch, from)?;
-        let bytes = (batch.buffer().len() - from) as u64;
-        let restorable_from_ms = log.restorable_from_ms.max(stats.restorable_from_ms);
-        batch.replace(
-            slot,
-            SlotLogChange { buffer_start: from, last_sequence: pending.last_sequence, restorable_from_ms },
-        )?;
-        outcome.records += pending.positions.len() as u64;
-        outcome.superseded += (stored_records + pending.positions.len() as u64).saturating_sub(stats.records);
-        outcome.compacted_bytes += bytes;
-        outcome.replaced_bytes += log.bytes;
-        outcome.compacted_slots += 1;
-        Ok(())
+fn prefetch_next_slot(index: &SlotIndex, slot: SlotId) {
+    if let Some(next) = SlotId::new(slot.number() + 1) {
+        index.positions(next).iter().take(PREFETCH_RECORDS).for_each(|position| index.prefetch(*position));
     }
 }
 
@@ -562,6 +511,17 @@ mod tests {
         }
     }
 
+    /// A pacer that allows this number of helpers.
+    struct HelpedPacer(u64);
+
+    impl Pacer for HelpedPacer {
+        fn pause(&mut self) {}
+
+        fn helper_count(&self) -> usize {
+            self.0 as usize
+        }
+    }
+
     struct FixedKeyCount(Option<u64>);
 
     impl LiveKeyCounter for FixedKeyCount {
@@ -575,7 +535,7 @@ mod tests {
         Checkpointer::new(
             tablespace.clone(),
             Arc::new(TestCommands),
-            Box::new(TestCommands),
+            || TestCommands,
             Arc::new(FixedKeyCount(live_keys)),
             hasher,
         )
@@ -689,7 +649,7 @@ mod tests {
                 (0..1 + test_log.rng.below(3)).for_each(|_| test_log.write_random());
                 let compact_all = test_log.rng.below(5) == 0;
                 let keep_from_ms = if test_log.rng.below(3) == 0 { 1000 + test_log.rng.below(300) } else { u64::MAX };
-                let outcome = test_log.checkpoint(compact_all, keep_from_ms, &mut NoPacer).unwrap();
+                let outcome = test_log.checkpoint(compact_all, keep_from_ms, &mut HelpedPacer(seed % 4)).unwrap();
                 assert_eq!(outcome.problems, []);
                 assert!(test_log.segments.is_empty());
                 compacted += outcome.compacted_slots;
@@ -698,6 +658,25 @@ mod tests {
             test_log.check(&open(&test_log.disk.after_crash(seed)).current());
             assert!(compacted > 0);
         }
+    }
+
+    #[test]
+    fn helpers_write_the_same_logs() {
+        let logs_after = |helpers| {
+            let mut test_log = TestLog::new(7);
+            for round in 0..6 {
+                let commands: Vec<_> = (0..1500)
+                    .map(|number| (slot(number % 150 * 7), test_commands::random_command(&mut test_log.rng, 40)))
+                    .collect();
+                test_log.write(&commands);
+                let outcome = test_log.checkpoint(round % 3 == 1, u64::MAX, &mut HelpedPacer(helpers)).unwrap();
+                assert_eq!((outcome.records, outcome.problems), (1500, vec![]));
+            }
+            let version = test_log.tablespace.current();
+            test_log.check(&version);
+            version.slot_logs().map(|(slot, log)| (slot, log.clone())).collect::<Vec<_>>()
+        };
+        assert_eq!(logs_after(3), logs_after(0));
     }
 
     #[test]
@@ -865,15 +844,17 @@ mod tests {
         test_log.checkpointer = Checkpointer::new(
             test_log.tablespace.clone(),
             Arc::new(UnknownCommands),
-            Box::new(UnknownCommands),
+            || UnknownCommands,
             alive,
             hasher,
         );
         test_log.write(&[(slot(5), vec![b"SET".to_vec(), b"a".to_vec(), b"1".to_vec()])]);
-        let outcome = test_log.checkpoint(true, u64::MAX, &mut NoPacer).unwrap();
-        assert_eq!(outcome.problems[0].to_string(), "slot 5: its log cannot be compacted: no such command");
-        assert!(test_log.segments.is_empty());
-        test_log.check(&test_log.tablespace.current());
+        for helpers in [2, 0] {
+            let outcome = test_log.checkpoint(true, u64::MAX, &mut HelpedPacer(helpers)).unwrap();
+            assert_eq!(outcome.problems[0].to_string(), "slot 5: its log cannot be compacted: no such command");
+            assert!(test_log.segments.is_empty());
+            test_log.check(&test_log.tablespace.current());
+        }
     }
 
     #[test]

@@ -129,13 +129,8 @@ fn run_server(disk: &SimulatedDisk, rng: &mut Rng, model: &mut Model, context: &
         ..JournalOptions::new(LANES)
     };
     let hasher = KeyHasher::from_seed(1, 1);
-    let mut checkpointer = Checkpointer::new(
-        tablespace.clone(),
-        Arc::new(TestCommands),
-        Box::new(TestCommands),
-        Arc::new(FixedKeyCount),
-        hasher,
-    );
+    let mut checkpointer =
+        Checkpointer::new(tablespace.clone(), Arc::new(TestCommands), || TestCommands, Arc::new(FixedKeyCount), hasher);
     let journal = Journal::create(Arc::new(disk.clone()), options).unwrap();
     if !found.dropped.is_empty() {
         checkpoint(&journal, &tablespace, &mut checkpointer, rng, &mut NoPacer);

@@ -52,6 +52,11 @@ pub struct CheckpointTuning {
     pub keep_spare_files: bool,
 }
 
+/// Returns the number of threads that help a checkpoint. It gets help only if a whole core is too little.
+pub(super) fn helper_count(cpu_percent: u64, workers: usize) -> usize {
+    if cpu_percent == 100 && workers >= 4 { (workers / 2).min(8) } else { 0 }
+}
+
 impl CheckpointTuning {
     /// Computes the settings. `is_idle` is true if there were few writes in the last seconds.
     pub fn of(status: &LogStatus, config: &Config, is_idle: bool) -> CheckpointTuning {

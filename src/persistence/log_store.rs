@@ -188,7 +188,7 @@ impl LogStore {
         let checkpointer = Checkpointer::new(
             tablespace.clone(),
             Arc::new(CommandClassifier::default()),
-            Box::new(ScratchKeyspace::new(&config)),
+            move || ScratchKeyspace::new(&config),
             key_counter.clone(),
             KeyHasher::from_entropy(),
         )

@@ -28,7 +28,7 @@ impl CpuShare {
         self.0.store(percent.clamp(1, 100), Ordering::Relaxed);
     }
 
-    fn percent(&self) -> u64 {
+    pub(super) fn percent(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }

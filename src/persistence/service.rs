@@ -25,7 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::load_full_sync::SyncOffer;
-use super::checkpoint_tuning::{CheckpointTuning, IDLE_BYTES};
+use super::checkpoint_tuning::{self, CheckpointTuning, IDLE_BYTES};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
@@ -777,6 +777,11 @@ impl Pacer for MonitoringPacer<'_> {
 
     fn is_cancelled(&self) -> bool {
         self.service.is_shutting_down()
+    }
+
+    fn helper_count(&self) -> usize {
+        let PersistenceService { checkpoint_cpu_share, engine, .. } = self.service;
+        checkpoint_tuning::helper_count(checkpoint_cpu_share.percent(), engine.statistics.workers.len())
     }
 }
 

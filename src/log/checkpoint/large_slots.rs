@@ -24,7 +24,7 @@ use crate::log::slot_log_batch::{GrowingLog, SlotLogBatch};
 const RUN_BYTES: usize = 1 << 20;
 
 /// The slots of the live data set.
-pub trait LiveSlots: Send {
+pub trait LiveSlots: Send + Sync {
     /// Returns true if the keys of a slot use more than `bytes` of memory.
     fn is_larger_than(&self, slot: SlotId, bytes: u64, pacer: &mut dyn Pacer) -> bool;
 
@@ -111,16 +111,12 @@ impl Checkpointer {
         let committed = job.batch.commit(log, job.pending.last_sequence, moment.time_ms.max(dropped_until_ms));
         committed.map_err(|error| job.write_error(error, bytes))?;
         let (old, pending_records) = (job.batch.base_version().slot_log(job.slot), job.pending.positions.len() as u64);
-        job.outcome.records += pending_records;
-        job.outcome.superseded += (old.records + pending_records).saturating_sub(records);
-        job.outcome.compacted_bytes += bytes;
-        job.outcome.replaced_bytes += old.bytes;
-        job.outcome.compacted_slots += 1;
+        job.outcome.count_compaction(old, pending_records, records, bytes);
         Ok(true)
     }
 
     fn write_base(&self, job: &mut SlotJob<'_, '_>) -> Result<Base, CheckpointSlotError> {
-        let live = self.live_slots.as_ref().expect("only a checkpointer with live slots has large slots");
+        let live = self.rules.live_slots.as_ref().expect("only a checkpointer with live slots has large slots");
         let (slot, mut log, mut has_write_failed) = (job.slot, GrowingLog::replacing(job.slot), false);
         let written = live.write_base(slot, job.pacer, &mut |records| {
             job.batch.add_records(&mut log, records, &mut || ()).inspect_err(|_| has_write_failed = true)
@@ -143,7 +139,7 @@ impl Checkpointer {
     ) -> Result<u64, CheckpointSlotError> {
         let version = job.batch.base_version().clone();
         if version.slot_log(job.slot).last_sequence > sequence {
-            version.visit_log(job.slot, &mut self.read_buffer, |stored| {
+            version.visit_log(job.slot, &mut self.rewriter.read_buffer, |stored| {
                 job.pacer.pause();
                 if stored.record.header.sequence <= sequence {
                     return Ok(());
@@ -165,7 +161,7 @@ impl Checkpointer {
         let (bytes, records) = (log.bytes() - bytes_before, log.records() - records_before);
         let committed = job.batch.commit(log, job.pending.last_sequence, dropped_until_ms);
         committed.map_err(|error| job.write_error(error, bytes))?;
-        job.outcome.count_append(job.pending, records, bytes);
+        job.outcome.count_append(job.pending.positions.len() as u64, records, bytes);
         Ok(())
     }
 
@@ -194,7 +190,12 @@ impl Checkpointer {
             } else {
                 kept.clear();
                 let records = run.iter().map(|at| index.record_bytes(*at));
-                let stats = self.compactor.drop_superseded(&*self.classifier, records, options.keep_from_ms, &mut kept);
+                let stats = self.rewriter.compactor.drop_superseded(
+                    &*self.rules.classifier,
+                    records,
+                    options.keep_from_ms,
+                    &mut kept,
+                );
                 dropped_until_ms = dropped_until_ms.max(stats.restorable_from_ms);
                 batch.add_records(log, &kept, &mut || pacer.pause())?;
             }
