@@ -225,6 +225,13 @@ def _bytes(name: str, target: float, call: str, items_per_key: int) -> Row:
     return Row((Figure(f"memory: {name}", "B", target),), work, has_one_round=True)
 
 
+def _many_databases(start: Start, _load: Load) -> Rounds:
+    server, count = start(), KEYS // 5
+    _run_lua(server, count, "redis.call('select', i % 16) redis.call('set', 'key:' .. i, string.rep('x', 16))")
+    server.wait_until_quiet()
+    yield (data_bytes(server) / count,)
+
+
 def data_bytes(server: Server) -> int:
     """Removes the data, and returns the freed bytes. The growth during a fill would also count Lua's memory."""
     before = int(server.info("memory")["used_memory"])
@@ -268,6 +275,7 @@ ROWS = (
     Row((Figure("RENAME of a hash with 1 million fields", "ms", 20, True),), _rename),
     Row((Figure("resident memory after deletions", "MB", 1.0),), _after_deletions, has_one_round=True),
     _bytes("string key", 0.82, "'set', k, string.rep(m, 4)", 1),
+    Row((Figure("memory: short key in 16 small databases", "B", None),), _many_databases, has_one_round=True),
     *(
         _bytes(f"item of a {size} {name}", 0.9, call, count)
         for name, call in _COLLECTIONS.items()
