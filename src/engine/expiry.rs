@@ -97,7 +97,7 @@ impl ExpiryCycle {
     }
 }
 
-/// Removes expired keys on a worker for a short time, from a random slot on. Returns false if it has ended early. The
+/// Removes expired keys on a worker for a short time, from a random slot on. Returns true if it has found any. The
 /// caller holds the global lock shared, and no slot.
 pub fn run_slice(worker: &Worker) -> bool {
     let (engine, sink) = (&*worker.engine, worker.effect_sink());
@@ -106,12 +106,15 @@ pub fn run_slice(worker: &Worker) -> bool {
         return false;
     }
     let mut events = BackgroundEvents::new(engine, worker.config());
-    let mut thread = ExpiryThread::Worker { lane: worker.index, began: clock::ticks() };
+    let mut thread = ExpiryThread::Worker { lane: worker.index, began: clock::ticks(), has_found: false };
     let slots = engine.keyspace.occupied.iter_wrapping(random::below(SLOT_COUNT as u64) as usize);
-    slots.take_while(|_| !must_stop()).any(|id| {
+    for id in slots.take_while(|_| !must_stop()) {
         expire_slot(engine, sink, &mut events, &mut thread, id, worker.now_ms);
-        thread.is_out_of_time()
-    })
+        if thread.is_out_of_time() {
+            break;
+        }
+    }
+    matches!(thread, ExpiryThread::Worker { has_found: true, .. })
 }
 
 /// The thread that removes expired keys.
@@ -119,7 +122,7 @@ enum ExpiryThread {
     /// Takes the global lock for each step.
     Background(TimeSlice),
     /// Holds the global lock for its whole slice.
-    Worker { lane: usize, began: Ticks },
+    Worker { lane: usize, began: Ticks, has_found: bool },
 }
 
 impl ExpiryThread {
@@ -217,6 +220,9 @@ fn expire_slot(
             let Some(next) = db.scan_expiring(cursor, now_ms, hasher, |entry| due.visit(entry, now_ms)) else { break };
             let DueKeys { expired, with_fields, with_producers } = due;
             cursor = next;
+            if let ExpiryThread::Worker { has_found, .. } = thread {
+                *has_found |= !expired.is_empty() || !with_fields.is_empty();
+            }
             let bytes: usize = expired.iter().map(|key| del_effect_bytes(key)).sum();
             let propagator = thread.propagator(engine, sink);
             if !may_expire(engine) || propagator.is_some_and(|propagator| propagator.reserve(bytes).is_err()) {
@@ -402,15 +408,17 @@ mod tests {
         (0..3000).for_each(|number| server.insert_expired(number % 3, &format!("{{{}}}{number}", number % 2)));
         server.run("SET kept value EX 1000");
         let (engine, worker) = (server.engine.clone(), Worker::new(server.engine.clone(), 0));
-        let count_after_slices = || {
-            let _shared_guard = engine.global_lock.lock_shared(0);
-            assert!((0..100_000).any(|_| !run_slice(&worker)));
-            engine.statistics.totals.actively_expired_keys.get()
+        let removed = || engine.statistics.totals.actively_expired_keys.get();
+        let slice = || {
+            let (_shared_guard, before) = (engine.global_lock.lock_shared(0), removed());
+            assert_eq!(run_slice(&worker), removed() > before);
+            removed()
         };
         engine.persistence.set_restriction(restriction::IS_REPLICA, true);
-        assert_eq!(count_after_slices(), 0);
+        assert_eq!(slice(), 0);
         engine.persistence.set_restriction(restriction::IS_REPLICA, false);
-        assert_eq!(count_after_slices(), 3000);
+        assert!((0..100_000).any(|_| slice() == 3000));
+        assert_eq!(slice(), 3000);
         assert_eq!(server.run("DBSIZE"), ":1\r\n");
     }
 

@@ -1,7 +1,7 @@
 //! Lets the periodic threads sleep while the server has no work.
 //!
-//! The background thread decides that the server is idle, and sleeps here. The next command wakes it. Nothing that
-//! protects data depends on this: the journal wakes its own threads.
+//! The background thread decides that the server is idle, and sleeps here. The next command wakes it. Syncs of the log
+//! do not depend on this: a new change wakes the fsync thread itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

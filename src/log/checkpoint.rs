@@ -674,9 +674,13 @@ mod tests {
             }
             let version = test_log.tablespace.current();
             test_log.check(&version);
-            version.slot_logs().map(|(slot, log)| (slot, log.clone())).collect::<Vec<_>>()
+            // The places in the files can differ, because a helper can delay the reuse of an extent.
+            version
+                .slot_logs()
+                .map(|(slot, log)| (slot, SlotLog { extents: vec![], ..log.clone() }))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(logs_after(3), logs_after(0));
+        logs_after(3).iter().zip(logs_after(0)).for_each(|(helped, alone)| assert_eq!(*helped, alone));
     }
 
     #[test]

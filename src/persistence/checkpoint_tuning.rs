@@ -52,9 +52,10 @@ pub struct CheckpointTuning {
     pub keep_spare_files: bool,
 }
 
-/// Returns the number of threads that help a checkpoint. It gets help only if a whole core is too little.
-pub(super) fn helper_count(cpu_percent: u64, workers: usize) -> usize {
-    if cpu_percent == 100 && workers >= 4 { (workers / 2).min(8) } else { 0 }
+/// Returns the number of threads that help a checkpoint. It gets help only if a whole core is too little. On a nearly
+/// full disk it gets none, because helpers can delay the reuse of space.
+pub(super) fn helper_count(cpu_percent: u64, workers: usize, free_bytes: u64) -> usize {
+    if cpu_percent == 100 && workers >= 4 && free_bytes >= FREE_BYTES_MIN { (workers / 2).min(8) } else { 0 }
 }
 
 impl CheckpointTuning {

@@ -781,7 +781,8 @@ impl Pacer for MonitoringPacer<'_> {
 
     fn helper_count(&self) -> usize {
         let PersistenceService { checkpoint_cpu_share, engine, .. } = self.service;
-        checkpoint_tuning::helper_count(checkpoint_cpu_share.percent(), engine.statistics.workers.len())
+        let (workers, free_bytes) = (engine.statistics.workers.len(), self.log.journal.free_bytes());
+        checkpoint_tuning::helper_count(checkpoint_cpu_share.percent(), workers, free_bytes)
     }
 }
 

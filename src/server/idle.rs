@@ -30,7 +30,8 @@ impl IdleWatch {
         if self.quiet_ms < QUIET_MS_MIN.max(period_ms * rates::SAMPLES_MAX as u64) {
             return;
         }
-        if let Some(sleep_ms) = ms_until_work(engine, config).filter(|sleep_ms| *sleep_ms > period_ms) {
+        let sleep_ms = ms_until_work(engine, config);
+        if sleep_ms > period_ms {
             engine.idle.sleep(Duration::from_millis(sleep_ms - period_ms), || batch_count() == activity.0);
             engine.statistics.sample_rates();
             engine.persistence.wake();
@@ -38,8 +39,8 @@ impl IdleWatch {
     }
 }
 
-/// Returns the time until a key expires or a client times out. Returns `None` if there is periodic work.
-fn ms_until_work(engine: &Engine, config: &Config) -> Option<u64> {
+/// Returns the time until a key expires or a client times out. Returns 0 if there is periodic work.
+fn ms_until_work(engine: &Engine, config: &Config) -> u64 {
     let clients = engine.clients.all();
     let has_work = engine.cluster.is_enabled()
         || engine.is_replica()
@@ -53,7 +54,7 @@ fn ms_until_work(engine: &Engine, config: &Config) -> Option<u64> {
     // A client can also connect during the sleep.
     let timeouts = timeouts.map(|at_ms| at_ms.saturating_sub(now_ms)).chain((timeout_ms > 0).then_some(timeout_ms));
     let expiry_ms = engine.keyspace.earliest_expiry_ms().saturating_sub(clock::unix_ms());
-    (!has_work).then(|| timeouts.fold(expiry_ms, u64::min))
+    if has_work { 0 } else { timeouts.fold(expiry_ms, u64::min) }
 }
 
 /// Returns the value of [`clock::steady_ms`] after which the directive `timeout` closes a client.

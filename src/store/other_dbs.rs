@@ -2,7 +2,8 @@
 //!
 //! A small database has only one or two keys in most of its slots. A hash table for them would be larger than the keys.
 //! So the few keys of all such databases share one sorted list. A database gets its own table when it has too many keys
-//! in the slot. Its keys are either all in the list, or all in its table.
+//! in the slot. It keeps this table until it is
+//! taken. Its keys are either all in the list, or all in its table.
 
 use std::ops::Range;
 
@@ -19,7 +20,7 @@ use crate::base::relocator::Relocator;
 
 /// With more keys of one database, a table needs less memory than the list.
 const DB_KEYS_MAX: usize = 4;
-/// Limits the bytes that a change of the list moves.
+/// A longer list takes no more keys. This limits the bytes that a change moves.
 const LISTED_KEYS_MAX: usize = 512;
 
 /// A key of a database that has no table in this slot.

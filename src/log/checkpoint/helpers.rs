@@ -2,7 +2,7 @@
 //!
 //! The helpers take turns with groups of slots. Each one fills two parcels alternately, so its memory is bounded. A
 //! helper only reads, and the log of a slot does not change before the checkpoint has taken its result. If a helper has
-//! no result for a slot, the checkpoint does the work itself: for a large slot, after a problem, or if the helper has ended.
+//! no result for a slot, the checkpoint does the work itself: for a large slot, after a problem, or without a thread.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -53,25 +53,21 @@ impl Work<'_> {
         }
     }
 
-    /// Runs a helper. Returns `None` if the checkpoint has ended early.
-    fn help(
-        self,
-        slots: impl Iterator<Item = SlotId>,
-        filled: Sender<Parcel>,
-        emptied: Receiver<Parcel>,
-    ) -> Option<()> {
+    /// Runs a helper until the checkpoint closes its channels.
+    fn help(self, slots: impl Iterator<Item = SlotId>, filled: Sender<Parcel>, emptied: Receiver<Parcel>) {
         let (mut rewriter, mut parcel) = (SlotRewriter::new(self.rules), Parcel::default());
         for slot in slots {
             let start = parcel.bytes.len();
             let new = self.prepare(&mut rewriter, slot, &mut parcel.bytes);
             parcel.slots.push_back((slot, new, start..parcel.bytes.len()));
             if (slot.index() + 1).is_multiple_of(GROUP_SLOTS) || parcel.bytes.len() >= PARCEL_BYTES {
-                filled.send(parcel).ok()?;
-                parcel = emptied.recv().ok()?;
+                let Some(empty) = filled.send(parcel).ok().and_then(|()| emptied.recv().ok()) else { return };
+                parcel = empty;
                 parcel.bytes.clear();
             }
         }
-        Some(())
+        // The job frees its parcels itself. Otherwise they would count as data.
+        emptied.into_iter().for_each(drop);
     }
 }
 
@@ -80,6 +76,19 @@ struct Helper {
     emptied: Sender<Parcel>,
     /// The parcel that the checkpoint reads. At first, this is the helper's second parcel.
     current: Parcel,
+}
+
+impl Helper {
+    fn return_parcel(&mut self) {
+        // This fails if the helper has no thread.
+        let _ = self.emptied.send(std::mem::take(&mut self.current));
+    }
+}
+
+impl Drop for Helper {
+    fn drop(&mut self) {
+        self.return_parcel();
+    }
 }
 
 /// The helpers of one checkpoint. They end when this value is dropped.
@@ -94,7 +103,7 @@ impl Helpers {
         let start = |number| {
             let ((to_checkpoint, filled), (emptied, from_checkpoint)) = (channel(), channel());
             let slots = SlotId::all().filter(move |slot| helper_of(*slot, count) == Some(number));
-            let help = move || _ = memory::run_job(|| work.help(slots, to_checkpoint, from_checkpoint));
+            let help = move || memory::run_job(|| work.help(slots, to_checkpoint, from_checkpoint));
             if let Err(error) = std::thread::Builder::new().name("checkpoint".into()).spawn_scoped(scope, help) {
                 tracing::warn!("The checkpoint continues with fewer threads: {error}");
             }
@@ -108,8 +117,7 @@ impl Helpers {
         let number = helper_of(slot, self.0.len())?;
         let helper = &mut self.0[number];
         if helper.current.slots.is_empty() {
-            // This fails if the helper has ended. Then `recv` fails, too.
-            let _ = helper.emptied.send(std::mem::take(&mut helper.current));
+            helper.return_parcel();
             helper.current = helper.filled.recv().ok()?;
         }
         let (prepared, new, range) = helper.current.slots.pop_front().expect("a parcel has at least one slot");

@@ -137,9 +137,8 @@ impl StoredField {
     #[inline]
     pub fn set(&mut self, value: &[u8], expiry_ms: Option<u64>) {
         let Some(old) = self.lengths() else {
-            let entry = self.entry_mut();
-            entry.set_value(value, StringEncoding::Auto);
-            return entry.set_expiry(expiry_ms);
+            self.entry_mut().set_value(value, StringEncoding::Auto);
+            return self.set_expiry(expiry_ms);
         };
         let field = FieldRef { name: self.view().name, value, expiry_ms };
         match Lengths::of(field).filter(|new| new.layout() == old.layout()) {
@@ -155,10 +154,11 @@ impl StoredField {
     }
 
     pub fn set_expiry(&mut self, expiry_ms: Option<u64>) {
-        if self.lengths().is_none() {
-            self.entry_mut().set_expiry(expiry_ms);
-        } else if expiry_ms.is_some() {
-            *self = StoredField::new(FieldRef { expiry_ms, ..self.view() });
+        let field = FieldRef { expiry_ms, ..self.view() };
+        match (self.lengths(), Lengths::of(field)) {
+            (Some(_), Some(_)) => {}
+            (None, None) => self.entry_mut().set_expiry(expiry_ms),
+            _ => *self = StoredField::new(field),
         }
     }
 
@@ -212,6 +212,7 @@ mod tests {
                 field.set(new.value, new.expiry_ms);
                 copy.set_expiry(new.expiry_ms);
                 assert_eq!((field.view(), copy.view()), (new, FieldRef { expiry_ms: new.expiry_ms, ..old }));
+                assert_eq!(field.memory_bytes(), StoredField::new(new).memory_bytes());
             }
         }
     }

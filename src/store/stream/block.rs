@@ -11,7 +11,7 @@
 //! The number at the end of an entry is for reading backwards: it leads to the start of the entry. The 0 at the end of
 //! the header stops a reader that goes backwards.
 //!
-//! If all entries of a full block have the same fields, the block gets the short form, which saves four bytes for each
+//! If all entries of a full or loaded block have the same fields, the block gets the short form, which saves four bytes for each
 //! entry. This form exists only in memory:
 //! ```text
 //! header   as above, but the field count is negative
@@ -411,7 +411,7 @@ impl StreamBlock {
         bytes: usize,
         limits: StreamBlockLimits,
     ) -> bool {
-        let Some(header) = self.open_header() else { return false };
+        let Some(header) = self.reopen() else { return false };
         let bytes_max = if limits.bytes_max == 0 { BYTES_MAX } else { limits.bytes_max.min(BYTES_MAX) };
         if Listpack::new(&self.bytes).framed_bytes() + bytes >= bytes_max {
             return false;
@@ -425,7 +425,7 @@ impl StreamBlock {
 
     /// Gives the block the form of Redis, to which the limits refer. Returns its counts.
     #[inline]
-    fn open_header(&mut self) -> Option<BlockHeader> {
+    fn reopen(&mut self) -> Option<BlockHeader> {
         let header = BlockHeader::read_counts(Listpack::new(&self.bytes))?;
         if header.form == BlockForm::Redis {
             return Some(header);
@@ -498,7 +498,7 @@ impl StreamBlock {
         count
     }
 
-    /// Makes a full block as small as possible.
+    /// Makes the block as small as possible. It can still get more entries.
     pub fn seal(&mut self) {
         let list = Listpack::new(&self.bytes);
         let entries = BlockHeader::read_counts(list).map_or(0, |header| (header.live + header.deleted) as usize);
