@@ -35,3 +35,4 @@ pub mod time_slice;
 pub mod timestamp;
 pub mod user_data;
 pub mod version;
+pub(crate) mod write_back;

@@ -18,7 +18,7 @@ use memmap2::{MmapOptions, MmapRaw};
 
 use super::storage::{Mapping, PageAccess, Storage, StorageFile, UNLIMITED_BYTES};
 use super::store_faults;
-use crate::base::{directory, process};
+use crate::base::{directory, process, write_back};
 
 /// Unit of `st_blocks`. It does not depend on the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -212,15 +212,7 @@ impl StorageFile for DiskFile {
 
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {
         let (start, len) = DiskFile::offsets(&range);
-        let flags = libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
-        // SAFETY: a system call on numbers and an open descriptor.
-        if unsafe { libc::sync_file_range(self.file.as_raw_fd(), start, len, flags) } == 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        // Some sandboxes do not offer this call. Then `sync` writes all pages.
-        let is_unsupported = matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP));
-        if is_unsupported { Ok(()) } else { Err(error) }
+        write_back::write_range(&self.file, start, len)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::base::number::DecimalText;
-use crate::base::{clock, directory, process};
+use crate::base::{clock, directory, process, write_back};
 use crate::config::Config;
 use crate::config::choices::SnapshotDialect;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::rdb::{REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
 use crate::store::{DbIndex, EntryRef};
 
-/// Bytes between two syncs, if `rdb-save-incremental-fsync` is on.
+/// Bytes between two writes to the disk, if `rdb-save-incremental-fsync` is on.
 const SYNC_STEP_BYTES: u64 = 4 << 20;
 
 /// Name of the AUX field that marks a snapshot as written while the log was on. The log then also has its data.
@@ -130,7 +130,7 @@ pub struct SnapshotFile {
     path: PathBuf,
 }
 
-/// A file that is synced every few megabytes, so that the last sync is short.
+/// A file that goes to the disk while it grows, so that its sync is short.
 struct AutosyncFile {
     file: File,
     unsynced_bytes: u64,
@@ -142,7 +142,7 @@ impl Write for AutosyncFile {
         let written = self.file.write(bytes)?;
         self.unsynced_bytes += written as u64;
         if self.is_autosync && self.unsynced_bytes >= SYNC_STEP_BYTES {
-            self.file.sync_data()?;
+            write_back::begin_next(&self.file)?;
             self.unsynced_bytes = 0;
         }
         Ok(written)
