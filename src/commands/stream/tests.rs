@@ -318,7 +318,7 @@ fn large_streams_have_several_effects() {
     let mut second = server_with_blocks_of(50);
     run_all(&mut first, &["XGROUP CREATE key0 g 0 MKSTREAM"]);
     for number in 1..=3000 {
-        run_all(&mut first, &[&format!("XADD key0 {number}-0 number {number} word some{number}")]);
+        run_all(&mut first, &[&format!("XADD key0 {number}-0 number {number} word some{number:020}")]);
     }
     run_all(
         &mut first,
