@@ -130,6 +130,10 @@ impl Word {
         entry_of_word(&self.0)
     }
 
+    pub fn prefetch(&self) {
+        prefetch((self.0 & ADDRESS_MASK) as *const u8);
+    }
+
     /// Takes the entry out, and leaves a tombstone.
     #[inline(always)]
     pub fn take(&mut self) -> Entry {
@@ -369,6 +373,13 @@ impl Buckets {
             }
             at = self.next_bucket(at);
         }
+    }
+
+    /// Returns the number of buckets from the home bucket of `hash` to the word `index`.
+    #[inline]
+    pub fn distance(&self, hash: u64, index: usize) -> usize {
+        let (home, bucket) = (self.home_bucket(hash_position(hash)), index / BUCKET_WORDS);
+        if bucket >= home { bucket - home } else { bucket + self.bucket_count() as usize - home }
     }
 
     pub fn remove(&mut self, index: usize) -> Entry {

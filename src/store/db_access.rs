@@ -126,8 +126,9 @@ impl<'a> DbRef<'a> {
 
     #[inline]
     pub fn prefetch_bucket_entries(self, bucket: u32) {
-        if let DbRef::Table(db) = self {
-            db.table.prefetch_bucket_entries(bucket);
+        match self {
+            DbRef::Table(db) => db.table.prefetch_bucket_entries(bucket),
+            DbRef::Listed(keys) => keys.iter().for_each(|key| key.word.prefetch()),
         }
     }
 

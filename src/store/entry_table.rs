@@ -4,6 +4,9 @@
 //! beside the new one and moves a few buckets with every change, as Redis does. So every change is short, and a search
 //! looks into both arrays. The number of buckets grows in the steps 1, 2, 3, 4, 6, 8, 12, 16 and so on. This keeps the
 //! load of a growing table between 58 and 88 percent.
+//!
+//! Keys that are added or removed in the order of a scan are not spread evenly. So the size of a large table follows its
+//! most crowded part: it grows early after a long search, and shrinks only after a check (`shrink_check.rs`).
 
 #![allow(unsafe_code)]
 
@@ -16,6 +19,7 @@ use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, Word, hash_position
 use super::entry::{Entry, EntryRef};
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
+use super::shrink_check::{OVERFLOW_KEYS_MAX, ShrinkCheck};
 
 /// Average number of used words per bucket at which a table grows. A bucket has 8 words.
 const USED_WORDS_MAX: u32 = 7;
@@ -25,6 +29,12 @@ const FULL_REHASH_BUCKETS_MAX: u32 = 256;
 /// Number of buckets that each insert or removal moves during a rehash. A grown array has room for at least a third
 /// more entries. So the rehash ends long before this array is full.
 const REHASH_BUCKETS_PER_CHANGE: u32 = 2;
+/// Number of buckets that each change checks or moves while a table shrinks. These buckets have few entries.
+const SHRINK_BUCKETS_PER_CHANGE: u32 = 16;
+/// A table grows if a new entry is this many buckets away from its home bucket. Evenly spread keys never are.
+const DISTANCE_MAX: usize = 384;
+/// Limits the memory of a table that grows because of such a distance.
+const BUCKETS_PER_ENTRY_MAX: usize = 64;
 /// A table shrinks if less than 1/6 of its words are live.
 const SHRINK_DIVISOR: u32 = 6;
 /// Cursor that [`EntryTable::scan`] returns when the scan is complete. All other cursors are 32-bit hash positions.
@@ -63,6 +73,7 @@ pub struct EntryTable {
 #[derive(Default)]
 struct LargeTableData {
     rehash: Option<Rehash>,
+    shrink_check: Option<ShrinkCheck>,
     expiry_ranges: ExpiryRanges,
 }
 
@@ -184,7 +195,24 @@ impl EntryTable {
         if self.current.used_words() >= self.current.bucket_count() * USED_WORDS_MAX {
             self.grow(hasher);
         }
-        EntryPosition::new(self.current.insert(hash, entry), hash)
+        let mut index = self.current.insert(hash, entry);
+        if self.current.distance(hash, index) > DISTANCE_MAX {
+            index = self.grow_for_crowded_part(hash, index, hasher);
+        }
+        EntryPosition::new(index, hash)
+    }
+
+    /// Returns the new index of the word `index`, whose key has this hash.
+    #[cold]
+    fn grow_for_crowded_part(&mut self, hash: u64, index: usize, hasher: &KeyHasher) -> usize {
+        let count = next_bucket_count(self.current.bucket_count());
+        if count as usize > self.len() * BUCKETS_PER_ENTRY_MAX {
+            return index;
+        }
+        let entry = self.current.remove(index);
+        self.finish_rehash(hasher);
+        self.resize(count, hasher);
+        self.current.insert(hash, entry)
     }
 
     /// Removes an entry and returns it.
@@ -192,20 +220,50 @@ impl EntryTable {
         let entry = self.buckets_mut(at).remove(at.index);
         self.rehash_step(hasher);
         let count = self.current.bucket_count();
-        if self.rehash().is_none()
-            && count > 1
-            && self.current.live_words() < count * BUCKET_WORDS as u32 / SHRINK_DIVISOR
-        {
-            self.resize(bucket_count_for(self.current.live_words() + self.current.live_words() / 4), hasher);
+        if count > 1 && self.current.live_words() < count * BUCKET_WORDS as u32 / SHRINK_DIVISOR {
+            self.shrink_step(hasher);
+        } else if let Some(extra) = &mut self.extra {
+            extra.shrink_check = None;
         }
         entry
     }
 
+    #[cold]
+    fn shrink_step(&mut self, hasher: &KeyHasher) {
+        if self.is_empty() && self.bucket_count() > FULL_REHASH_BUCKETS_MAX {
+            return LAZYFREE_QUEUE.push(Box::new(self.replace(EntryTable::default())));
+        }
+        if self.rehash().is_some() {
+            return;
+        }
+        let (live, count) = (self.current.live_words(), self.current.bucket_count());
+        // The new array also needs room for the entries that are added during the rehash.
+        let added = if count > FULL_REHASH_BUCKETS_MAX { count / SHRINK_BUCKETS_PER_CHANGE } else { 0 };
+        let mut new_count = bucket_count_for(live + added.max(live / 4));
+        if count > FULL_REHASH_BUCKETS_MAX && live > OVERFLOW_KEYS_MAX {
+            let check = &mut self.extra.get_or_insert_default().shrink_check;
+            let check = check.get_or_insert(ShrinkCheck::new(new_count * USED_WORDS_MAX));
+            if !check.advance(&self.current, SHRINK_BUCKETS_PER_CHANGE) {
+                return;
+            }
+            new_count = new_count.max(check.capacity / USED_WORDS_MAX);
+        }
+        self.resize(new_count, hasher);
+    }
+
     /// Moves a few buckets if a rehash is running.
     fn rehash_step(&mut self, hasher: &KeyHasher) {
-        if self.rehash().is_some() {
-            self.rehash_buckets(REHASH_BUCKETS_PER_CHANGE, hasher);
+        if let Some(rehash) = self.rehash() {
+            let is_shrinking = rehash.old.bucket_count() > self.current.bucket_count();
+            self.rehash_buckets(
+                if is_shrinking { SHRINK_BUCKETS_PER_CHANGE } else { REHASH_BUCKETS_PER_CHANGE },
+                hasher,
+            );
         }
+    }
+
+    fn finish_rehash(&mut self, hasher: &KeyHasher) {
+        while self.rehash_buckets(u32::MAX / 2, hasher) {}
     }
 
     #[cold]
@@ -233,7 +291,7 @@ impl EntryTable {
     #[cold]
     fn grow(&mut self, hasher: &KeyHasher) {
         // Finishes a running rehash first. Its new array may have filled up before all entries were moved.
-        while self.rehash().is_some() && self.rehash_buckets(u32::MAX / 2, hasher) {}
+        self.finish_rehash(hasher);
         let (live, count) = (self.current.live_words(), self.current.bucket_count());
         let many_tombstones = live < count * USED_WORDS_MAX / 4 * 3;
         self.resize(if many_tombstones { count } else { next_bucket_count(count) }, hasher);
@@ -242,7 +300,8 @@ impl EntryTable {
     fn resize(&mut self, count: u32, hasher: &KeyHasher) {
         let mut old = self.current.replace(Buckets::with_count(count));
         if old.bucket_count() > FULL_REHASH_BUCKETS_MAX {
-            self.extra.get_or_insert_default().rehash = Some(Rehash { old, next_bucket: 0 });
+            let extra = self.extra.get_or_insert_default();
+            (extra.rehash, extra.shrink_check) = (Some(Rehash { old, next_bucket: 0 }), None);
             return;
         }
         for bucket in 0..old.bucket_count() {
@@ -506,6 +565,50 @@ mod tests {
             for number in 0..permanent {
                 assert_eq!(seen.iter().filter(|seen| **seen == key(number)).count(), 1, "{number}");
             }
+        }
+    }
+
+    /// Returns the numbers below `count` in the order in which a scan visits their keys.
+    fn in_scan_order(count: u64, hasher: &KeyHasher) -> Vec<u64> {
+        let mut numbers: Vec<u64> = (0..count).collect();
+        numbers.sort_by_cached_key(|number| hasher.hash(&key(*number)));
+        numbers
+    }
+
+    fn distance(table: &EntryTable, hasher: &KeyHasher, number: u64) -> usize {
+        let at = find_entry(table, hasher, number).unwrap();
+        table.buckets(at).distance(hasher.hash(&key(number)), at.index)
+    }
+
+    #[test]
+    fn keys_that_are_added_in_scan_order_stay_near_their_home() {
+        let (hasher, mut table) = (KeyHasher::from_seed(1, 2), EntryTable::default());
+        let numbers = in_scan_order(100_000, &hasher);
+        for number in &numbers {
+            add(&mut table, &hasher, *number);
+            assert!(distance(&table, &hasher, *number) < 2 * DISTANCE_MAX);
+        }
+        let total: usize = numbers.iter().map(|number| distance(&table, &hasher, *number)).sum();
+        assert!(total < 5 * numbers.len() && table.capacity().0 < 3 * numbers.len(), "{total} {:?}", table.capacity());
+    }
+
+    #[test]
+    fn a_table_shrinks_after_removals_in_scan_order_and_not_before() {
+        let hasher = KeyHasher::from_seed(1, 2);
+        let numbers = in_scan_order(50_000, &hasher);
+        for kept_one_in in [u64::MAX, 20, 6] {
+            let mut table = EntryTable::default();
+            (0..50_000).for_each(|number| add(&mut table, &hasher, number));
+            let full_bytes = table.memory_bytes();
+            for number in numbers.iter().filter(|number| *number % kept_one_in != kept_one_in - 1) {
+                assert!(distance(&table, &hasher, *number) < DISTANCE_MAX);
+                table.remove(find_entry(&table, &hasher, *number).unwrap(), &hasher);
+            }
+            for number in 50_000..51_500 {
+                add(&mut table, &hasher, number);
+                table.remove(find_entry(&table, &hasher, number).unwrap(), &hasher);
+            }
+            assert!(table.memory_bytes() < full_bytes / 2, "{kept_one_in}: {:?}", table.capacity());
         }
     }
 

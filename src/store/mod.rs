@@ -37,6 +37,7 @@ mod other_dbs;
 pub mod redis_digest;
 pub mod set;
 pub mod shared_string;
+mod shrink_check;
 pub mod slot;
 pub mod sort;
 pub mod spin_lock;
