@@ -17,12 +17,12 @@ pub fn begin_next(file: &File) -> io::Result<()> {
 }
 
 fn sync_file_range(file: &File, start: libc::off_t, len: libc::off_t, flags: libc::c_uint) -> io::Result<()> {
-    // SAFETY: a system call on numbers and an open descriptor.
-    if unsafe { libc::sync_file_range(file.as_raw_fd(), start, len, flags) } == 0 {
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
-    // Some sandboxes do not offer this call. Then the sync writes all pages.
-    let is_unsupported = matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EOPNOTSUPP));
-    if is_unsupported { Ok(()) } else { Err(error) }
+    let call = |flags| {
+        // SAFETY: a system call on numbers and an open descriptor.
+        let result = unsafe { libc::sync_file_range(file.as_raw_fd(), start, len, flags) };
+        if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    };
+    // Some sandboxes do not offer this call. Then it also fails without flags, and the sync writes all pages. Any other
+    // error is a failed write, which the sync would not report again.
+    call(flags).or_else(|error| if call(0).is_err() { Ok(()) } else { Err(error) })
 }

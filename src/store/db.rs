@@ -41,7 +41,7 @@ impl Db {
         Db { table, earliest_expiry_ms, expiring_keys, index, slot_state: SlotState::default() }
     }
 
-    /// Replaces this database by `new` and returns the old one. Only this function may replace the table, because
+    /// Replaces this database by `new` and returns the old one. An assignment must not replace the table, because
     /// `Slot::prefetch_home_bucket` reads the table without the lock.
     pub(super) fn replace(&mut self, new: Db) -> Db {
         Db {

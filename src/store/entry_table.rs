@@ -6,13 +6,15 @@
 //! load of a growing table between 58 and 88 percent.
 //!
 //! Keys that are added or removed in the order of a scan are not spread evenly. So the size of a large table follows its
-//! most crowded part: it grows early after a long search, and shrinks only after a check (`shrink_check.rs`).
+//! most crowded part. It grows early if a new key is far from its home. With many keys, it shrinks only after a check
+//! (`shrink_check.rs`).
 
 #![allow(unsafe_code)]
 
 use std::ptr::addr_of;
 
 use crate::base::hash::KeyHasher;
+use crate::base::random::Rng;
 use crate::base::relocator::Relocator;
 
 use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, Word, hash_position};
@@ -26,17 +28,20 @@ const USED_WORDS_MAX: u32 = 7;
 /// Tables with at most this many buckets are rehashed in one step. Such a table has up to about 1,800 entries, and the
 /// step takes less than 0.2 ms.
 const FULL_REHASH_BUCKETS_MAX: u32 = 256;
-/// Number of buckets that each insert or removal moves during a rehash. A grown array has room for at least a third
+/// Number of buckets that each insert or removal moves while a table grows. A grown array has room for at least a third
 /// more entries. So the rehash ends long before this array is full.
 const REHASH_BUCKETS_PER_CHANGE: u32 = 2;
-/// Number of buckets that each change checks or moves while a table shrinks. These buckets have few entries.
+/// Number of buckets that each removal checks before a table shrinks, and that each change then moves. They have few
+/// entries.
 const SHRINK_BUCKETS_PER_CHANGE: u32 = 16;
-/// A table grows if a new entry is this many buckets away from its home bucket. Evenly spread keys never are.
+/// A table grows if a new entry is more than this many buckets away from its home bucket. Evenly spread keys never are.
 const DISTANCE_MAX: usize = 384;
 /// Limits the memory of a table that grows because of such a distance.
 const BUCKETS_PER_ENTRY_MAX: usize = 64;
 /// A table shrinks if less than 1/6 of its words are live.
 const SHRINK_DIVISOR: u32 = 6;
+/// Number of random buckets that a sample tries. If all are empty, it searches from the start.
+const SAMPLE_TRIES: u32 = 1000;
 /// Cursor that [`EntryTable::scan`] returns when the scan is complete. All other cursors are 32-bit hash positions.
 pub const CURSOR_END: u64 = 1 << 32;
 /// Number of significant bits in the scan cursor of a table with at most 2^17 buckets. These are the highest of the
@@ -196,7 +201,12 @@ impl EntryTable {
             self.grow(hasher);
         }
         let mut index = self.current.insert(hash, entry);
-        if self.current.distance(hash, index) > DISTANCE_MAX {
+        let distance = self.current.distance(hash, index);
+        if let Some(extra) = &mut self.extra {
+            // A full bucket is a sign that a part which was already checked has become crowded.
+            extra.shrink_check.take_if(|_| distance > 0);
+        }
+        if distance > DISTANCE_MAX {
             index = self.grow_for_crowded_part(hash, index, hasher);
         }
         EntryPosition::new(index, hash)
@@ -206,11 +216,11 @@ impl EntryTable {
     #[cold]
     fn grow_for_crowded_part(&mut self, hash: u64, index: usize, hasher: &KeyHasher) -> usize {
         let count = next_bucket_count(self.current.bucket_count());
-        if count as usize > self.len() * BUCKETS_PER_ENTRY_MAX {
+        // A running rehash must end first. It gets longer steps, because its whole rest could take seconds.
+        if self.rehash_buckets(FULL_REHASH_BUCKETS_MAX, hasher) || count as usize > self.len() * BUCKETS_PER_ENTRY_MAX {
             return index;
         }
         let entry = self.current.remove(index);
-        self.finish_rehash(hasher);
         self.resize(count, hasher);
         self.current.insert(hash, entry)
     }
@@ -262,10 +272,6 @@ impl EntryTable {
         }
     }
 
-    fn finish_rehash(&mut self, hasher: &KeyHasher) {
-        while self.rehash_buckets(u32::MAX / 2, hasher) {}
-    }
-
     #[cold]
     fn rehash_buckets(&mut self, count: u32, hasher: &KeyHasher) -> bool {
         let Some(rehash) = self.extra.as_mut().and_then(|extra| extra.rehash.as_mut()) else { return false };
@@ -290,8 +296,8 @@ impl EntryTable {
 
     #[cold]
     fn grow(&mut self, hasher: &KeyHasher) {
-        // Finishes a running rehash first. Its new array may have filled up before all entries were moved.
-        self.finish_rehash(hasher);
+        // A rehash may still run if the table has begun to shrink. Its new array has room for the remaining entries.
+        while self.rehash_buckets(u32::MAX / 2, hasher) {}
         let (live, count) = (self.current.live_words(), self.current.bucket_count());
         let many_tombstones = live < count * USED_WORDS_MAX / 4 * 3;
         self.resize(if many_tombstones { count } else { next_bucket_count(count) }, hasher);
@@ -436,7 +442,9 @@ impl EntryTable {
             Some(rehash) if (random >> 32) % total < u64::from(old_live) => &rehash.old,
             _ => &self.current,
         };
-        let bucket = (((random & 0xffff_ffff) * u64::from(buckets.bucket_count())) >> 32) as u32;
+        let mut rng = Rng::from_seed(random);
+        let mut tries = (0..SAMPLE_TRIES).map(|_| rng.below(buckets.bucket_count().into()) as u32);
+        let bucket = tries.find(|bucket| buckets.live_indexes(*bucket).next().is_some()).unwrap_or(0);
         let live: smallvec::SmallVec<[usize; BUCKET_WORDS]> = buckets.live_indexes(bucket).collect();
         let index = match live.len() {
             0 => buckets.next_live_index(bucket)?,
@@ -476,7 +484,6 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::base::random::Rng;
     use crate::store::StringEncoding;
 
     fn key(number: u64) -> Vec<u8> {

@@ -12,7 +12,7 @@ pub(super) struct ShrinkCheck {
     /// Number of keys for which the smaller array has room.
     pub capacity: u32,
     next_bucket: u32,
-    /// The keys before `next_bucket` that overflow, multiplied by the number of buckets.
+    /// The keys before `next_bucket` that overflow. It is multiplied by the number of buckets, to avoid fractions.
     overflow: u64,
     /// The bucket at which this overflow has begun.
     overflow_start: u32,
