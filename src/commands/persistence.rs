@@ -6,12 +6,14 @@ use std::sync::atomic::Ordering;
 use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::engine::persistence_state::{AlreadyRunning, JobKind};
-use crate::engine::session::BlockedOn;
+use crate::engine::session::{BlockedOn, SAVE_STARTED};
 use crate::execution::blocking::deadline_from_ms;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 const SAVE_IN_PROGRESS: ReplyError = ReplyError::new("ERR Background save already in progress");
+/// Limits the wait of BGSAVE, because a running checkpoint can delay a save for minutes.
+const SAVE_START_MS_MAX: u64 = 1000;
 
 /// SAVE
 pub fn save(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
@@ -36,7 +38,11 @@ pub fn bgsave(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reader.accept_word("SCHEDULE");
     reader.finish()?;
     cx.engine().persistence.request(JobKind::Save).map_err(|AlreadyRunning| SAVE_IN_PROGRESS)?;
-    cx.reply.simple("Background saving started");
+    if cx.denies_blocking() {
+        cx.reply.simple(SAVE_STARTED);
+    } else {
+        cx.session.blocked_on = Some(BlockedOn::SaveStart { deadline_ms: clock::steady_ms() + SAVE_START_MS_MAX });
+    }
     Ok(())
 }
 

@@ -71,6 +71,8 @@ pub struct JobStatus {
     pub consecutive_failures: u64,
     /// True if a client has cancelled the current job.
     pub is_cancelled: bool,
+    /// True if no later change can get into the snapshot of the current job.
+    has_fixed_content: bool,
 }
 
 impl Default for JobStatus {
@@ -82,6 +84,7 @@ impl Default for JobStatus {
             success_count: 0,
             consecutive_failures: 0,
             is_cancelled: false,
+            has_fixed_content: false,
         }
     }
 }
@@ -277,7 +280,7 @@ impl PersistenceState {
         if status.started_ms.is_some() {
             return Err(AlreadyRunning);
         }
-        status.started_ms = Some(clock::unix_ms());
+        (status.started_ms, status.has_fixed_content) = (Some(clock::unix_ms()), false);
         drop(status);
         let mut tasks = self.pending_tasks.lock();
         match kind {
@@ -287,6 +290,16 @@ impl PersistenceState {
         }
         self.task_added.notify_all();
         Ok(())
+    }
+
+    /// Records that no later change can get into the snapshot of the current save.
+    pub fn fix_save_content(&self) {
+        self.save.status.lock().has_fixed_content = true;
+    }
+
+    /// Returns true if a save is requested, and a change could still get into its snapshot.
+    pub fn is_save_starting(&self) -> bool {
+        self.with_job_status(JobKind::Save, |status| status.started_ms.is_some() && !status.has_fixed_content)
     }
 
     /// Asks the current save to stop. Returns false if there is none.

@@ -47,6 +47,9 @@ pub enum CloseMode {
     CloseAfterReply,
 }
 
+/// The reply of BGSAVE.
+pub const SAVE_STARTED: &str = "Background saving started";
+
 /// The event for which a client waits. The next request of the client runs only after this event. The connection checks
 /// the condition and writes the reply.
 pub enum BlockedOn {
@@ -60,6 +63,8 @@ pub enum BlockedOn {
     Shutdown(FailureFlag),
     /// A background job must end. The job stores its result here and wakes the client.
     Job(PendingJobResult),
+    /// BGSAVE: the content of the snapshot must be fixed, so that it has no write that follows the reply.
+    SaveStart { deadline_ms: u64 },
     /// WAITAOF: the client's writes must be on the disks of this many replicas. If `is_local` is true, the writes must
     /// also be on the disk of this server.
     Fsync { ticket: u64, is_local: bool, replica_count: usize, offset: u64, deadline_ms: Option<u64> },

@@ -77,6 +77,7 @@ pub fn write_snapshot(
     // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
     let (observer, libraries) =
         engine.change_feeds(|feeds| (feeds.add_observer(reader.clone()), engine.scripting.libraries.current()));
+    engine.persistence.fix_save_content();
     let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
     let check = || if is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
     let outcome = write_keys(engine, &reader, file.writer(), pacer, &check);

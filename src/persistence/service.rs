@@ -654,6 +654,7 @@ impl PersistenceService {
                     let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
                     let path = service.snapshot_path(&config);
                     let libraries = service.engine.scripting.libraries.current();
+                    service.engine.persistence.fix_save_content();
                     let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
                     log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
                 }),

@@ -406,3 +406,24 @@ fn redis_loads_a_snapshot_of_several_threads() {
     redis.client().wait_for("DBSIZE", &Reply::Integer(4000));
     assert_same("the snapshot", &read_dataset(&mut client, 0..16), &read_dataset(&mut redis.client(), 0..16));
 }
+
+#[test]
+fn a_background_save_has_no_write_that_follows_its_reply() {
+    for appendonly in ["yes", "no"] {
+        let server = Server::start_with(&["--appendonly", appendonly]);
+        let mut client = server.client();
+        // The reply does not wait longer than a second, which a busy machine can exceed.
+        wait_until("BGSAVE replies within its limit", || {
+            check(&mut client, "MSET a 1 b 2 => +OK");
+            let began = std::time::Instant::now();
+            client.send(b"BGSAVE\r\nFLUSHDB\r\n");
+            assert_eq!(client.reply(), Reply::Status(b"Background saving started".to_vec()));
+            let is_in_time = began.elapsed().as_millis() < 990;
+            assert_eq!(client.reply(), Reply::ok());
+            wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+            is_in_time
+        });
+        let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
+        redis.client().wait_for("DBSIZE", &Reply::Integer(2));
+    }
+}

@@ -10,7 +10,7 @@ use crate::base::clock;
 use crate::engine::Worker;
 use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::flag;
-use crate::engine::session::{BlockedOn, CloseMode, DependentReply, ReplyMode};
+use crate::engine::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
 use crate::engine::slot_change::SlotChangeWait;
 use crate::execution::redirect;
 use crate::net::worker::WorkerShared;
@@ -91,6 +91,13 @@ impl Connection {
                 Some(Ok(())) => reply.ok(),
                 Some(Err(reason)) => reply.error(&ReplyError::Text(format!("ERR {reason}").into())),
             },
+            BlockedOn::SaveStart { deadline_ms } => {
+                if now_ms < deadline_ms && worker.engine.persistence.is_save_starting() {
+                    wake_at(&mut self.wait_timer, cx, Some(now_ms + 1), now_ms);
+                    return true;
+                }
+                reply.simple(SAVE_STARTED);
+            }
             BlockedOn::Fsync { ticket, is_local, replica_count, offset, deadline_ms } => {
                 worker.engine.replication.replicas.wake_on_next_ack(&self.handle);
                 let found = worker.engine.replication.replicas.count_with_durable_offset(offset);
