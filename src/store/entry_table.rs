@@ -31,7 +31,7 @@ const FULL_REHASH_BUCKETS_MAX: u32 = 256;
 /// Number of buckets that each insert or removal moves while a table grows. A grown array has room for at least a third
 /// more entries. So the rehash ends long before this array is full.
 const REHASH_BUCKETS_PER_CHANGE: u32 = 2;
-/// Number of buckets that each removal checks before a table shrinks, and that each change then moves. They have few
+/// Number of buckets that each removal checks before a table shrinks, and that each change then moves at least. They have few
 /// entries.
 const SHRINK_BUCKETS_PER_CHANGE: u32 = 16;
 /// A table grows if a new entry is more than this many buckets away from its home bucket. Evenly spread keys never are.
@@ -263,13 +263,13 @@ impl EntryTable {
 
     /// Moves a few buckets if a rehash is running.
     fn rehash_step(&mut self, hasher: &KeyHasher) {
-        if let Some(rehash) = self.rehash() {
-            let is_shrinking = rehash.old.bucket_count() > self.current.bucket_count();
-            self.rehash_buckets(
-                if is_shrinking { SHRINK_BUCKETS_PER_CHANGE } else { REHASH_BUCKETS_PER_CHANGE },
-                hasher,
-            );
-        }
+        let Some(Rehash { old, .. }) = self.rehash() else { return };
+        let count = match old.bucket_count() > self.current.bucket_count() {
+            // A nearly empty array needs long steps, because few removals may follow.
+            true => (old.bucket_count() / (old.live_words() / 4).max(1)).clamp(SHRINK_BUCKETS_PER_CHANGE, 4096),
+            false => REHASH_BUCKETS_PER_CHANGE,
+        };
+        self.rehash_buckets(count, hasher);
     }
 
     #[cold]
@@ -616,6 +616,20 @@ mod tests {
                 table.remove(find_entry(&table, &hasher, number).unwrap(), &hasher);
             }
             assert!(table.memory_bytes() < full_bytes / 2, "{kept_one_in}: {:?}", table.capacity());
+        }
+    }
+
+    #[test]
+    fn samples_reach_the_entries_that_a_scan_has_left() {
+        let (hasher, mut table, mut rng) = (KeyHasher::from_seed(1, 2), EntryTable::default(), Rng::from_seed(1));
+        (0..50_000).for_each(|number| add(&mut table, &hasher, number));
+        for number in in_scan_order(50_000, &hasher) {
+            if [5000, 50].contains(&table.len()) {
+                let seen: BTreeSet<_> = (0..50).map(|_| table.sample(rng.next_u64()).unwrap().key()).collect();
+                assert!(seen.len() > 20, "{} of {}", seen.len(), table.len());
+                assert!(table.len() > 50 || table.bucket_count() <= FULL_REHASH_BUCKETS_MAX);
+            }
+            table.remove(find_entry(&table, &hasher, number).unwrap(), &hasher);
         }
     }
 
