@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn only_one_job_of_a_kind_runs() {
         let mut server = TestServer::new();
+        server.expect(&[("BGSAVE NOW", "-ERR syntax error\r\n"), ("BGSAVE SCHEDULE", "")]);
+        assert!(matches!(server.session(0).blocked_on.take(), Some(BlockedOn::SaveStart { .. })));
         server.expect(&[
-            ("BGSAVE NOW", "-ERR syntax error\r\n"),
-            ("BGSAVE SCHEDULE", "+Background saving started\r\n"),
             ("BGSAVE", "-ERR Background save already in progress\r\n"),
             ("SAVE", "-ERR Background save already in progress\r\n"),
             ("BGREWRITEAOF", "+Background append only file rewriting scheduled\r\n"),

@@ -213,7 +213,7 @@ section "General" {
     hz: u32 = 10, "hz", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// Run background tasks more often while many clients are connected.
     dynamic_hz: bool = true, "dynamic-hz", Bool, [MUTABLE],
-        NoEffect("Background tasks always run hz times per second.");
+        NoEffect("Background tasks run hz times per second, unless the server is idle.");
     /// Names of checks at the start whose warnings are not logged.
     ignore_warnings: String = unset(), "ignore-warnings", Text(TextFormat::Any), [MUTABLE],
         NoEffect("Cairn does not have these checks.");
