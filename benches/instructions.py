@@ -79,7 +79,8 @@ def main() -> None:
     for column, digits in enumerate((0, 2)):
         for name, *rows in zip(ROWS, *counts, strict=True):
             found = [row[column] for row in rows]
-            print(f"| {name} | " + " | ".join(f"{one:.{digits}f}" for one in found) + f" | {found[0] / found[-1]:.2f} x |")
+            cells = " | ".join(f"{one:.{digits}f}" for one in found)
+            print(f"| {name} | {cells} | {found[0] / found[-1]:.2f} x |")
         print()
 
 
