@@ -237,7 +237,7 @@ fn slot_digests(engine: &Engine, id: SlotId) -> Vec<String> {
     for (index, db) in slot.dbs() {
         let mut cursor = 0;
         while !db.is_empty() && cursor < CURSOR_END {
-            cursor = db.table().scan(cursor as u32, hasher, |entry| {
+            cursor = db.scan(cursor as u32, hasher, |entry| {
                 digests.push(format!("{} {:?}", entry.key().escape_ascii(), digest::of_entry(index, entry)));
             });
         }
