@@ -130,7 +130,7 @@ pub struct SnapshotFile {
     path: PathBuf,
 }
 
-/// A file that goes to the disk while it grows, so that its sync is short.
+/// A file whose pages are written to the disk every few megabytes. So the final sync is short.
 struct AutosyncFile {
     file: File,
     unsynced_bytes: u64,

@@ -31,10 +31,10 @@ const FULL_REHASH_BUCKETS_MAX: u32 = 256;
 /// Number of buckets that each insert or removal moves while a table grows. A grown array has room for at least a third
 /// more entries. So the rehash ends long before this array is full.
 const REHASH_BUCKETS_PER_CHANGE: u32 = 2;
-/// Number of buckets that each removal checks before a table shrinks, and that each change then moves at least. They have few
-/// entries.
+/// Before a table shrinks, each removal checks this number of buckets. While it shrinks, each change moves at least this
+/// number.
 const SHRINK_BUCKETS_PER_CHANGE: u32 = 16;
-/// A table grows if a new entry is more than this many buckets away from its home bucket. Evenly spread keys never are.
+/// A table grows if a new entry is more than this many buckets away from its home bucket. Evenly spread keys stay closer.
 const DISTANCE_MAX: usize = 384;
 /// Limits the memory of a table that grows because of such a distance.
 const BUCKETS_PER_ENTRY_MAX: usize = 64;
@@ -216,7 +216,7 @@ impl EntryTable {
     #[cold]
     fn grow_for_crowded_part(&mut self, hash: u64, index: usize, hasher: &KeyHasher) -> usize {
         let count = next_bucket_count(self.current.bucket_count());
-        // A running rehash must end first. It gets longer steps, because its whole rest could take seconds.
+        // A running rehash must end first. Only a part runs here, because finishing it could take seconds.
         if self.rehash_buckets(FULL_REHASH_BUCKETS_MAX, hasher) || count as usize > self.len() * BUCKETS_PER_ENTRY_MAX {
             return index;
         }
@@ -265,7 +265,7 @@ impl EntryTable {
     fn rehash_step(&mut self, hasher: &KeyHasher) {
         let Some(Rehash { old, .. }) = self.rehash() else { return };
         let count = match old.bucket_count() > self.current.bucket_count() {
-            // A nearly empty array needs long steps, because few removals may follow.
+            // Only changes advance a rehash, and few may follow. So an array with few entries moves more buckets.
             true => (old.bucket_count() / (old.live_words() / 4).max(1)).clamp(SHRINK_BUCKETS_PER_CHANGE, 4096),
             false => REHASH_BUCKETS_PER_CHANGE,
         };

@@ -1,4 +1,4 @@
-//! Lets the thread `persistence` sleep while the server is idle. The background thread wakes it when this ends.
+//! Lets the thread `persistence` sleep while the server is idle. The background thread wakes it afterwards.
 
 use std::time::Duration;
 

@@ -82,7 +82,7 @@ impl StoredField {
         StoredField(lengths.word(address))
     }
 
-    /// Returns `None` if the word is an entry.
+    /// Returns the lengths of a short field, or `None` if the field is stored as an `Entry`.
     #[inline]
     fn lengths(&self) -> Option<Lengths> {
         let [name, value, ..] = self.0.addr().get().to_be_bytes();

@@ -326,7 +326,7 @@ impl StreamBlock {
         let mut elements = Vec::with_capacity(2 * list.count());
         elements.extend([header.live as i64, header.deleted as i64, field_count].map(Element::Integer));
         elements.extend(list.between(header.fields_at..header.end));
-        // With this id of the block, the entries have the stored differences as their ids.
+        // The base id is zero here. So the id of each entry is the difference that the entry stores.
         let mut entries = self.iter_from(header, StreamId::MIN);
         while let Some(entry) = entries.advance() {
             let (ms, seq) = (entry.id.ms as i64, entry.id.seq as i64);
@@ -423,7 +423,7 @@ impl StreamBlock {
         has_room
     }
 
-    /// Gives the block the form of Redis, to which the limits refer. Returns its counts.
+    /// Converts the block to the format of Redis, because the size limits apply to that format. Returns its header.
     #[inline]
     fn reopen(&mut self) -> Option<BlockHeader> {
         let header = BlockHeader::read_counts(Listpack::new(&self.bytes))?;
