@@ -46,7 +46,7 @@ def measure(row: Row, programs: Sequence[Program], load: Load, round_count: int)
 
         works = [row.work(partial(start, program), load) for program in programs]
         rounds: list[list[tuple[float, ...]]] = [[] for _ in programs]
-        for number in range(1 if row.has_one_round else round_count):
+        for number in range(1 if row.has_one_round else round_count * row.turns):
             for step in range(len(programs)):
                 at = (number + step) % len(programs)
                 rounds[at].append(next(works[at]))

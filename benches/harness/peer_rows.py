@@ -15,6 +15,8 @@ from .server import HarnessError, Server
 
 KEYS = LoadOptions().keys
 DEFRAG_S = 25
+# The speed of a virtual machine changes within seconds. With short turns, all servers meet the same changes.
+TURNS = 4
 LUA_STEP = 100_000
 BOTH_CORES = "0-1"
 LOAD_CORE = "1"
@@ -46,6 +48,8 @@ class Row:
     work: Work
     # True for figures that do not depend on the speed of the machine.
     has_one_round: bool = False
+    # Number of steps in one round.
+    turns: int = 1
 
 
 def _fill(load: Load, server: Server, options: LoadOptions, mix: str) -> None:
@@ -67,9 +71,10 @@ def _add_replica(start: Start, primary: Server, has_log: bool) -> Server:
 
 
 def _cpu_rounds(load: Load, server: Server, options: LoadOptions) -> Rounds:
-    options = replace(options, warmup_operations=options.operations // 10)
+    """Each step measures one of the TURNS parts of a round."""
     server.wait_until_quiet()
     load.run(server, options)
+    options = replace(options, operations=options.operations // TURNS, warmup_operations=options.operations // 16)
     while True:
         yield (load.run(server, options).cpu_us,)
 
@@ -81,7 +86,7 @@ def _command(name: str, target: float, options: LoadOptions, fill: str = "set") 
             _fill(load, server, options, fill)
         return _cpu_rounds(load, server, options)
 
-    return Row((Figure(name, "µs", target),), work)
+    return Row((Figure(name, "µs", target),), work, turns=TURNS)
 
 
 def _batches(mix: str, operations: int = 1_000_000, keys: int = KEYS) -> LoadOptions:
@@ -153,7 +158,7 @@ def _fixed_rate(start: Start, load: Load) -> Rounds:
     server = start()
     load.fill(server, LoadOptions(), KEYS)
     server.wait_until_quiet()
-    options = replace(_singles("get,set", operations=40_000), rate=20_000, warmup_operations=2000)
+    options = replace(_singles("get,set", operations=40_000 // TURNS), rate=20_000, warmup_operations=2000)
     while True:
         yield (load.run(server, options).latency_us["p99"],)
 
@@ -256,20 +261,20 @@ ROWS = (
     _command("LPUSH", 0.5, _batches("lpush", keys=1000), "lpush"),
     _command("ZADD", 0.5, _batches("zadd", 300_000), "zfill"),
     _command("EVAL with two calls", 0.6, _batches("eval", 200_000)),
-    Row((Figure("SET in a full cache", "µs", 0.5),), _full_cache),
+    Row((Figure("SET in a full cache", "µs", 0.5),), _full_cache, turns=TURNS),
     Row((Figure("misses of a full cache", "%", None),), _miss_rate, has_one_round=True),
-    Row((Figure("GET with maxmemory and a replica", "µs", 0.5),), _limit_and_replica),
+    Row((Figure("GET with maxmemory and a replica", "µs", 0.5),), _limit_and_replica, turns=TURNS),
     Row((Figure("SET with log", "µs", 0.4),), _logged(False)),
     Row((Figure("SET with log and replica", "µs", 0.4),), _logged(True)),
     _command("PUBLISH to 10", 0.7, replace(_batches("publish", 300_000), subscribers=10), ""),
-    _command("PUBLISH to 1,000", 0.7, replace(_batches("publish", 6400), subscribers=1000), ""),
+    _command("PUBLISH to 1,000", 0.7, replace(_batches("publish", 12_800), subscribers=1000), ""),
     _command("GET, pipeline 1", 0.9, _singles("get")),
     _command("SET, pipeline 1", 0.9, _singles("set")),
     _command("GET of 100 KB", 0.85, _singles("get", 100_000, 12_000, 2000)),
     _command("SET of 100 KB", 0.85, _singles("set", 100_000, 12_000, 2000)),
     _command("GET of 1 MB", 0.85, _singles("get", 1_000_000, 1500, 200)),
     _command("SET of 1 MB", 0.85, _singles("set", 1_000_000, 1500, 200)),
-    Row((Figure("p99 at 20,000 requests a second", "µs of latency", None),), _fixed_rate),
+    Row((Figure("p99 at 20,000 requests a second", "µs of latency", None),), _fixed_rate, turns=TURNS),
     Row((Figure("BGSAVE", "s", 1.0), Figure("start", "s", 0.27)), _save_and_restart),
     Row((Figure("BGSAVE under load", "s", None), Figure("its p99, over before", "x", 1.5, True)), _save_under_load),
     Row((Figure("RENAME of a hash with 1 million fields", "ms", 20, True),), _rename),
