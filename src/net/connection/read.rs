@@ -46,13 +46,7 @@ impl Connection {
             return result.map_ok(|()| count > 0);
         }
         // Read the missing part of the incomplete request into `input`.
-        let missing = self.needed.saturating_sub(self.input.len());
-        if self.input.capacity() - self.input.len() < missing {
-            // Reserve space for the whole argument. Growing in steps would copy the bytes again and again. Reserving
-            // this much is safe, because the parser refuses large arguments of clients that are not authenticated.
-            let min_bytes = worker::READ_BUFFER_BYTES.max(self.input.len() / 4);
-            self.input.reserve_exact((missing + OPTIONS_BYTES).max(min_bytes));
-        }
+        self.reserve_input(self.needed);
         let result = self.socket.poll_read_append(cx, &mut self.input);
         if let Poll::Ready(Ok(count)) = result
             && count > 0
@@ -66,6 +60,15 @@ impl Connection {
             self.check_query_buffer(shared);
         }
         result.map_ok(|count| count > 0)
+    }
+
+    /// Makes space for `needed` bytes in `input`, because growing in steps would copy the bytes again and again. Reserving
+    /// this much is safe, because the parser refuses large arguments of clients that are not authenticated.
+    pub(super) fn reserve_input(&mut self, needed: usize) {
+        if self.input.capacity() < needed {
+            let min_bytes = worker::READ_BUFFER_BYTES.max(self.input.len() / 4);
+            self.input.reserve_exact((needed - self.input.len() + OPTIONS_BYTES).max(min_bytes));
+        }
     }
 
     pub(super) fn count_input(&self, shared: &WorkerShared, count: usize) {

@@ -56,7 +56,10 @@ impl Connection {
     /// Ends a run, and copies the bytes of `data` that have not run to `input`.
     #[inline]
     fn keep_rest(&mut self, shared: &WorkerShared, data: &[u8], result: &RunResult) {
-        if self.session.close_mode == CloseMode::KeepOpen {
+        if self.session.close_mode == CloseMode::KeepOpen && result.consumed < data.len() {
+            if result.needed >= SHARED_BYTES_MIN {
+                self.reserve_input(result.needed);
+            }
             self.input.extend_from_slice(&data[result.consumed..]);
         }
         self.after_run(shared, result);
@@ -133,8 +136,10 @@ impl Connection {
             arguments.clear();
             ends.clear();
             let partial = if is_buffered && consumed == 0 { Some(&mut self.partial_request) } else { None };
-            let parsed = parse_batch(&data[consumed..], &self.session, executor, partial, &mut arguments, ends);
-            let is_last_request = parsed.request_ends.first() == Some(&(data.len() - consumed));
+            let request_ends = &mut RequestEnds::new();
+            let rest =
+                parse_batch(&data[consumed..], &self.session, executor, partial, &mut arguments, ends, request_ends);
+            let is_last_request = request_ends.first() == Some(&(data.len() - consumed));
             self.session.attachment_bytes_min = match is_last_request {
                 // TLS would put each part of the reply into records of its own.
                 _ if self.socket.has_tls() => usize::MAX,
@@ -144,10 +149,10 @@ impl Connection {
             };
             let mut at = consumed;
             if !ends.is_empty() {
-                let source = Some((&data[consumed..], &parsed.request_ends[..]));
+                let source = Some((&data[consumed..], &request_ends[..]));
                 let batch = RequestBatch { arguments: &arguments, request_ends: ends, raw: source };
                 let progress = executor.run(&mut self.session, &batch, output);
-                at += parsed.request_ends[..progress.completed].last().copied().unwrap_or(0);
+                at += request_ends[..progress.completed].last().copied().unwrap_or(0);
                 let stopped = progress.completed < ends.len() || progress.delay_reason.is_some();
                 consumed = at;
                 if self.close_if_over_limit(output, &executor.worker) {
@@ -170,7 +175,7 @@ impl Connection {
                     continue;
                 }
             }
-            match parsed.rest {
+            match rest {
                 BatchRest::More => {
                     if consumed == data.len() {
                         break RunResult::all_consumed(data);
@@ -240,11 +245,8 @@ enum BatchRest {
     Invalid(ProtocolError),
 }
 
-struct ParsedBatch {
-    /// End of each request, in bytes from the start of the batch.
-    request_ends: smallvec::SmallVec<[usize; BATCH_REQUESTS_MAX]>,
-    rest: BatchRest,
-}
+/// End of each request, in bytes from the start of the batch.
+type RequestEnds = smallvec::SmallVec<[usize; BATCH_REQUESTS_MAX]>;
 
 /// Returns the limits for the requests of a client.
 pub(super) fn parse_limits(session: &Session, executor: &Executor) -> RequestLimits {
@@ -263,11 +265,11 @@ fn parse_batch<'a>(
     mut partial: Option<&mut PartialRequest>,
     arguments: &mut Vec<&'a [u8]>,
     ends: &mut Vec<usize>,
-) -> ParsedBatch {
+    request_ends: &mut RequestEnds,
+) -> BatchRest {
     let limits = parse_limits(session, executor);
     // AUTH changes the limits for the next request. So before authentication, a batch has only one request.
     let requests_max = if !session.needs_auth() { BATCH_REQUESTS_MAX } else { 1 };
-    let mut request_ends = smallvec::SmallVec::new();
     let mut at = 0;
     while ends.len() < requests_max && at < data.len() {
         let outcome = match partial.take() {
@@ -290,9 +292,9 @@ fn parse_batch<'a>(
             Parsed::Malformed(error) => BatchRest::Invalid(error),
         };
         arguments.truncate(ends.last().copied().unwrap_or(0));
-        return ParsedBatch { request_ends, rest: then };
+        return then;
     }
-    ParsedBatch { request_ends, rest: BatchRest::More }
+    BatchRest::More
 }
 
 /// Returns an empty vector that reuses the memory of `arguments`, but has another lifetime.
