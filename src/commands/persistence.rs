@@ -12,8 +12,6 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
 const SAVE_IN_PROGRESS: ReplyError = ReplyError::new("ERR Background save already in progress");
-/// Limits the wait of BGSAVE, because a running checkpoint can delay a save for minutes.
-const SAVE_START_MS_MAX: u64 = 1000;
 
 /// SAVE
 pub fn save(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
@@ -37,11 +35,11 @@ pub fn bgsave(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // In Redis, SCHEDULE waits for an AOF rewrite to end. In Cairn, a snapshot can always start.
     reader.accept_word("SCHEDULE");
     reader.finish()?;
-    cx.engine().persistence.request(JobKind::Save).map_err(|AlreadyRunning| SAVE_IN_PROGRESS)?;
+    cx.engine().persistence.request_immediate_save().map_err(|AlreadyRunning| SAVE_IN_PROGRESS)?;
     if cx.denies_blocking() {
         cx.reply.simple(SAVE_STARTED);
     } else {
-        cx.session.blocked_on = Some(BlockedOn::SaveStart { deadline_ms: clock::steady_ms() + SAVE_START_MS_MAX });
+        cx.session.blocked_on = Some(BlockedOn::SaveStart);
     }
     Ok(())
 }
@@ -165,7 +163,7 @@ mod tests {
     fn only_one_job_of_a_kind_runs() {
         let mut server = TestServer::new();
         server.expect(&[("BGSAVE NOW", "-ERR syntax error\r\n"), ("BGSAVE SCHEDULE", "")]);
-        assert!(matches!(server.session(0).blocked_on.take(), Some(BlockedOn::SaveStart { .. })));
+        assert!(matches!(server.session(0).blocked_on.take(), Some(BlockedOn::SaveStart)));
         server.expect(&[
             ("BGSAVE", "-ERR Background save already in progress\r\n"),
             ("SAVE", "-ERR Background save already in progress\r\n"),

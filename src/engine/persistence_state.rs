@@ -71,8 +71,18 @@ pub struct JobStatus {
     pub consecutive_failures: u64,
     /// True if a client has cancelled the current job.
     pub is_cancelled: bool,
-    /// True if no later change can get into the snapshot of the current job.
-    has_fixed_content: bool,
+    /// True if the current job is an immediate save, and a change could still get into its snapshot.
+    is_starting: bool,
+}
+
+impl JobStatus {
+    fn begin(&mut self) -> Result<(), AlreadyRunning> {
+        if self.started_ms.is_some() {
+            return Err(AlreadyRunning);
+        }
+        self.started_ms = Some(clock::unix_ms());
+        Ok(())
+    }
 }
 
 impl Default for JobStatus {
@@ -84,7 +94,7 @@ impl Default for JobStatus {
             success_count: 0,
             consecutive_failures: 0,
             is_cancelled: false,
-            has_fixed_content: false,
+            is_starting: false,
         }
     }
 }
@@ -149,6 +159,7 @@ pub struct LogStatus {
 #[derive(Default)]
 struct PendingTasks {
     save: bool,
+    immediate_save: bool,
     rewrite: bool,
     reload: bool,
     /// The new value of CONFIG SET appendonly.
@@ -276,12 +287,7 @@ impl PersistenceState {
 
     /// Requests a job from the background thread. Returns an error if a job of this kind already exists.
     pub fn request(&self, kind: JobKind) -> Result<(), AlreadyRunning> {
-        let mut status = self.job(kind).status.lock();
-        if status.started_ms.is_some() {
-            return Err(AlreadyRunning);
-        }
-        (status.started_ms, status.has_fixed_content) = (Some(clock::unix_ms()), false);
-        drop(status);
+        self.job(kind).status.lock().begin()?;
         let mut tasks = self.pending_tasks.lock();
         match kind {
             JobKind::Save => tasks.save = true,
@@ -292,14 +298,32 @@ impl PersistenceState {
         Ok(())
     }
 
-    /// Records that no later change can get into the snapshot of the current save.
-    pub fn fix_save_content(&self) {
-        self.save.status.lock().has_fixed_content = true;
+    /// Requests a save that does not wait for the other tasks.
+    pub fn request_immediate_save(&self) -> Result<(), AlreadyRunning> {
+        let mut status = self.save.status.lock();
+        status.begin()?;
+        status.is_starting = true;
+        drop(status);
+        self.pending_tasks.lock().immediate_save = true;
+        self.task_added.notify_all();
+        Ok(())
     }
 
-    /// Returns true if a save is requested, and a change could still get into its snapshot.
+    /// Waits for the request of an immediate save, and takes it. Returns false if the thread must stop.
+    pub fn wait_for_immediate_save(&self) -> bool {
+        let mut tasks = self.pending_tasks.lock();
+        self.task_added.wait_while(&mut tasks, |tasks| !tasks.immediate_save && !tasks.stop);
+        std::mem::take(&mut tasks.immediate_save)
+    }
+
+    /// Records that no later change can get into the snapshot of the current save.
+    pub fn fix_save_content(&self) {
+        self.save.status.lock().is_starting = false;
+    }
+
+    /// Returns true if an immediate save is requested, and a change could still get into its snapshot.
     pub fn is_save_starting(&self) -> bool {
-        self.with_job_status(JobKind::Save, |status| status.started_ms.is_some() && !status.has_fixed_content)
+        self.save.status.lock().is_starting
     }
 
     /// Asks the current save to stop. Returns false if there is none.
@@ -353,6 +377,7 @@ impl PersistenceState {
         let waiters = std::mem::take(&mut *self.job(kind).waiters.lock());
         let mut status = self.job(kind).status.lock();
         let took_ms = status.started_ms.take().map_or(0, |started_ms| clock::unix_ms().saturating_sub(started_ms));
+        status.is_starting = false;
         // A cancelled job is no failure.
         if !std::mem::take(&mut status.is_cancelled) || ok {
             status.last_ok = ok;

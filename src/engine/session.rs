@@ -64,7 +64,7 @@ pub enum BlockedOn {
     /// A background job must end. The job stores its result here and wakes the client.
     Job(PendingJobResult),
     /// BGSAVE: the content of the snapshot must be fixed, so that it has no write that follows the reply.
-    SaveStart { deadline_ms: u64 },
+    SaveStart,
     /// WAITAOF: the client's writes must be on the disks of this many replicas. If `is_local` is true, the writes must
     /// also be on the disk of this server.
     Fsync { ticket: u64, is_local: bool, replica_count: usize, offset: u64, deadline_ms: Option<u64> },

@@ -15,6 +15,7 @@
 //!
 //! The progress in a slot changes only under the lock of this slot. One gauge counts all memory of the reader.
 
+mod group;
 mod spool;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+pub use self::group::ReaderGroup;
 use self::spool::{Chunk, ChunkQueue, Spool};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -198,6 +200,16 @@ impl LiveReader {
     /// Passes all keys to `write`. The reader must be an observer of `keyspace`. If the pacer cancels the work, the
     /// error is `Interrupted`.
     pub fn read(&self, keyspace: &Keyspace, pacer: &mut dyn Pacer, write: &mut WriteKeys<'_>) -> io::Result<()> {
+        self.read_to_shared(keyspace, pacer, &Mutex::new(write))
+    }
+
+    /// Like [`LiveReader::read`], for an output that other readers use, too. Holds its lock for all parts of a large key.
+    pub fn read_to_shared(
+        &self,
+        keyspace: &Keyspace,
+        pacer: &mut dyn Pacer,
+        write: &Mutex<impl FnMut(&[u8], usize) -> io::Result<()>>,
+    ) -> io::Result<()> {
         for (&id, progress) in self.slots.iter().zip(&self.progress) {
             let mut is_scanned = false;
             while !is_scanned {
@@ -207,9 +219,9 @@ impl LiveReader {
                 is_scanned = progress.next == SCAN_END;
                 drop(progress);
                 slot.unlock_fair();
-                self.write_queue(&self.small_keys, pacer, write)?;
+                self.write_queue(&self.small_keys, pacer, &mut |bytes, keys| write.lock()(bytes, keys))?;
                 while let Some(value) = self.next_large_value() {
-                    self.write_large_value(keyspace, &value, pacer, write)?;
+                    self.write_large_value(keyspace, &value, pacer, &mut *write.lock())?;
                     self.memory.measure(|| drop(value));
                 }
             }

@@ -1,15 +1,18 @@
-//! Snapshots of the live data set: for servers without a log, for data sets with a large slot, and for full syncs.
+//! Snapshots of the live data set: for BGSAVE, full syncs, servers without a log, and data sets with a large slot.
 //!
 //! A snapshot has the state at the time when its [`LiveReader`] became an observer of the keyspace.
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 
-use super::live_reader::{KeyEncoder, LiveReader};
+use parking_lot::Mutex;
+
+use super::live_reader::{KeyEncoder, LiveReader, ReaderGroup};
 use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
-use crate::base::key_slot::SLOT_COUNT;
+use super::snapshot_threads;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::rdb_convert::to_rdb_value;
@@ -17,6 +20,9 @@ use crate::log::checkpoint::Pacer;
 use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
 use crate::store::value_reader::{Item, LargeKey, StreamOrder, ValueHead};
 use crate::store::{DbIndex, EntryRef};
+
+/// Maximum number of threads. Each may use a quarter of a busy core, so all together use one core, as the child of Redis does.
+const THREADS_MAX: usize = 4;
 
 impl KeyEncoder for RdbWriteOptions {
     fn keys(&self, db: DbIndex, entries: &[EntryRef<'_>], out: &mut Vec<u8>) {
@@ -61,28 +67,37 @@ pub(super) fn write_keys<W: Write>(
     reader.read(&engine.keyspace, pacer, &mut |bytes, keys| to.add_encoded(bytes, keys, check))
 }
 
-/// Writes the live data set to the snapshot file `path`, as it is at the time of the call. Stops soon if `is_cancelled`
-/// returns true.
-pub fn write_snapshot(
+/// Writes the live data set to the snapshot file `path`, as it is at the time of the call. Each thread calls `new_pacer`.
+/// Stops soon if a pacer is cancelled.
+pub(super) fn write_snapshot<P: Pacer + Sync>(
     engine: &Arc<Engine>,
     path: &Path,
     config: &Config,
-    pacer: &mut dyn Pacer,
-    is_cancelled: &dyn Fn() -> bool,
+    new_pacer: impl Fn() -> P + Sync,
 ) -> Result<SnapshotStats, String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
-    let dialect = dialect_for(path, config);
-    let reader = new_reader(engine, config, dialect);
+    let (keyspace, dialect) = (&engine.keyspace, dialect_for(path, config));
+    let thread_count = snapshot_threads::count_for(used_memory_bytes).min(THREADS_MAX);
+    let readers =
+        Arc::new(ReaderGroup::new(keyspace, SlotId::all(), thread_count, || Box::new(write_options(config, dialect))));
     // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
     let (observer, libraries) =
-        engine.change_feeds(|feeds| (feeds.add_observer(reader.clone()), engine.scripting.libraries.current()));
+        engine.change_feeds(|feeds| (feeds.add_observer(readers.clone()), engine.scripting.libraries.current()));
     engine.persistence.fix_save_content();
     let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
-    let check = || if is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
-    let outcome = write_keys(engine, &reader, file.writer(), pacer, &check);
+    let (first_error, pacer, to) = (OnceLock::new(), new_pacer(), file.writer());
+    let must_stop = || first_error.get().is_some() || pacer.is_cancelled();
+    let check = || if must_stop() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
+    let write = Mutex::new(|bytes: &[u8], keys: usize| to.add_encoded(bytes, keys, check));
+    let unstarted = Mutex::new(readers.iter());
+    let written = snapshot_threads::run(thread_count, || {
+        std::iter::from_fn(|| unstarted.lock().next())
+            .try_for_each(|reader| reader.read_to_shared(keyspace, &mut new_pacer(), &write))
+            .map_err(|error| first_error.get_or_init(|| failed(error)).clone())
+    });
     drop(observer);
-    file.end(outcome.map_err(failed))
+    file.end(written)
 }
 
 #[cfg(test)]
@@ -90,7 +105,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::base::key_slot::SlotId;
     use crate::engine::CommandKeyspace;
     use crate::engine::command_keyspace::Expiry;
     use crate::execution::testing::TestServer;
@@ -112,8 +126,7 @@ mod tests {
         };
         set(&mut keyspace, b"a");
         std::thread::scope(|scope| {
-            let snapshot =
-                scope.spawn(|| write_snapshot(&engine, &path, &Config::default(), &mut NoPacer, &|| false).unwrap());
+            let snapshot = scope.spawn(|| write_snapshot(&engine, &path, &Config::default(), || NoPacer).unwrap());
             // Enough time for the snapshot to begin. It must wait for the script instead.
             std::thread::sleep(Duration::from_millis(100));
             set(&mut keyspace, b"b");

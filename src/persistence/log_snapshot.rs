@@ -2,7 +2,7 @@
 //!
 //! The writer holds one version of the slot logs. It replays the log of each slot in a scratch keyspace, and writes the
 //! resulting keys. So it does not touch the live data, and each of its threads needs memory only for the largest slot.
-//! If a slot is large, the server uses `live_snapshot.rs` instead.
+//! For BGSAVE, or if a slot is large, the server uses `live_snapshot.rs` instead.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -10,8 +10,8 @@ use std::path::Path;
 use parking_lot::Mutex;
 
 use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
+use super::snapshot_threads;
 use crate::base::key_slot::SlotId;
-use crate::base::memory;
 use crate::config::Config;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::engine::script::library::LibrarySet;
@@ -25,8 +25,6 @@ use crate::store::{DbIndex, EntryRef};
 
 /// Maximum number of snapshot threads. More threads would only wait for the file.
 const THREADS_MAX: usize = 8;
-/// A snapshot gets one more thread for this many bytes of slot logs.
-const LOG_BYTES_PER_THREAD: u64 = 8 << 20;
 /// A thread writes its keys to the file when they have this many bytes.
 const FLUSH_BYTES: usize = 64 << 10;
 /// The replay calls the pacer after this many bytes of records.
@@ -63,7 +61,8 @@ pub(super) fn write_snapshot<P: Pacer>(
     let dialect = dialect_for(path, config);
     let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes())
         .map_err(|error| format!("{}: {error}", path.display()))?;
-    let (writer, thread_count) = (Mutex::new(file.writer()), thread_count(version));
+    let log_bytes = version.slot_logs().map(|(_, log)| log.bytes).sum();
+    let (writer, thread_count) = (Mutex::new(file.writer()), snapshot_threads::count_for(log_bytes).min(THREADS_MAX));
     let slots = Mutex::new(version.slot_logs().map(|(slot, _)| slot));
     let work = || {
         let (keys, pacer) = (KeyBuffer::new(write_options(config, dialect)), &mut new_pacer(thread_count));
@@ -72,22 +71,8 @@ pub(super) fn write_snapshot<P: Pacer>(
         add_slots(&writer, keys, version, next_slots, config, pacer)
             .inspect_err(|_| slots.lock().by_ref().for_each(drop))
     };
-    let written = std::thread::scope(|scope| {
-        let spawn =
-            |_| std::thread::Builder::new().name("snapshot".into()).spawn_scoped(scope, || memory::run_job(work));
-        let warn = |error: &io::Error| tracing::warn!("The snapshot continues with fewer threads: {error}");
-        let others: Vec<_> = (1..thread_count).flat_map(|number| spawn(number).inspect_err(warn)).collect();
-        let own = work();
-        let others = others.into_iter().map(|thread| thread.join().unwrap_or_else(|_| Err("a thread panicked".into())));
-        others.fold(own, Result::and)
-    });
+    let written = snapshot_threads::run(thread_count, work);
     file.end(written)
-}
-
-fn thread_count(version: &TablespaceVersion) -> usize {
-    let log_bytes: u64 = version.slot_logs().map(|(_, log)| log.bytes).sum();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    (1 + (log_bytes / LOG_BYTES_PER_THREAD) as usize).min(cores).min(THREADS_MAX)
 }
 
 /// Does the work of one thread: encodes the keys of `slots` into `keys`, and passes them to `writer`.

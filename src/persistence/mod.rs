@@ -3,8 +3,8 @@
 //!
 //! ```text
 //! start:  lock the directory -> read the manifest -> recover the journal -> load all slots -> accept clients
-//! later:  one thread runs checkpoints and the tasks of SAVE, BGSAVE and BGREWRITEAOF
-//!         each snapshot has its own thread, which reads one version of the slot logs
+//! later:  one thread runs checkpoints and the tasks of SAVE and BGREWRITEAOF
+//!         each snapshot has its own threads, which read the slot logs or the memory
 //! ```
 //! The server and the offline tool use the same parts.
 
@@ -37,6 +37,7 @@ mod slot_copy_writer;
 mod slot_history;
 pub mod slot_loader;
 pub mod snapshot;
+mod snapshot_threads;
 
 pub use log_store::{LogOptions, LogStore};
 pub use service::PersistenceService;

@@ -3,6 +3,7 @@
 //! ```text
 //! persistence: runs the tasks of commands (SAVE, BGREWRITEAOF, CONFIG SET appendonly). Runs checkpoints, checks the
 //!              save points, and updates the status of the log
+//! save-start:  starts the save of each BGSAVE
 //! snapshot:    one or several threads write one snapshot file, then end
 //! sync-start:  starts each full sync when it is due
 //! full-sync:   makes one full sync for replicas, then ends
@@ -13,6 +14,7 @@ mod idle;
 mod load_full_sync;
 mod replace_data_set;
 mod rewind;
+mod save;
 mod start_full_syncs;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,9 +32,8 @@ use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
-use super::pacer::{CpuShare, CpuSharePacer, IdleCorePacer};
-use super::snapshot::SnapshotStats;
-use super::{LOG_DIRECTORY, discarded_writes, functions, live_snapshot, log_snapshot, offline_log, restore};
+use super::pacer::{CpuShare, CpuSharePacer};
+use super::{LOG_DIRECTORY, discarded_writes, functions, offline_log, restore};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -40,9 +41,9 @@ use crate::config::Config;
 use crate::config::choices::AppendFsync;
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
-use crate::engine::persistence_state::{BackgroundTask, JobKind, LogStatus, restriction};
+use crate::engine::persistence_state::{BackgroundTask, JobKind, LogStatus};
 use crate::engine::shutdown::ShutdownKind;
-use crate::log::checkpoint::{JournalSource, NoPacer, Pacer};
+use crate::log::checkpoint::{JournalSource, Pacer};
 use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
 
@@ -244,15 +245,15 @@ impl PersistenceService {
         discarded_writes::save(&self.engine, log.as_deref(), &self.directory, shared_offset, primary_id);
     }
 
-    #[cfg(test)]
     pub(crate) fn current_log(&self) -> Option<Arc<LogStore>> {
         self.log.lock().clone()
     }
 
     /// Starts the persistence thread.
     pub fn start(self: &Arc<PersistenceService>) -> std::io::Result<()> {
-        let (service, starter) = (self.clone(), self.clone());
+        let (service, saver, starter) = (self.clone(), self.clone(), self.clone());
         self.spawn("persistence", move || service.run())?;
+        self.spawn("save-start", move || saver.start_immediate_saves())?;
         self.spawn("sync-start", move || starter.start_full_syncs())
     }
 
@@ -332,7 +333,7 @@ impl PersistenceService {
             }
             let work = || {
                 match task {
-                    Some(BackgroundTask::Save) => self.start_save(),
+                    Some(BackgroundTask::Save) => self.start_save(self.current_log()),
                     Some(BackgroundTask::Rewrite) => self.rewrite(),
                     Some(BackgroundTask::Reload) => self.reload(),
                     Some(BackgroundTask::SwitchLog(on)) => self.set_log_enabled(on),
@@ -616,65 +617,6 @@ impl PersistenceService {
         self.engine.persistence.finish_job(JobKind::Rewrite, outcome);
     }
 
-    // ---- snapshots ----------------------------------------------------------------------------------------------
-
-    fn snapshot_path(&self, config: &Config) -> PathBuf {
-        // Relative to the working directory, which CONFIG SET dir changes.
-        PathBuf::from(&config.dbfilename)
-    }
-
-    /// Starts the requested save on a new thread. It reads the log if it can. Reading the memory is faster, but then
-    /// FLUSHDB, SWAPDB and full syncs wait for the save.
-    fn start_save(self: &Arc<PersistenceService>) {
-        if self.is_shutting_down() {
-            return self.finish_save(Err("the server is shutting down".into()), 0);
-        }
-        if let Some((slot, _)) = self.engine.slots.refused().first() {
-            let reason = format!("slot {} is refused, so its data would be missing in the snapshot", slot.number());
-            return self.finish_save(Err(reason), 0);
-        }
-        let service = self.clone();
-        let log = self.log.lock().clone();
-        // Wait for the running batches before reading the change counter. The batch with the SAVE command may have
-        // uncounted changes, and the snapshot will contain them.
-        self.engine.global_lock.wait_for_batches();
-        let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
-        let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {
-            None => Box::new(move || service.write_background_snapshot()),
-            Some(log) => match self.checkpointed_version(&log) {
-                Err(error) => return self.finish_save(Err(error), changes),
-                Ok(version) => Box::new(move || {
-                    // The replay of a large slot would need much memory.
-                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, 1)) {
-                        drop((log, version));
-                        return service.write_background_snapshot();
-                    }
-                    drop(log);
-                    let config = service.engine.config.load();
-                    let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
-                    let path = service.snapshot_path(&config);
-                    let libraries = service.engine.scripting.libraries.current();
-                    service.engine.persistence.fix_save_content();
-                    let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
-                    log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
-                }),
-            },
-        };
-        self.save_in_background(work, changes);
-    }
-
-    /// Runs `work` on a new thread. Ends the save job in any case, even if `work` panics.
-    fn save_in_background(
-        self: &Arc<PersistenceService>,
-        work: impl FnOnce() -> Result<SnapshotStats, String> + Send + 'static,
-        changes: u64,
-    ) {
-        let service = self.clone();
-        if let Err(error) = self.spawn("snapshot", move || service.finish_save(run_job(work), changes)) {
-            self.finish_save(Err(format!("cannot start a thread: {error}")), changes);
-        }
-    }
-
     /// Runs a checkpoint. Returns the slot logs, which then contain all changes from before this call.
     fn checkpointed_version(&self, log: &LogStore) -> Result<Arc<crate::log::tablespace::TablespaceVersion>, String> {
         // During a rewind, no checkpoint runs.
@@ -685,75 +627,11 @@ impl PersistenceService {
         outcome.map(|()| log.tablespace.current())
     }
 
-    fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
-        self.write_live_snapshot(&mut SnapshotPacer::new(self, 1), &|| self.is_save_cancelled())
-    }
-
-    fn is_save_cancelled(&self) -> bool {
-        self.is_shutting_down() || self.engine.persistence.is_save_cancelled()
-    }
-
-    fn write_live_snapshot(
-        &self,
-        pacer: &mut dyn Pacer,
-        is_cancelled: &dyn Fn() -> bool,
-    ) -> Result<SnapshotStats, String> {
-        let _data_set = self.data_set_lock.lock_shared();
-        let config = self.engine.config.load();
-        let path = self.snapshot_path(&config);
-        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, pacer, is_cancelled))
-    }
-
-    /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it
-    /// needs no checkpoint, which would take long and drop old records. It also works if the log has failed.
-    fn save_and_wait(self: &Arc<PersistenceService>) -> Result<(), String> {
-        tracing::info!("Saving the final RDB snapshot before exiting.");
-        let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
-        let outcome = self.write_live_snapshot(&mut NoPacer, &|| false);
-        // After a failed save, the server may continue. The failure is not recorded, so that writes still work, as in
-        // Redis.
-        if outcome.is_ok() {
-            self.record_save_result(&outcome, changes);
-        }
-        outcome.map(drop)
-    }
-
     /// Makes the log durable. Returns true if it has all acknowledged changes, and false if it has failed or if there
     /// is no log.
     fn sync_log(&self) -> bool {
         let log = self.log.lock().clone();
         log.is_some_and(|log| log.journal.sync().is_ok())
-    }
-
-    fn finish_save(&self, outcome: Result<SnapshotStats, String>, changes: u64) {
-        if outcome.is_ok() || !self.is_save_cancelled() {
-            self.record_save_result(&outcome, changes);
-        } else {
-            tracing::info!("The background save was cancelled.");
-        }
-        self.engine.persistence.finish_job(JobKind::Save, outcome.map(drop));
-    }
-
-    fn record_save_result(&self, outcome: &Result<SnapshotStats, String>, changes: u64) {
-        let engine = &self.engine;
-        let config = engine.config.load();
-        // With a log, writes are safe without snapshots.
-        let has_log = self.log.lock().is_some();
-        let stops_writes = config.stop_writes_on_bgsave_error && !config.save.is_empty() && !has_log;
-        match outcome {
-            Ok(stats) => {
-                engine.persistence.last_save_seconds.store((clock::unix_ms() / 1000) as i64, Ordering::Relaxed);
-                self.state.lock().saved_ms = clock::steady_ms();
-                engine.persistence.changes_at_last_save.store(changes, Ordering::Relaxed);
-                engine.persistence.set_restriction(restriction::SAVE_FAILED, false);
-                tracing::info!("DB saved on disk: {} keys, {} bytes", stats.keys, stats.bytes);
-            }
-            Err(error) => {
-                tracing::error!("Background saving error: {error}");
-                self.state.lock().save_failed_ms = clock::steady_ms();
-                engine.persistence.set_restriction(restriction::SAVE_FAILED, stops_writes);
-            }
-        }
     }
 }
 
@@ -784,31 +662,6 @@ impl Pacer for MonitoringPacer<'_> {
         let PersistenceService { checkpoint_cpu_share, engine, .. } = self.service;
         let (workers, free_bytes) = (engine.statistics.workers.len(), self.log.journal.free_bytes());
         checkpoint_tuning::helper_count(checkpoint_cpu_share.percent(), workers, free_bytes)
-    }
-}
-
-/// Limits the CPU share of a background save. Cancels the save at a shutdown or BGSAVE CANCEL.
-struct SnapshotPacer<'s> {
-    service: &'s PersistenceService,
-    pacer: IdleCorePacer,
-}
-
-impl SnapshotPacer<'_> {
-    /// Creates the pacer for one of `thread_count` threads. On busy cores, they divide the CPU share of the snapshot.
-    fn new(service: &PersistenceService, thread_count: usize) -> SnapshotPacer<'_> {
-        let percent = SNAPSHOT_PERCENT.div_ceil(thread_count as u64);
-        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(percent)) }
-    }
-}
-
-impl Pacer for SnapshotPacer<'_> {
-    #[inline]
-    fn pause(&mut self) {
-        self.pacer.pause();
-    }
-
-    fn is_cancelled(&self) -> bool {
-        self.service.is_save_cancelled()
     }
 }
 

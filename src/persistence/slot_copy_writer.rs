@@ -11,10 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::live_reader::LiveReader;
+use super::live_reader::{LiveReader, ReaderGroup};
 use super::live_slots::RecordEncoder;
 use super::snapshot::SnapshotStats;
-use crate::base::key_slot::SlotId;
 use crate::base::memory;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -22,36 +21,16 @@ use crate::engine::feeds::FullSyncStart;
 use crate::engine::replicas::full_sync::FullSync;
 use crate::log::checkpoint::NoPacer;
 use crate::replication::slot_copy::{self, CopyStart, FrameBuilder};
-use crate::store::SlotGuard;
-use crate::store::keyspace::{Change, SlotObserver};
 
 /// A frame is sent when the next records would make it longer than this.
 const FRAME_BYTES: usize = 128 << 10;
-/// Number of consecutive slots that belong to one reader. It is small, so that all readers have work even if this node
-/// owns only one range of slots.
-const SLOTS_PER_TURN: usize = 16;
-
-/// The readers of one copy. Each slot belongs to one of them.
-struct Readers(Vec<LiveReader>);
-
-fn reader_of(slot: SlotId, reader_count: usize) -> usize {
-    slot.index() / SLOTS_PER_TURN % reader_count
-}
-
-impl SlotObserver for Readers {
-    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change) {
-        self.0[reader_of(id, self.0.len())].before_change(id, slot, change);
-    }
-}
 
 /// Writes the slots of `full_sync` to its pipe, as they are now.
 pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Config) -> io::Result<SnapshotStats> {
     let reader_count = engine.statistics.workers.len();
-    let new_reader = |index| {
-        let slots = full_sync.slots.iter().copied().filter(|slot| reader_of(*slot, reader_count) == index);
-        LiveReader::of_slots(&engine.keyspace, slots, Box::new(RecordEncoder::unnumbered()), reader_count)
-    };
-    let readers = Arc::new(Readers((0..reader_count).map(new_reader).collect()));
+    let slots = full_sync.slots.iter().copied();
+    let readers =
+        Arc::new(ReaderGroup::new(&engine.keyspace, slots, reader_count, || Box::new(RecordEncoder::unnumbered())));
     let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(readers.clone());
     let offset = cursor.offset().ok_or_else(|| io::Error::other("the replication stream has restarted"))?;
     full_sync.begin(None, cursor);
@@ -70,7 +49,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
             let work = move || memory::run_job(|| output.write_records(engine, reader));
             std::thread::Builder::new().name("full-sync".into()).spawn_scoped(scope, work)
         };
-        let threads: Vec<_> = readers.0.iter().map(spawn).collect();
+        let threads: Vec<_> = readers.iter().map(spawn).collect();
         let join = |thread: io::Result<std::thread::ScopedJoinHandle<'_, io::Result<()>>>| {
             let outcome = thread.and_then(|thread| thread.join().unwrap_or(Err(io::Error::other("a thread panicked"))));
             outcome.inspect_err(|_| full_sync.cancel())

@@ -138,13 +138,6 @@ fn a_snapshot_has_the_old_values_of_keys_that_change_or_are_evicted() {
     let mut client = server.client();
     let digest = client.run("DEBUG DIGEST");
     assert!(!client.run("BGSAVE").is_error());
-    // The snapshot may include changes that are made before its thread writes the first bytes.
-    wait_until("the snapshot file has data", || {
-        std::fs::read_dir(directory.path("")).unwrap().any(|entry| {
-            let entry = entry.unwrap();
-            entry.file_name().to_string_lossy().starts_with("temp-") && entry.metadata().unwrap().len() > 0
-        })
-    });
     let limit = used_bytes(&mut client) - (4 << 20);
     check(&mut client, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random => +OK"));
     for number in 0..1000 {

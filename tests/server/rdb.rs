@@ -390,21 +390,29 @@ fn cairn_reads_append_only_files_of_redis() {
     }
 }
 
-/// The slot logs are large enough for a second snapshot thread.
+/// The data is large enough for a second snapshot thread. SAVE reads the log. BGSAVE reads each hash from memory in parts.
 #[test]
 fn redis_loads_a_snapshot_of_several_threads() {
     let server = Server::start();
     let mut client = server.client();
-    let fill = "for i = 1, 4000 do redis.call('set', i, string.rep(i .. ARGV[1], 200), 'pxat', 4e12 + i) end";
+    let fill = "for i = 1, 2000 do
+        local value = string.rep(i .. ARGV[1], 200)
+        redis.call('set', i, value, 'pxat', 4e12 + i)
+        redis.call('hset', 'hash' .. i % 8, i, value)
+    end";
     for db in [0, 3, 15] {
         select(&mut client, db);
         assert!(!client.command(&["EVAL", fill, "0", &db.to_string()]).is_error());
     }
-    client.run("BGSAVE");
-    wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
-    let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
-    redis.client().wait_for("DBSIZE", &Reply::Integer(4000));
-    assert_same("the snapshot", &read_dataset(&mut client, 0..16), &read_dataset(&mut redis.client(), 0..16));
+    let expected = read_dataset(&mut client, 0..16);
+    for command in ["SAVE", "BGSAVE"] {
+        assert!(!client.run(command).is_error());
+        wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+        let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
+        redis.client().wait_for("DBSIZE", &Reply::Integer(2008));
+        assert_same(command, &expected, &read_dataset(&mut redis.client(), 0..16));
+        fs::remove_file(server.path("dump.rdb")).unwrap();
+    }
 }
 
 #[test]
@@ -412,17 +420,18 @@ fn a_background_save_has_no_write_that_follows_its_reply() {
     for appendonly in ["yes", "no"] {
         let server = Server::start_with(&["--appendonly", appendonly]);
         let mut client = server.client();
-        // The reply does not wait longer than a second, which a busy machine can exceed.
-        wait_until("BGSAVE replies within its limit", || {
-            check(&mut client, "MSET a 1 b 2 => +OK");
-            let began = std::time::Instant::now();
-            client.send(b"BGSAVE\r\nFLUSHDB\r\n");
-            assert_eq!(client.reply(), Reply::Status(b"Background saving started".to_vec()));
-            let is_in_time = began.elapsed().as_millis() < 990;
-            assert_eq!(client.reply(), Reply::ok());
-            wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
-            is_in_time
-        });
+        // The rewrite occupies the thread of the checkpoints for 100 seconds. A save would sleep after each key, too.
+        check(&mut client, "CONFIG SET rdb-key-save-delay 100000000 => +OK\nBGREWRITEAOF => contains \"started\"");
+        wait_until("the rewrite runs", || client.info("persistence", "aof_rewrite_in_progress") == "1");
+        check(&mut client, "BGSAVE => contains \"started\"\nSET later 1 => +OK");
+        wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
+        assert!(!fs::read(server.path("dump.rdb")).unwrap().windows(5).any(|bytes| bytes == b"later"));
+
+        check(&mut client, "CONFIG SET rdb-key-save-delay 0 => +OK\nSETRANGE large 5000000 x => :5000001");
+        client.send(b"BGSAVE\r\nFLUSHDB\r\n");
+        assert_eq!(client.reply(), Reply::Status(b"Background saving started".to_vec()));
+        assert_eq!(client.reply(), Reply::ok());
+        wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
         let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
         redis.client().wait_for("DBSIZE", &Reply::Integer(2));
     }

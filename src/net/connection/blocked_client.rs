@@ -91,8 +91,8 @@ impl Connection {
                 Some(Ok(())) => reply.ok(),
                 Some(Err(reason)) => reply.error(&ReplyError::Text(format!("ERR {reason}").into())),
             },
-            BlockedOn::SaveStart { deadline_ms } => {
-                if now_ms < deadline_ms && worker.engine.persistence.is_save_starting() {
+            BlockedOn::SaveStart => {
+                if worker.engine.persistence.is_save_starting() {
                     wake_at(&mut self.wait_timer, cx, Some(now_ms + 1), now_ms);
                     return true;
                 }

@@ -26,7 +26,7 @@ const START_MS_MAX: usize = 60;
 /// Starts background jobs again and again until the server ends.
 fn start_background_jobs(client: &mut Client, random: &mut Random) {
     loop {
-        let command = random.pick(&["BGSAVE", "BGREWRITEAOF"]);
+        let command = random.pick(&["SAVE", "BGSAVE", "BGREWRITEAOF"]);
         let Some(reply) = client.try_command(&[command]) else {
             return;
         };

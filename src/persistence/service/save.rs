@@ -1,0 +1,168 @@
+//! Starts saves, chooses their source, and records their results.
+//!
+//! SAVE and save points replay the log if they can, so no command waits for them. But they must wait for a checkpoint
+//! first. BGSAVE must leave out each write that follows its reply, so it begins at once and reads the memory. Then FLUSHDB,
+//! FLUSHALL and SWAPDB must encode the unread keys first, and a replica loads a full sync only after the save.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{PersistenceService, SNAPSHOT_PERCENT, run_job};
+use crate::base::clock;
+use crate::config::Config;
+use crate::engine::persistence_state::{JobKind, restriction};
+use crate::log::checkpoint::{NoPacer, Pacer};
+use crate::persistence::log_store::LogStore;
+use crate::persistence::pacer::{CpuShare, IdleCorePacer};
+use crate::persistence::snapshot::SnapshotStats;
+use crate::persistence::{live_snapshot, log_snapshot};
+
+impl PersistenceService {
+    /// Starts the save of each BGSAVE, until the service stops. This has its own thread, because a checkpoint can occupy
+    /// the thread `persistence` for minutes.
+    pub(super) fn start_immediate_saves(self: &Arc<PersistenceService>) {
+        while self.engine.persistence.wait_for_immediate_save() {
+            self.start_save(None);
+        }
+    }
+
+    fn snapshot_path(&self, config: &Config) -> PathBuf {
+        // Relative to the working directory, which CONFIG SET dir changes.
+        PathBuf::from(&config.dbfilename)
+    }
+
+    /// Starts the requested save on a new thread. Without `log`, or if a slot is large, the save reads the memory.
+    pub(super) fn start_save(self: &Arc<PersistenceService>, log: Option<Arc<LogStore>>) {
+        if self.is_shutting_down() {
+            return self.finish_save(Err("the server is shutting down".into()), 0);
+        }
+        if let Some((slot, _)) = self.engine.slots.refused().first() {
+            let reason = format!("slot {} is refused, so its data would be missing in the snapshot", slot.number());
+            return self.finish_save(Err(reason), 0);
+        }
+        let service = self.clone();
+        // Wait for the running batches before reading the change counter. The batch with the SAVE command may have
+        // uncounted changes, and the snapshot will contain them.
+        self.engine.global_lock.wait_for_batches();
+        let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
+        let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {
+            None => Box::new(move || service.write_background_snapshot()),
+            Some(log) => match self.checkpointed_version(&log) {
+                Err(error) => return self.finish_save(Err(error), changes),
+                Ok(version) => Box::new(move || {
+                    // The replay of a large slot would need much memory.
+                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, 1)) {
+                        drop((log, version));
+                        return service.write_background_snapshot();
+                    }
+                    drop(log);
+                    let config = service.engine.config.load();
+                    let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
+                    let path = service.snapshot_path(&config);
+                    let libraries = service.engine.scripting.libraries.current();
+                    let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
+                    log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
+                }),
+            },
+        };
+        self.save_in_background(work, changes);
+    }
+
+    /// Runs `work` on a new thread. Ends the save job in any case, even if `work` panics.
+    pub(super) fn save_in_background(
+        self: &Arc<PersistenceService>,
+        work: impl FnOnce() -> Result<SnapshotStats, String> + Send + 'static,
+        changes: u64,
+    ) {
+        let service = self.clone();
+        if let Err(error) = self.spawn("snapshot", move || service.finish_save(run_job(work), changes)) {
+            self.finish_save(Err(format!("cannot start a thread: {error}")), changes);
+        }
+    }
+
+    fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
+        self.write_live_snapshot(|| SnapshotPacer::new(self, 1))
+    }
+
+    fn is_save_cancelled(&self) -> bool {
+        self.is_shutting_down() || self.engine.persistence.is_save_cancelled()
+    }
+
+    fn write_live_snapshot<P: Pacer + Sync>(&self, new_pacer: impl Fn() -> P + Sync) -> Result<SnapshotStats, String> {
+        let _data_set = self.data_set_lock.lock_shared();
+        let config = self.engine.config.load();
+        let path = self.snapshot_path(&config);
+        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, new_pacer))
+    }
+
+    /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it
+    /// needs no checkpoint, which would take long and drop old records. It also works if the log has failed.
+    pub(super) fn save_and_wait(self: &Arc<PersistenceService>) -> Result<(), String> {
+        tracing::info!("Saving the final RDB snapshot before exiting.");
+        let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
+        let outcome = self.write_live_snapshot(|| NoPacer);
+        // After a failed save, the server may continue. The failure is not recorded, so that writes still work, as in
+        // Redis.
+        if outcome.is_ok() {
+            self.record_save_result(&outcome, changes);
+        }
+        outcome.map(drop)
+    }
+
+    fn finish_save(&self, outcome: Result<SnapshotStats, String>, changes: u64) {
+        if outcome.is_ok() || !self.is_save_cancelled() {
+            self.record_save_result(&outcome, changes);
+        } else {
+            tracing::info!("The background save was cancelled.");
+        }
+        self.engine.persistence.finish_job(JobKind::Save, outcome.map(drop));
+    }
+
+    fn record_save_result(&self, outcome: &Result<SnapshotStats, String>, changes: u64) {
+        let engine = &self.engine;
+        let config = engine.config.load();
+        // With a log, writes are safe without snapshots.
+        let has_log = self.log.lock().is_some();
+        let stops_writes = config.stop_writes_on_bgsave_error && !config.save.is_empty() && !has_log;
+        match outcome {
+            Ok(stats) => {
+                engine.persistence.last_save_seconds.store((clock::unix_ms() / 1000) as i64, Ordering::Relaxed);
+                self.state.lock().saved_ms = clock::steady_ms();
+                engine.persistence.changes_at_last_save.store(changes, Ordering::Relaxed);
+                engine.persistence.set_restriction(restriction::SAVE_FAILED, false);
+                tracing::info!("DB saved on disk: {} keys, {} bytes", stats.keys, stats.bytes);
+            }
+            Err(error) => {
+                tracing::error!("Background saving error: {error}");
+                self.state.lock().save_failed_ms = clock::steady_ms();
+                engine.persistence.set_restriction(restriction::SAVE_FAILED, stops_writes);
+            }
+        }
+    }
+}
+
+/// Limits the CPU share of a background save. Cancels the save at a shutdown or BGSAVE CANCEL.
+struct SnapshotPacer<'s> {
+    service: &'s PersistenceService,
+    pacer: IdleCorePacer,
+}
+
+impl SnapshotPacer<'_> {
+    /// Creates the pacer for one of `thread_count` threads. On busy cores, they divide the CPU share of the snapshot.
+    fn new(service: &PersistenceService, thread_count: usize) -> SnapshotPacer<'_> {
+        let percent = SNAPSHOT_PERCENT.div_ceil(thread_count as u64);
+        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(percent)) }
+    }
+}
+
+impl Pacer for SnapshotPacer<'_> {
+    #[inline]
+    fn pause(&mut self) {
+        self.pacer.pause();
+    }
+
+    fn is_cancelled(&self) -> bool {
+        self.service.is_save_cancelled()
+    }
+}
