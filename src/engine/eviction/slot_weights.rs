@@ -1,7 +1,8 @@
 //! Chooses random slots for eviction, so that each key has about the same chance to be sampled.
 //!
-//! One *draw* samples the same bucket in each table of a slot that has this bucket. So the cost of a sample does not grow
-//! with the number of databases. If few keys of a table can be evicted, the draw samples a range with expiry times instead.
+//! A *draw* chooses a slot and a bucket number, and samples this bucket in each database. So the cost of a sample does
+//! not grow with the number of databases. If few keys of a table can be evicted, the draw samples a range with expiry
+//! times instead.
 //!
 //! The *weight* of a table or slot is the number of its different draws. The weights of all slots are added up once a
 //! second, so a choice needs only a binary search.
