@@ -221,7 +221,7 @@ impl LiveReader {
                 slot.unlock_fair();
                 self.write_queue(&self.small_keys, pacer, &mut |bytes, keys| write.lock()(bytes, keys))?;
                 while let Some(value) = self.next_large_value() {
-                    self.write_large_value(keyspace, &value, pacer, &mut *write.lock())?;
+                    self.write_large_value(keyspace, &value, pacer, write)?;
                     self.memory.measure(|| drop(value));
                 }
             }
@@ -242,7 +242,7 @@ impl LiveReader {
         keyspace: &Keyspace,
         value: &Arc<LargeValue>,
         pacer: &mut dyn Pacer,
-        write: &mut WriteKeys<'_>,
+        write: &Mutex<impl FnMut(&[u8], usize) -> io::Result<()>>,
     ) -> io::Result<()> {
         let (encoder, ValueOutput { key, items, .. }) = (&self.output.encoder, &*value.output);
         let step = || {
@@ -258,6 +258,7 @@ impl LiveReader {
         }
         let mut bytes = Vec::new();
         encoder.start(key, items.lock().total_bytes(), &mut bytes);
+        let write = &mut *write.lock();
         write(&bytes, 1)?;
         let mut is_complete = false;
         while !is_complete {

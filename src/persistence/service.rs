@@ -82,6 +82,8 @@ pub struct PersistenceService {
     data_set_lock: OrderedRwLock,
     /// True during a shutdown. Cancels checkpoints and background saves.
     is_shutting_down: AtomicBool,
+    /// True while a save holds `data_set_lock` and reads the memory.
+    is_saving_memory: AtomicBool,
     /// Held while a rewind changes the data set. It comes before all other locks.
     rewind_lock: Mutex<()>,
     state: OrderedMutex<ServiceState>,
@@ -157,6 +159,7 @@ impl PersistenceService {
             new_log_lock: OrderedMutex::new(LockRank::NewLog, ()),
             data_set_lock: OrderedRwLock::new(LockRank::DataSet),
             is_shutting_down: AtomicBool::new(false),
+            is_saving_memory: AtomicBool::new(false),
             rewind_lock: Mutex::default(),
             state: OrderedMutex::new(
                 LockRank::ServiceState,

@@ -8,9 +8,7 @@ use std::path::{Path, PathBuf};
 use cairn::rdb::aof::{AofEvent, AofFiles};
 use cairn::rdb::{RdbDialect, RdbEvent, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey};
 
-use crate::support::{
-    Client, Random, Reply, Server, assert_same, check, escape, read_dataset, temporary_directory, wait_until,
-};
+use crate::support::{Client, Random, Reply, Server, check, escape, temporary_directory, wait_until};
 
 const FUTURE_MS: u64 = 4_000_000_000_000;
 /// Databases of the samples. The first one has the values under simple keys, the others have them as keys.
@@ -404,13 +402,14 @@ fn redis_loads_a_snapshot_of_several_threads() {
         select(&mut client, db);
         assert!(!client.command(&["EVAL", fill, "0", &db.to_string()]).is_error());
     }
-    let expected = read_dataset(&mut client, 0..16);
+    let expected = client.run("DEBUG DIGEST");
+    assert!(!expected.is_error());
     for command in ["SAVE", "BGSAVE"] {
         assert!(!client.run(command).is_error());
         wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
         let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
         redis.client().wait_for("DBSIZE", &Reply::Integer(2008));
-        assert_same(command, &expected, &read_dataset(&mut redis.client(), 0..16));
+        assert_eq!(redis.client().run("DEBUG DIGEST"), expected, "{command}");
         fs::remove_file(server.path("dump.rdb")).unwrap();
     }
 }

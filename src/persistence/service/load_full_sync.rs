@@ -106,7 +106,7 @@ impl PersistenceService {
         let (engine, _new_log) = (&self.engine, self.new_log_lock.lock());
         let total_bytes = file.metadata()?.len();
         let new = self.new_data_set()?;
-        engine.replication.replicas.full_syncs.cancel_piped();
+        self.cancel_readers_of_memory();
         let _data_set = self.data_set_lock.lock_exclusive();
         engine.begin_sync_load(generation, ClientAccess::Refused, total_bytes)?;
         let _progress_logger = LoadProgressLogger::start(engine);
@@ -132,7 +132,7 @@ impl PersistenceService {
         engine.begin_sync_load(generation, access, offer.total_bytes.unwrap_or(0))?;
         let new = self.new_data_set()?;
         let header = new.load(format, &mut ProgressReader { source, engine, generation })?;
-        engine.replication.replicas.full_syncs.cancel_piped();
+        self.cancel_readers_of_memory();
         let _data_set = self.data_set_lock.lock_exclusive();
         engine.freeze_for_swap(generation)?;
         self.switch_or_go_back(new, Ok(header), self.close_old_log(), false)

@@ -28,7 +28,7 @@ impl PersistenceService {
             return Err(RewindError::Cancelled);
         }
         checkpointed.map_err(io::Error::other)?;
-        engine.replication.replicas.full_syncs.cancel_piped();
+        self.cancel_readers_of_memory();
         let _data_set = self.data_set_lock.lock_exclusive();
         let log = self.log.lock().clone();
         if let Some(log) = &log

@@ -2,7 +2,7 @@
 //!
 //! SAVE and save points replay the log if they can, so no command waits for them. But they must wait for a checkpoint
 //! first. BGSAVE must leave out each write that follows its reply, so it begins at once and reads the memory. Then FLUSHDB,
-//! FLUSHALL and SWAPDB must encode the unread keys first, and a replica loads a full sync only after the save.
+//! FLUSHALL and SWAPDB must encode the unread keys first.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,8 +37,7 @@ impl PersistenceService {
         if self.is_shutting_down() {
             return self.finish_save(Err("the server is shutting down".into()), 0);
         }
-        if let Some((slot, _)) = self.engine.slots.refused().first() {
-            let reason = format!("slot {} is refused, so its data would be missing in the snapshot", slot.number());
+        if let Err(reason) = self.require_all_slots() {
             return self.finish_save(Err(reason), 0);
         }
         let service = self.clone();
@@ -52,7 +51,7 @@ impl PersistenceService {
                 Err(error) => return self.finish_save(Err(error), changes),
                 Ok(version) => Box::new(move || {
                     // The replay of a large slot would need much memory.
-                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, 1)) {
+                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, SNAPSHOT_PERCENT)) {
                         drop((log, version));
                         return service.write_background_snapshot();
                     }
@@ -61,12 +60,28 @@ impl PersistenceService {
                     let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
                     let path = service.snapshot_path(&config);
                     let libraries = service.engine.scripting.libraries.current();
-                    let new_pacer = |thread_count| SnapshotPacer::new(&service, thread_count);
+                    let new_pacer =
+                        |threads: usize| SnapshotPacer::new(&service, SNAPSHOT_PERCENT.div_ceil(threads as u64));
                     log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
                 }),
             },
         };
         self.save_in_background(work, changes);
+    }
+
+    fn require_all_slots(&self) -> Result<(), String> {
+        self.engine.slots.refused().first().map_or(Ok(()), |(slot, _)| {
+            Err(format!("slot {} is refused, so its data would be missing in the snapshot", slot.number()))
+        })
+    }
+
+    /// Cancels the jobs that could read the memory for long, so that a replica can take the data of its primary soon.
+    /// Redis also ends its save before it loads a full sync.
+    pub(super) fn cancel_readers_of_memory(&self) {
+        self.engine.replication.replicas.full_syncs.cancel_piped();
+        if self.is_saving_memory.load(Ordering::Relaxed) && self.engine.persistence.cancel_save() {
+            tracing::warn!("The running save is cancelled, because the data of the primary replaces the data set.");
+        }
     }
 
     /// Runs `work` on a new thread. Ends the save job in any case, even if `work` panics.
@@ -82,7 +97,7 @@ impl PersistenceService {
     }
 
     fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
-        self.write_live_snapshot(|| SnapshotPacer::new(self, 1))
+        self.write_live_snapshot(|| SnapshotPacer::new(self, SNAPSHOT_PERCENT))
     }
 
     fn is_save_cancelled(&self) -> bool {
@@ -91,9 +106,13 @@ impl PersistenceService {
 
     fn write_live_snapshot<P: Pacer + Sync>(&self, new_pacer: impl Fn() -> P + Sync) -> Result<SnapshotStats, String> {
         let _data_set = self.data_set_lock.lock_shared();
+        self.require_all_slots()?;
         let config = self.engine.config.load();
         let path = self.snapshot_path(&config);
-        run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, new_pacer))
+        self.is_saving_memory.store(true, Ordering::Relaxed);
+        let outcome = run_job(|| live_snapshot::write_snapshot(&self.engine, &path, &config, new_pacer));
+        self.is_saving_memory.store(false, Ordering::Relaxed);
+        outcome
     }
 
     /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it
@@ -149,9 +168,8 @@ struct SnapshotPacer<'s> {
 }
 
 impl SnapshotPacer<'_> {
-    /// Creates the pacer for one of `thread_count` threads. On busy cores, they divide the CPU share of the snapshot.
-    fn new(service: &PersistenceService, thread_count: usize) -> SnapshotPacer<'_> {
-        let percent = SNAPSHOT_PERCENT.div_ceil(thread_count as u64);
+    /// `percent` is the share of a busy core.
+    fn new(service: &PersistenceService, percent: u64) -> SnapshotPacer<'_> {
         SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(percent)) }
     }
 }

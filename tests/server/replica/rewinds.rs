@@ -161,6 +161,16 @@ fn a_missed_change_of_the_libraries_needs_a_full_sync() {
 }
 
 #[test]
+fn a_rewind_cancels_a_background_save() {
+    let (old, new) = start_branches(&DataDirectory::new(), "DEBUG POPULATE 1000");
+    // The save would take 100 seconds.
+    check(&mut old.client(), "INCR a\nCONFIG SET rdb-key-save-delay 100000\nBGSAVE");
+    follow(&old, &new);
+    assert_equal(&new, &old);
+    assert!(full_syncs(&new) == 0 && old.log().contains("save is cancelled") && !old.path("dump.rdb").exists());
+}
+
+#[test]
 fn a_stop_waits_for_a_rewind() {
     let directory = DataDirectory::new();
     let (mut old, new) = start_branches(&directory, "MSET {a}1 1 {a}2 1 b 1");
