@@ -190,6 +190,14 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             owners
         };
         let primary = nodes.iter().zip(reports).find(|(other, _)| node.primary.as_ref() == Some(&other.id));
+        if let Some((NodeView { address, primary: Some(new_id), .. }, _)) = primary
+            && new_id != id
+        {
+            report(
+                format!("{name} is a replica of {address}, which is a replica itself."),
+                act(format!("If it stays so, on {name}: CLUSTER REPLICATE {new_id}")),
+            );
+        }
         let refusal = primary.and_then(|(_, report)| report.as_ref().ok()?.refusal());
         match own {
             Err(error) => report(error.clone(), act("Check that this node runs, and its port and password.")),
@@ -284,6 +292,8 @@ mod tests {
     fn each_problem_is_found() {
         let mut nodes = vec![node("a", "master", None, &[(0, 16_383)]), node("b", "slave", Some("a"), &[])];
         assert!(found(&nodes).is_empty());
+        let chain = [&nodes[..], &[node("c", "slave", Some("b"), &[])]].concat();
+        assert_eq!(found(&chain), ["c:1 is a replica of b:1, which is a replica itself."]);
         assert_eq!(found_with(&nodes, "master_link_status:down"), ["b:1 does not receive the writes of its primary."]);
         nodes[1].flags = vec!["slave".into(), "fail".into()];
         assert_eq!(

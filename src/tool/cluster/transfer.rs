@@ -1,4 +1,4 @@
-//! Moves slots between primaries, in batches. Each batch moves as one piece. If a node has no atomic moves, the slots move
+//! Moves slots between primaries, in batches. Each batch moves as one piece. If a node has no safe atomic moves, the slots move
 //! key by key instead. An interrupt ends the work after the running batch, or after the running slot.
 
 use std::time::Duration;
@@ -123,9 +123,19 @@ fn can_move_atomically(source: &mut Client, target: &mut Client) -> Result<bool,
     if !has_atomic_moves(source)? || !has_atomic_moves(target)? {
         return Ok(false);
     }
-    // Valkey does not select database 0 for the changes that follow its keys, and a Valkey target does not correct this.
-    let are_valkey = is_valkey(&source.text(&["INFO", "server"])?) && is_valkey(&target.text(&["INFO", "server"])?);
-    Ok(!are_valkey || source.run(&["SELECT", "1"]).is_err())
+    // As the source, Valkey 9.1 loses the writes that follow a script in a transaction. As the target, it can send its
+    // own writes to the wrong database of its replicas.
+    let runs_valkey = |client: &mut Client| client.text(&["INFO", "server"]).map(|info| is_valkey(&info));
+    let may_lose_writes = runs_valkey(source)? || runs_valkey(target)? && has_several_databases(target)?;
+    Ok(!may_lose_writes)
+}
+
+fn has_several_databases(client: &mut Client) -> Result<bool, String> {
+    match client.run(&["SELECT", "1"]) {
+        Ok(_) => client.run(&["SELECT", "0"]).map(|_| true),
+        // After another error, such as NOPERM, the database may exist.
+        Err(error) => Ok(!error.contains("out of range")),
+    }
 }
 
 fn has_atomic_moves(client: &mut Client) -> Result<bool, String> {
