@@ -379,7 +379,7 @@ impl Engine {
         }
         for client in self.clients.all() {
             if let Some(blocked) = client.blocked_on_keys.lock().clone()
-                && blocked.call.slots.first().is_some_and(|slot| !self.may_wait_in(&topology, *slot))
+                && blocked.call.slots.first().is_some_and(|slot| !topology.is_ok || !may_serve(&topology, *slot))
             {
                 blocked.cancel_for_redirect();
             }
@@ -387,15 +387,17 @@ impl Engine {
                 client.send_request(|requests| requests.check_shard_channels = true);
             }
         }
-    }
-
-    /// Returns true if a blocked client can still be served in this slot.
-    fn may_wait_in(&self, topology: &Topology, slot: SlotId) -> bool {
-        topology.is_ok && (topology.is_in_my_shard(slot) || topology.is_importing(slot))
+        let served = SlotId::all().filter(|slot| may_serve(&topology, *slot));
+        self.tracking.set_served_slots(&self.clients, served.collect());
     }
 
     /// Returns those of `slots` that have keys on this node.
     pub fn slots_with_keys(&self, slots: &SlotSet) -> SlotSet {
         slots.iter().filter(|slot| self.keyspace.lock(*slot).dbs().any(|(_, db)| !db.is_empty())).collect()
     }
+}
+
+/// Returns true if clients can use keys of this slot on this node.
+fn may_serve(topology: &Topology, slot: SlotId) -> bool {
+    topology.is_in_my_shard(slot) || topology.is_importing(slot)
 }

@@ -4,7 +4,7 @@
 //! random key can be selected, and a map with their positions. The caller may hold the locks of slots. While a shard is
 //! locked, no other lock is taken.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 
 use crate::base::key_slot::SlotId;
 use crate::base::random;
+use crate::base::slot_set::SlotSet;
 
 const SHARDS: usize = 64;
 /// Estimated memory for a key besides its name, and for one client of a key.
@@ -47,6 +48,10 @@ impl Shard {
     }
 }
 
+fn shard_index(slot: SlotId) -> usize {
+    slot.index() % SHARDS
+}
+
 pub struct TrackedKeys {
     shards: Box<[Mutex<Shard>]>,
     keys: AtomicUsize,
@@ -65,7 +70,7 @@ impl Default for TrackedKeys {
 
 impl TrackedKeys {
     fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
-        &self.shards[SlotId::of_key(key).index() % SHARDS]
+        &self.shards[shard_index(SlotId::of_key(key))]
     }
 
     pub fn key_count(&self) -> usize {
@@ -116,6 +121,16 @@ impl TrackedKeys {
         let (_, readers) = shard.remove_at(position);
         self.subtract_counts(key, &readers);
         Some(readers)
+    }
+
+    /// Iterates over the keys of these slots. Holds no lock between two steps.
+    pub fn keys_of_slots(&self, slots: &SlotSet) -> impl Iterator<Item = Arc<[u8]>> {
+        let shards: BTreeSet<usize> = slots.iter().map(shard_index).collect();
+        shards.into_iter().flat_map(move |index| {
+            let shard = self.shards[index].lock();
+            let keys = shard.keys.iter().map(|(key, _)| key);
+            keys.filter(|key| slots.contains(SlotId::of_key(key))).cloned().collect::<Vec<Key>>()
+        })
     }
 
     /// Removes a random key. Returns the key and the clients that read it.

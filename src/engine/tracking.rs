@@ -14,11 +14,12 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::clients::{ClientHandle, Clients, flag};
 use super::mailbox::{Message, PendingWakes};
 use super::tracked_keys::TrackedKeys;
+use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::resp::{Protocol, ReplyWriter};
 use crate::store::Keyspace;
@@ -81,6 +82,8 @@ pub struct Tracking {
     /// The clients that track each prefix. The lock also guards `clients`.
     prefixes: RwLock<BTreeMap<Prefix, HashMap<u64, Arc<ClientHandle>>>>,
     prefix_count: AtomicUsize,
+    /// Slots that this node served in the last topology. Empty outside a cluster.
+    served_slots: Mutex<SlotSet>,
 }
 
 /// The content of an invalidation message.
@@ -247,11 +250,26 @@ impl Tracking {
                 break;
             }
             let Some((key, readers)) = self.table.remove_random() else { break };
-            for reader in readers.iter().filter_map(|reader| clients.get(*reader)) {
-                if !reader.has_flag(flag::TRACKING_BROADCAST) {
-                    send_invalidation(clients, &reader, &Invalidation::Keys(&[&key]), wakes);
-                }
-            }
+            notify_readers(clients, &key, &readers, wakes);
+        }
+    }
+
+    /// Sets the slots that this node of a cluster can serve. Notifies the clients that have read keys of the slots that
+    /// it has lost. This includes missing keys, because the new owner can create them.
+    pub fn set_served_slots(&self, clients: &Clients, served: SlotSet) {
+        let lost = std::mem::replace(&mut *self.served_slots.lock(), served.clone()).without(&served);
+        let mut wakes = PendingWakes::for_background();
+        for key in self.table.keys_of_slots(&lost) {
+            notify_readers(clients, &key, &self.table.remove(&key).unwrap_or_default(), &mut wakes);
+        }
+    }
+}
+
+/// Tells the readers of a key that the server no longer tracks it.
+fn notify_readers(clients: &Clients, key: &[u8], readers: &[u64], wakes: &mut PendingWakes) {
+    for reader in readers.iter().filter_map(|reader| clients.get(*reader)) {
+        if !reader.has_flag(flag::TRACKING_BROADCAST) {
+            send_invalidation(clients, &reader, &Invalidation::Keys(&[key]), wakes);
         }
     }
 }

@@ -167,13 +167,16 @@ fn waiting_clients_learn_of_the_handover() {
     blocked.send_line("BLPOP {bar}list 0");
     subscriber.run("SSUBSCRIBE bar");
     tracker.hello(Protocol::Resp3);
-    check(&mut tracker, "CLIENT TRACKING ON\nGET bar => \"1\"");
+    check(&mut tracker, "CLIENT TRACKING ON\nGET bar => \"1\"\nGET {bar}missing => nil\nGET hello => nil");
     wait_until("the client is blocked", || client.info("clients", "blocked_clients") == "1");
 
     let id = nodes[1].run(&format!("CLUSTER MIGRATION IMPORT {RANGE}")).text().to_owned();
     assert_eq!(blocked.reply().error(), format!("MOVED {SLOT} {}", nodes[1].address()));
     assert_eq!(subscriber.reply().items()[0].text(), "sunsubscribe");
-    assert_eq!(tracker.reply().items()[0].text(), "invalidate");
+    let mut invalidated = [0; 2].map(|_| tracker.reply().items()[1].items()[0].text().to_owned());
+    invalidated.sort();
+    assert_eq!(invalidated, ["bar", "{bar}missing"]);
+    assert_eq!(client.info("stats", "tracking_total_keys"), "1");
     let status = nodes[1].run(&format!("CLUSTER MIGRATION STATUS ID {id}"));
     let fields = ["state", "slots", "source"].map(|name| status.items()[0].field(name).text().to_owned());
     assert_eq!(fields, ["completed", "5000-5100", &nodes[0].id()]);
