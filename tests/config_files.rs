@@ -65,7 +65,7 @@ fn every_directive_is_valid() {
         names.push(row.name);
         names.extend(row.aliases);
         assert!(!row.documentation.is_empty() && row.documentation.len() <= 4, "{row:?}");
-        if let Support::NoEffect(reason) | Support::Refused(reason) = row.support {
+        if let Support::NoEffect(reason) = row.support {
             assert!(reason.ends_with('.') && !reason.contains("  "), "{row:?}: {reason}");
         }
         for spelling in std::iter::once(&row.name).chain(row.aliases) {

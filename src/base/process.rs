@@ -5,6 +5,7 @@
 
 #![allow(unsafe_code)]
 
+use std::ffi::CString;
 use std::fs;
 use std::io;
 
@@ -54,6 +55,23 @@ pub fn set_sched_slice(nanos: u64) -> io::Result<()> {
         libc::syscall(libc::SYS_sched_setattr, THIS_THREAD, &attributes, NO_FLAGS)
     };
     if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Returns the id of the group of users with this name.
+pub fn group_id(name: &str) -> io::Result<u32> {
+    /// Space for the names of all members.
+    const BUFFER_BYTES: usize = 1 << 20;
+    let (c_name, mut buffer, mut found) = (CString::new(name)?, vec![0; BUFFER_BYTES], std::ptr::null_mut());
+    // SAFETY: the group is plain data. All pointers are valid during the call, which gets the length of the buffer.
+    let (code, id) = unsafe {
+        let mut group: libc::group = std::mem::zeroed();
+        (libc::getgrnam_r(c_name.as_ptr(), &mut group, buffer.as_mut_ptr(), buffer.len(), &mut found), group.gr_gid)
+    };
+    match code {
+        0 if found.is_null() => Err(io::Error::other(format!("the group {name} does not exist"))),
+        0 => Ok(id),
+        _ => Err(io::Error::from_raw_os_error(code)),
+    }
 }
 
 /// Moves the server to the background: forks, ends the parent process and continues in the child without a terminal. A

@@ -269,8 +269,8 @@ impl ClusterState {
         self.environment.data == ShardData::Synced
     }
 
-    /// Returns true if a node with Valkey has this address.
-    pub fn is_valkey(&self, host: &[u8], port: &[u8]) -> bool {
+    /// Returns the node that has this address for MIGRATE.
+    pub fn node_at(&self, host: &[u8], port: &[u8]) -> Option<&Node> {
         let is_at = |node: &Node| {
             let for_clients = self.client_address(node);
             [(&node.address.ip, self.ports_of(node)), (&for_clients.ip, for_clients.ports)].iter().any(|(ip, ports)| {
@@ -278,7 +278,12 @@ impl ClusterState {
                     && ports.port(self.settings.bus_has_tls).to_string().as_bytes() == port
             })
         };
-        self.nodes.values().any(|node| node.is_valkey() && is_at(node))
+        self.nodes.values().find(|node| is_at(node))
+    }
+
+    /// Returns true if the bus runs. Before that, this node knows only what `nodes.conf` says.
+    pub fn has_started(&self) -> bool {
+        self.started_ms > 0
     }
 
     pub(super) fn add_node(&mut self, node: Node) -> NodeKey {

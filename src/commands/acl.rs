@@ -251,7 +251,7 @@ pub fn log(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => return Err(cx.unknown_subcommand(args)),
     };
     let entries = cx.engine().acl_log.newest(usize::try_from(count).unwrap_or(0));
-    let (now_ms, reply) = (cx.keyspace.now_ms, &mut cx.reply);
+    let (now_ms, reply) = (cx.keyspace.wall_ms, &mut cx.reply);
     reply.array(entries.len());
     for entry in &entries {
         let denial = &entry.denial;

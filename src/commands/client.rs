@@ -229,11 +229,13 @@ pub fn no_touch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLIENT IMPORT-SOURCE ON | OFF. ON needs the directive `import-mode`, which Cairn refuses.
+/// CLIENT IMPORT-SOURCE ON | OFF. ON needs the directive `import-mode`.
 pub fn import_source(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    if parse_on_off(args[2])? {
+    let on = parse_on_off(args[2])?;
+    if on && !cx.config().import_mode {
         return Err(ReplyError::new("ERR Server is not in import mode"));
     }
+    cx.session.handle.set_flag(flag::IMPORT_SOURCE, on);
     cx.reply.ok();
     Ok(())
 }

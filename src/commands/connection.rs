@@ -70,11 +70,11 @@ pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     session.set_protocol(Protocol::Resp2);
     cx.reply.protocol = Protocol::Resp2;
     session.log_out(&cx.worker.engine.users);
-    (session.no_touch, session.reads_replicas) = (false, false);
+    (session.no_touch, session.reads_replicas, session.is_debugging_scripts) = (false, false, false);
     if session.reply_mode == ReplyMode::Off {
         session.reply_mode = ReplyMode::On;
     }
-    session.handle.set_flag(flag::NO_TOUCH | flag::NO_EVICT, false);
+    session.handle.set_flag(flag::NO_TOUCH | flag::NO_EVICT | flag::IMPORT_SOURCE, false);
     session.handle.names.lock().name.clear();
     cx.reply.simple("RESET");
     Ok(())
@@ -185,7 +185,7 @@ fn log_in(cx: &mut Cx<'_>, name: &[u8], password: &[u8], args: &[&[u8]]) -> Comm
     let Some(user) = engine.users.get(name).filter(|user| user.accepts_password(password)) else {
         let context = if cx.in_exec { DenialContext::Multi } else { DenialContext::TopLevel };
         let denied = DeniedCall { reason: DenialReason::Auth, object: args[0], username: name, args };
-        acl_check::record_denial(engine, cx.session, denied, context, cx.keyspace.now_ms);
+        acl_check::record_denial(engine, cx.session, denied, context, cx.keyspace.wall_ms);
         return Err(ReplyError::new("WRONGPASS invalid username-password pair or user is disabled."));
     };
     cx.session.log_in(user, &engine.users);

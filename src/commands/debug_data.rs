@@ -136,7 +136,7 @@ pub fn populate(cx: &mut Cx<'_>, count: &[u8], rest: &[&[u8]]) -> CommandResult 
 
 /// Adds a string if the key does not exist.
 fn add_string(cx: &mut Cx<'_>, index: DbIndex, key: &[u8], value: &[u8]) {
-    let (location, now_ms, access) = (cx.keyspace.locate(key), cx.keyspace.now_ms, cx.keyspace.new_key_lru());
+    let (location, now_ms, access) = (cx.keyspace.locate(key), cx.keyspace.wall_ms, cx.keyspace.new_key_lru());
     let keyspace = cx.keyspace.shared_keyspace();
     let immediate_propagator = cx.keyspace.pending_effects.propagator().filter(|_| !cx.keyspace.slots.has_any_locked());
     let (mut added, mut has_blocked_clients) = (false, false);

@@ -22,13 +22,18 @@ const TARGET_EXISTS: ReplyError = ReplyError::new("BUSYKEY Target key name alrea
 /// a string can be compressed, or contain many elements.
 const UNPACKED_BYTES_MAX: u64 = 1 << 30;
 
+/// Returns the dialect of payloads for a receiver that this server does not know.
+pub(super) fn configured_dialect(cx: &Cx<'_>) -> RdbDialect {
+    match cx.config().rdb_dialect {
+        SnapshotDialect::Valkey => RdbDialect::Valkey,
+        SnapshotDialect::Auto | SnapshotDialect::Redis => RdbDialect::Redis,
+    }
+}
+
 /// DUMP key
 pub fn dump(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let compressing = cx.config().rdbcompression;
-    let dialect = match cx.config().rdb_dialect {
-        SnapshotDialect::Valkey => RdbDialect::Valkey,
-        SnapshotDialect::Auto | SnapshotDialect::Redis => RdbDialect::Redis,
-    };
+    let dialect = configured_dialect(cx);
     match cx.keyspace.read(args[1]) {
         Some(entry) => cx.reply.bulk(&payload::encode_for(dialect, to_rdb_value(entry), compressing)),
         None => cx.reply.null(),

@@ -132,12 +132,12 @@ fn reply_expiry(cx: &mut Cx<'_>, key: &[u8], base_ms: u64, unit: TimeUnit) -> Co
 
 /// TTL key
 pub fn ttl(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    reply_expiry(cx, args[1], cx.keyspace.now_ms, TimeUnit::Seconds)
+    reply_expiry(cx, args[1], cx.keyspace.wall_ms, TimeUnit::Seconds)
 }
 
 /// PTTL key
 pub fn pttl(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    reply_expiry(cx, args[1], cx.keyspace.now_ms, TimeUnit::Milliseconds)
+    reply_expiry(cx, args[1], cx.keyspace.wall_ms, TimeUnit::Milliseconds)
 }
 
 /// EXPIRETIME key

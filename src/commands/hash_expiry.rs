@@ -302,7 +302,7 @@ fn persist_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<Vec<i6
 
 /// HTTL and similar commands: key FIELDS count field [field ...]
 fn reply_field_expiry(cx: &mut Cx<'_>, args: &[&[u8]], unit: FieldExpiryUnit) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let (now_ms, base_ms) = (cx.keyspace.now_ms, unit.base_ms(cx.keyspace.wall_ms));
     let hash = cx.keyspace.read_collection(args[1], ValueType::Hash)?.map(HashRef::new);
     let names = parse_field_names(args)?;
     cx.reply.array(names.len());
@@ -312,7 +312,7 @@ fn reply_field_expiry(cx: &mut Cx<'_>, args: &[&[u8]], unit: FieldExpiryUnit) ->
             None => NO_FIELD,
             Some(None) => NO_EXPIRY,
             Some(Some(expiry_ms)) => {
-                let left_ms = expiry_ms.saturating_sub(unit.base_ms(now_ms));
+                let left_ms = expiry_ms.saturating_sub(base_ms);
                 (if unit.is_seconds() { left_ms.div_ceil(1000) } else { left_ms }) as i64
             }
         });

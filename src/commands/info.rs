@@ -160,7 +160,7 @@ fn format_bytes(bytes: u64) -> String {
 
 fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     let (engine, config) = (cx.engine(), cx.config());
-    let uptime_seconds = cx.keyspace.now_ms.saturating_sub(engine.statistics.started_ms) / 1000;
+    let uptime_seconds = cx.keyspace.wall_ms.saturating_sub(engine.statistics.started_ms) / 1000;
     let supervised = if config.supervised == Supervised::No { "no" } else { config.supervised.name() };
     text.heading("Server");
     text.field("redis_version", &config.redis_version);
@@ -188,7 +188,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     }
     text.field("hz", config.hz);
     text.field("configured_hz", config.hz);
-    text.field("lru_clock", AccessClock::at(cx.keyspace.now_ms, None).for_new_key());
+    text.field("lru_clock", AccessClock::at(cx.keyspace.wall_ms, None).for_new_key());
     text.field("executable", process::executable_path());
     text.field("config_file", engine.config.file().map_or(String::new(), |path| path.to_string_lossy().into_owned()));
     text.field("io_threads_active", u8::from(engine.statistics.workers.len() > 1));

@@ -102,7 +102,7 @@ pub fn graph(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let Some(series) = cx.engine().statistics.latency.series(args[2]) else {
         return Err(ReplyError::with_quoted_bytes("ERR No samples available for event '", args[2], "'"));
     };
-    let drawing = draw_graph(&event, &series, cx.keyspace.now_ms / 1000);
+    let drawing = draw_graph(&event, &series, cx.keyspace.wall_ms / 1000);
     cx.reply.verbatim("txt", &drawing);
     Ok(())
 }
@@ -154,7 +154,7 @@ fn format_age(seconds: u64) -> String {
 
 /// LATENCY DOCTOR
 pub fn doctor(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let report = diagnose(&cx.engine().statistics.latency.all(), cx.config(), cx.keyspace.now_ms / 1000);
+    let report = diagnose(&cx.engine().statistics.latency.all(), cx.config(), cx.keyspace.wall_ms / 1000);
     cx.reply.verbatim("txt", &report);
     Ok(())
 }

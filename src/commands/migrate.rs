@@ -8,9 +8,11 @@ use std::time::Duration;
 use smallvec::{SmallVec, smallvec};
 
 use super::arguments::parse_integer;
+use super::dump::configured_dialect;
 use super::generic::delete_key;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::cluster::node::Node;
 use crate::engine::effect::del_effect_bytes;
 use crate::engine::migration::{Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigratedKey};
 use crate::engine::rdb_convert::to_rdb_value;
@@ -84,8 +86,12 @@ pub fn migrate(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let timeout_ms = parse_integer(args[5])?;
     let db = parse_integer(args[4])?;
     let keys = options.first_key.map_or(&args[3..4], |at| &args[at..]);
-    let is_valkey = cx.engine().cluster.read(|state| state.is_valkey(args[1], args[2])) == Some(true);
-    let dialect = if is_valkey { RdbDialect::Valkey } else { RdbDialect::Redis };
+    let is_valkey = cx.engine().cluster.read(|state| state.node_at(args[1], args[2]).map(Node::is_valkey));
+    let dialect = match is_valkey.flatten() {
+        Some(true) => RdbDialect::Valkey,
+        Some(false) => RdbDialect::Redis,
+        None => configured_dialect(cx),
+    };
     let migrated_keys: Vec<MigratedKey> = keys.iter().filter_map(|key| serialize_key(cx, key, dialect)).collect();
     if migrated_keys.is_empty() {
         cx.reply.simple("NOKEY");

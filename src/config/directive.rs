@@ -74,8 +74,6 @@ pub enum Support {
     Supported,
     /// Cairn accepts, stores and shows the value, but does not use it. The field explains why.
     NoEffect(&'static str),
-    /// Cairn accepts only the default, because it would be unsafe to ignore another value. The field explains why.
-    Refused(&'static str),
 }
 
 /// CONFIG SET can change the directive.
@@ -117,13 +115,7 @@ impl Directive {
         arguments: &[&[u8]],
         state: &mut ParseState,
     ) -> Result<(), String> {
-        (self.assign_field)(config, self, arguments, state)?;
-        match self.support {
-            Support::Refused(reason) if self.differs(config, &Config::default()) => {
-                Err(format!("Cairn does not support {}. {reason}", self.name))
-            }
-            _ => Ok(()),
-        }
+        (self.assign_field)(config, self, arguments, state)
     }
 
     /// Returns the value as CONFIG GET shows it.

@@ -33,7 +33,6 @@ pub fn render_default_conf() -> String {
         match directive.support {
             Support::Supported => {}
             Support::NoEffect(reason) => push_comment(&mut out, &format!("No effect: {reason}")),
-            Support::Refused(reason) => push_comment(&mut out, &format!("Only the default is accepted: {reason}")),
         }
         for (line, is_set) in default_lines(directive, &default) {
             let active = is_set && directive.support == Support::Supported;
@@ -144,7 +143,7 @@ pub fn render_directives_page() -> String {
         .iter()
         .filter_map(|directive| match directive.support {
             Support::NoEffect(reason) => Some((directive, reason)),
-            Support::Supported | Support::Refused(_) => None,
+            Support::Supported => None,
         })
         .collect();
     let mut out = format!(
@@ -159,14 +158,6 @@ pub fn render_directives_page() -> String {
     );
     for (directive, reason) in without_effect {
         out.push_str(&format!("| `{}` | {reason} |\n", directive.name));
-    }
-    out.push_str(
-        "\nFor these directives, any value but the default is an error:\n\n| directive | reason |\n|---|---|\n",
-    );
-    for directive in DIRECTIVES {
-        if let Support::Refused(reason) = directive.support {
-            out.push_str(&format!("| `{}` | {reason} |\n", directive.name));
-        }
     }
     out.push_str("\nCairn ignores these old directives, as Redis does: ");
     out.push_str(&IGNORED_DIRECTIVES.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", "));
@@ -185,7 +176,7 @@ pub fn render_directives_page() -> String {
          | `cluster-announce-ip` | A value that a message of the cluster bus cannot hold is an error. |\n\
          | `cluster-announce-human-nodename` | CONFIG SET refuses spaces, commas and control characters. In a file, \
          such a name is ignored with a warning. |\n\
-         | all | Values must be UTF-8, except for `dir`, `user`, `requirepass` and `masterauth`. Included files may include other files, up to \
+         | all | Values must be UTF-8, except for `dir`, `user`, passwords and passphrases. Included files may include other files, up to \
          16 levels deep. |\n\n\
          CONFIG REWRITE differs in four ways. It quotes names, patterns and addresses where that is needed to read them \
          again. The file keeps its permissions. If the file is a symbolic link, the \

@@ -23,9 +23,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use super::directive::{Directive, RewriteAction};
+use super::directive::{Directive, DirectiveKind, RewriteAction};
 use super::line::{ConfigLine, split_line};
-use super::load::{ConfigFile, ConfigLoader, ConfigSource, LoadError};
+use super::load::{ConfigFile, ConfigLoader, ConfigSource, LoadError, load_text};
 use super::rewrite_check;
 use super::table::{Config, DIRECTIVES, find_directive};
 use super::text;
@@ -156,6 +156,15 @@ fn overriding_lines(directive: &Directive, config: &Config) -> Vec<ConfigLine> {
     }
 }
 
+/// Returns true if both lines spell the same value of an enum differently. Redis or Valkey may know only the old spelling.
+fn has_other_name_of_value(directive: &Directive, old: &[u8], new: &[u8]) -> bool {
+    let name = |line: &[u8]| Some(split_line(line)?.pop()?.to_ascii_lowercase());
+    let value = |line: &[u8]| Some(directive.value_text(&load_text(str::from_utf8(line).ok()?).ok()?));
+    matches!(directive.kind, DirectiveKind::Enum(_))
+        && name(old) != name(new)
+        && value(old).is_some_and(|old| Some(old) == value(new))
+}
+
 /// The new content while it is created.
 #[derive(Clone)]
 struct RewriteDraft {
@@ -266,7 +275,10 @@ impl RewriteDraft {
         let taken = self.unused_lines.get_mut(directive.name).and_then(VecDeque::pop_front);
         if let Some(index) = taken {
             self.new_lines.entry(directive.name).or_default().push(index);
-            self.lines[index] = line.into_text().into_bytes();
+            let line = line.into_text().into_bytes();
+            if !has_other_name_of_value(directive, &self.lines[index], &line) {
+                self.lines[index] = line;
+            }
         } else if forced || self.include_defaults {
             if !self.has_header {
                 self.lines.push(HEADER.to_vec());

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
-use super::directive::Support::{NoEffect, Refused, Supported};
+use super::directive::Support::{NoEffect, Supported};
 use super::directive::*;
 use super::password::Password;
 use super::slot_metrics::SlotMetrics;
@@ -81,8 +81,7 @@ section "Network" {
     socket_mark_id: u32 = 0, "socket-mark-id", Integer(0, UINT_MAX), [],
         NoEffect("Cairn does not mark sockets yet.");
     /// Group of the Unix socket. Empty means the group of the process.
-    unixsocketgroup: String = unset(), "unixsocketgroup", Text(TextFormat::Any), [EMPTY_IS_UNSET],
-        Refused("The socket gets the group of the process. Start the server with the wanted group.");
+    unixsocketgroup: String = unset(), "unixsocketgroup", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
     /// Maximum number of new connections that are accepted at a time.
     max_new_connections_per_cycle: u32 = 10, "max-new-connections-per-cycle", Integer(1, 1000), [MUTABLE],
         NoEffect("Connections are accepted by a thread that runs no commands.");
@@ -106,7 +105,7 @@ section "TLS" {
     /// File with the private key of the certificate, in PEM format.
     tls_key_file: String = unset(), "tls-key-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key, if it is encrypted.
-    tls_key_file_pass: String = unset(), "tls-key-file-pass", Text(TextFormat::Any),
+    tls_key_file_pass: Password = Password::default(), "tls-key-file-pass", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with the certificate for connections that the server opens, in PEM format. Empty means tls-cert-file.
     tls_client_cert_file: String = unset(), "tls-client-cert-file", Text(TextFormat::Any),
@@ -115,7 +114,7 @@ section "TLS" {
     tls_client_key_file: String = unset(), "tls-client-key-file", Text(TextFormat::Any),
         [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key in tls-client-key-file, if it is encrypted.
-    tls_client_key_file_pass: String = unset(), "tls-client-key-file-pass", Text(TextFormat::Any),
+    tls_client_key_file_pass: Password = Password::default(), "tls-client-key-file-pass", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with Diffie-Hellman parameters, in PEM format. Only old versions of OpenSSL need it.
     tls_dh_params_file: String = unset(), "tls-dh-params-file", Text(TextFormat::Any),
@@ -240,9 +239,10 @@ section "General" {
     /// on another server. Keep it secret: a client that knows it can choose keys that collide. Empty means a random seed.
     hash_seed: String = unset(), "hash-seed", Text(TextFormat::Short), [EMPTY_IS_UNSET],
         Supported;
-    /// Neither expire nor evict keys, while a tool copies data from another server.
-    import_mode: bool = false, "import-mode", Bool, [MUTABLE],
-        Refused("Keys would expire during the import. Use REPLICAOF or cairn restore.");
+    /// Keep expired keys and evict no keys, while a tool copies data from another server. Only clients that have sent
+    /// CLIENT IMPORT-SOURCE ON see the expired keys. If another client sends a write, or a script or transaction that may
+    /// write, it removes the expired keys that it uses.
+    import_mode: bool = false, "import-mode", Bool, [MUTABLE], Supported;
     /// Text for crash reports.
     debug_context: String = unset(), "debug-context",
         Text(TextFormat::Any), [MUTABLE HIDDEN], TEST_ONLY;
@@ -455,8 +455,9 @@ section "Snapshots" {
     rdbchecksum: bool = true, "rdbchecksum", Bool, [], Supported;
     /// File name of snapshots, inside dir.
     dbfilename: String = string("dump.rdb"), "dbfilename", Text(TextFormat::BaseName), [MUTABLE PROTECTED], Supported;
-    /// Only in Cairn: the server that must be able to load snapshots and DUMP payloads. `redis` also suits Valkey, unless
-    /// hash fields expire. `valkey` needs Valkey 9. `auto` is `redis`, unless a snapshot replaces one of Valkey 9.
+    /// Only in Cairn: the server that must be able to load snapshots, and the payloads of DUMP and MIGRATE. `redis` also
+    /// suits Valkey, unless hash fields expire. `valkey` needs Valkey 9. `auto` is `redis`, unless a snapshot replaces one
+    /// of Valkey 9.
     rdb_dialect: SnapshotDialect = SnapshotDialect::Auto, "rdb-dialect", Enum(SnapshotDialect::NAMES), [MUTABLE],
         Supported;
     /// With `relaxed`, try to load snapshots with an unknown version.

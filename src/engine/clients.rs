@@ -79,6 +79,8 @@ pub mod flag {
     /// The client has sent CLIENT CAPA redirect.
     pub const FOLLOWS_REDIRECTS: u32 = 1 << 18;
     pub const TLS: u32 = 1 << 19;
+    /// The client has sent CLIENT IMPORT-SOURCE ON.
+    pub const IMPORT_SOURCE: u32 = 1 << 20;
 
     const LETTERS: &[(u32, char)] = &[
         (REPLICA, 'S'),
@@ -96,6 +98,7 @@ pub mod flag {
         (UNIX_SOCKET, 'U'),
         (NO_EVICT, 'e'),
         (NO_TOUCH, 'T'),
+        (IMPORT_SOURCE, 'I'),
     ];
 
     pub fn letters(flags: u32) -> String {

@@ -8,7 +8,8 @@
 //! - [`Notifications`] collects changes that other clients wait for or have subscribed to.
 //!
 //! In two cases `now_ms` is 0, so that no key expires: while effects from the log are replayed, and while a replica
-//! runs the commands of its primary. In both cases, only a DEL command removes an expired key.
+//! runs the commands of its primary. In both cases, only a DEL command removes an expired key. For the source of an
+//! import, `now_ms` is 1.
 
 mod all_slots;
 mod collections;
@@ -72,8 +73,8 @@ pub struct CommandKeyspace<'a> {
     pub changes: u64,
     /// The effect that the current command propagates if it changes data.
     pub effect: Effect,
-    /// True for reads during a pause or on a replica. Then expired keys and fields are hidden, but not removed. It must
-    /// be false for a write: otherwise the log and the replicas would apply the write to the expired value.
+    /// True for reads during a pause, in import mode or on a replica. Then expired keys and fields are hidden, but not
+    /// removed. It must be false for a write: otherwise the log and the replicas would apply the write to the expired value.
     pub keeps_expired: bool,
     /// On a writable replica, the keys whose expiry was set by its own clients. The primary does not know about these
     /// expiries.
@@ -134,7 +135,13 @@ impl<'a> CommandKeyspace<'a> {
         self.now_ms = 0;
     }
 
-    /// Sets the time to now, between two commands that use the same locks. Does nothing if expiry is switched off.
+    /// Makes all keys count as not expired, for the source of an import. Uses the time 1, because handlers take 0 for a
+    /// replay, and then skip some checks.
+    pub fn show_expired_keys(&mut self) {
+        self.now_ms = 1;
+    }
+
+    /// Sets the time to now, between two commands that use the same locks. Does nothing if `now_ms` is 0.
     pub fn refresh_time(&mut self) {
         if self.now_ms != 0 {
             let now_ms = clock::unix_ms();

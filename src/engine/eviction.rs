@@ -136,7 +136,7 @@ impl Evictor {
         }
         engine.memory.over_limit_timer.start();
         let policy = config.maxmemory_policy;
-        if policy == MaxmemoryPolicy::Noeviction || sink.is_some_and(|sink| !sink.is_running()) {
+        if policy == MaxmemoryPolicy::Noeviction || config.import_mode || sink.is_some_and(|sink| !sink.is_running()) {
             return EvictionResult::Failed;
         }
         let clock = AccessClock::at(now_ms, lfu_config(config));

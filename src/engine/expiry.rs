@@ -51,16 +51,17 @@ impl ExpiryCycle {
     pub const NO_LIMIT_US: u64 = u64::MAX / 1000;
 
     /// Removes the expired keys and fields of all slots. Stops after `budget_us` microseconds. Then the next call
-    /// continues with the next slot. Does nothing on a replica, or while writes are paused.
+    /// continues with the next slot. Does nothing on a replica, in import mode, or while writes are paused.
     pub fn run(&mut self, engine: &Engine, budget_us: u64) {
         let started = clock::ticks();
         let mut now_ms = clock::unix_ms();
         let sink = engine.effect_sink();
         let must_stop = || sink.as_ref().is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
-        if must_stop() || !engine.keyspace.begin_expiry_scan(now_ms) {
+        let config = engine.config.load();
+        if config.import_mode || must_stop() || !engine.keyspace.begin_expiry_scan(now_ms) {
             return;
         }
-        let mut events = BackgroundEvents::new(engine, &engine.config.load());
+        let mut events = BackgroundEvents::new(engine, &config);
         let mut thread = ExpiryThread::Background(TimeSlice::start());
         let mut earliest_ms = NO_EXPIRY_MS;
         for (step, id) in engine.keyspace.occupied.iter_wrapping(self.next_slot).enumerate() {
@@ -90,7 +91,7 @@ impl ExpiryCycle {
         }
         let took_ns = clock::ticks().nanos_since(started);
         engine.statistics.totals.expire_cycle_us.add(took_ns / 1000);
-        let threshold_ms = engine.config.load().latency_monitor_threshold as u64;
+        let threshold_ms = config.latency_monitor_threshold as u64;
         if threshold_ms > 0 && took_ns >= threshold_ms * NANOS_PER_MS {
             engine.statistics.latency.record("expire-cycle", took_ns / NANOS_PER_MS, clock::unix_ms() / 1000);
         }
@@ -102,7 +103,10 @@ impl ExpiryCycle {
 pub fn run_slice(worker: &Worker) -> bool {
     let (engine, sink) = (&*worker.engine, worker.effect_sink());
     let must_stop = || sink.is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
-    if engine.persistence.is_loading() || !engine.debug.active_expiry.load(Ordering::Relaxed) {
+    if engine.persistence.is_loading()
+        || worker.config().import_mode
+        || !engine.debug.active_expiry.load(Ordering::Relaxed)
+    {
         return false;
     }
     let mut events = BackgroundEvents::new(engine, worker.config());

@@ -161,6 +161,8 @@ pub struct Session {
     watch_flag: WatchFlag,
     /// CLIENT NO-TOUCH: reads do not change access times.
     pub no_touch: bool,
+    /// SCRIPT DEBUG YES: the client expects that the writes of its scripts are discarded.
+    pub is_debugging_scripts: bool,
     /// ASKING: the next command may use a slot that this node imports.
     pub is_asking: bool,
     /// READONLY: the client may read from a replica.
@@ -236,6 +238,7 @@ impl Session {
             watched_keys: Vec::new(),
             watch_flag: WatchFlag::default(),
             no_touch: false,
+            is_debugging_scripts: false,
             is_asking: false,
             reads_replicas: false,
             is_monitor: false,

@@ -211,6 +211,11 @@ impl Admission<'_> {
         if command.has(WRITE | MAY_REPLICATE) && !limits.may_write {
             return Err(ReplyError::new("ERR Write commands are not allowed from read-only scripts."));
         }
+        if command.has(WRITE | MAY_REPLICATE) && session.is_debugging_scripts {
+            return Err(ReplyError::new(
+                "ERR Scripts cannot write after SCRIPT DEBUG YES, because Cairn cannot undo writes",
+            ));
+        }
         let restrictions = engine.persistence.restrictions();
         if is_refused_by_loading(restrictions, command, args) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));

@@ -297,7 +297,7 @@ pub fn with_locked_slots<R>(
 /// Returns the next blocked client whose command must run again. The search starts after the ticket (queue position)
 /// `after`, and updates it.
 fn next_client(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option<Arc<BlockedClient>> {
-    if cx.keyspace.expire_if_needed(ready_key.db, &ready_key.key) {
+    if !cx.config().import_mode && cx.keyspace.expire_if_needed(ready_key.db, &ready_key.key) {
         // If this fails, the log has stopped and the later writes fail as well. So the error can be ignored here.
         let _ = cx.keyspace.propagate();
     }

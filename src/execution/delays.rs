@@ -65,11 +65,16 @@ impl BatchRunner<'_> {
         self.delay_by_restriction(session, request)
     }
 
-    /// Returns whether the request may write. Returns `None` if there is no pause.
+    /// Like [`BatchRunner::access`], but returns `None` if there is no pause.
     #[inline]
     pub(super) fn access_during_pause(self, session: &Session, request: Request<'_>) -> Option<Access> {
         self.engine.pause.current()?;
-        Some(if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads })
+        Some(self.access(session, request))
+    }
+
+    /// Returns whether the request may write.
+    pub(super) fn access(self, session: &Session, request: Request<'_>) -> Access {
+        if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads }
     }
 
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.

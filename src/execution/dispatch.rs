@@ -29,6 +29,7 @@ use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
 use super::statistics;
 use super::unacknowledged;
 use crate::base::clock::{self, RawTicks};
+use crate::engine::clients::flag;
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
@@ -449,6 +450,16 @@ impl<'e> BatchRunner<'e> {
         Propagator::for_engine(self.engine, self.worker.effect_sink(), self.worker.index, is_write(session, command))
     }
 
+    /// Sets how a command treats expired keys with `import-mode`. The source may still extend their expiry.
+    #[cold]
+    fn set_import_expiry(self, cx: &mut Cx<'_>, request: Request<'_>) {
+        if cx.session.handle.has_flag(flag::IMPORT_SOURCE) {
+            cx.keyspace.show_expired_keys();
+        } else {
+            cx.keyspace.keeps_expired = self.access(cx.session, request) == Access::Reads;
+        }
+    }
+
     /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended. If a
     /// long command holds a needed slot, changes nothing and returns [`NotRun::Delayed`].
     #[inline]
@@ -498,6 +509,8 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.keeps_expired = self.access_during_pause(cx.session, request) == Some(Access::Reads);
             if self.engine.is_replica() || cx.session.must_obey() {
                 set_replica_expiry(&mut cx);
+            } else if self.worker.config().import_mode {
+                self.set_import_expiry(&mut cx, request);
             }
             // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.
             if shared_guard.is_none() && !command.has(ALLOW_BUSY) {

@@ -205,6 +205,11 @@ pub fn bind_unix(config: &Config) -> io::Result<Option<(UnixListener, SocketFile
     let socket = new_socket()?;
     socket.bind(&address)?;
     let file = SocketFile { identity: file_identity(&path)?, path };
+    if !config.unixsocketgroup.is_empty() {
+        crate::base::process::group_id(&config.unixsocketgroup)
+            .and_then(|group| std::os::unix::fs::lchown(&file.path, None, Some(group)))
+            .map_err(|error| io::Error::other(format!("unixsocketgroup: {error}")))?;
+    }
     if config.unixsocketperm != 0 {
         fs::set_permissions(&file.path, fs::Permissions::from_mode(config.unixsocketperm))?;
     }

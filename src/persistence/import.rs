@@ -461,7 +461,7 @@ impl<'e> Importer<'e> {
             selected_db: 0,
             open_slots: Vec::new(),
             now_ms: clock::unix_ms(),
-            keep_expired: false,
+            keep_expired: engine.config.load().import_mode,
             library_codes: None,
             stats: ImportStats::default(),
         }

@@ -91,7 +91,11 @@ impl Certificate {
 
     /// Returns true for a self-issued certificate of version 1. This version cannot say that it is an authority.
     pub fn is_old_root(&self) -> bool {
-        self.fields().version() == Version::V1 && self.fields().subject() == self.fields().issuer()
+        self.fields().version() == Version::V1 && self.is_self_issued()
+    }
+
+    pub fn is_self_issued(&self) -> bool {
+        self.fields().subject() == self.fields().issuer()
     }
 
     /// Returns true if the extended key usage is missing, or includes this purpose.

@@ -18,6 +18,7 @@ use super::session_cache::SessionCache;
 use super::trust::{ClientTrust, Trust, TrustFiles};
 use crate::config::Config;
 use crate::config::choices::TlsAuthClients;
+use crate::config::password::Password;
 
 /// The allowed versions and cipher suites.
 struct Protocols {
@@ -42,9 +43,10 @@ impl Protocols {
 
     fn connector(&self, trust: Arc<Trust>, identity: Option<&IdentityFiles>) -> Result<TlsConnector, String> {
         let builder = ClientConfig::builder_with_provider(self.provider.clone()).with_protocol_versions(&self.versions);
-        let builder = builder.expect("each version has a suite").dangerous().with_custom_certificate_verifier(trust);
+        let builder =
+            builder.expect("each version has a suite").dangerous().with_custom_certificate_verifier(trust.clone());
         let mut client = match identity {
-            Some(identity) => builder.with_client_cert_resolver(identity.load(&self.provider)?),
+            Some(identity) => builder.with_client_cert_resolver(identity.load(&self.provider, &trust)?),
             None => builder.with_no_client_auth(),
         };
         client.resumption = Resumption::disabled();
@@ -76,10 +78,14 @@ impl TlsContext {
         if config.tls_port == 0 && !connects {
             return Ok(None);
         }
-        let own = identity(config, "tls", [&config.tls_cert_file, &config.tls_key_file, &config.tls_key_file_pass])?;
-        let as_client = [&config.tls_client_cert_file, &config.tls_client_key_file, &config.tls_client_key_file_pass];
-        let has_client_files = as_client[..2].iter().any(|name| !name.is_empty());
-        let as_client = if has_client_files { identity(config, "tls-client", as_client)? } else { own.clone() };
+        let own = identity(config, "tls", [&config.tls_cert_file, &config.tls_key_file], &config.tls_key_file_pass)?;
+        let as_client = [&config.tls_client_cert_file, &config.tls_client_key_file];
+        let has_client_files = as_client.iter().any(|name| !name.is_empty());
+        let as_client = if has_client_files {
+            identity(config, "tls-client", as_client, &config.tls_client_key_file_pass)?
+        } else {
+            own.clone()
+        };
         let trust = TrustFiles {
             file: path(config, &config.tls_ca_cert_file),
             directory: path(config, &config.tls_ca_cert_dir),
@@ -92,7 +98,8 @@ impl TlsContext {
         let protocols = Protocols::new(config)?;
         let summary = |files: &IdentityFiles| Some(read_certificates(&files.certificate).ok()?[0].summary());
         let (own_summary, client_summary) = (summary(&own), summary(&as_client).filter(|_| has_client_files));
-        let (own, trust) = (own.load(&protocols.provider)?, protocols.load_trust(&trust)?);
+        let trust = protocols.load_trust(&trust)?;
+        let own = own.load(&protocols.provider, &trust)?;
         if connects {
             trust.warn_if_refused(&as_client.certificate);
         }
@@ -130,7 +137,8 @@ fn path(config: &Config, name: &str) -> Option<PathBuf> {
 fn identity(
     config: &Config,
     prefix: &str,
-    [certificate, key, passphrase]: [&String; 3],
+    [certificate, key]: [&String; 2],
+    passphrase: &Password,
 ) -> Result<IdentityFiles, String> {
     Ok(IdentityFiles {
         certificate: path(config, certificate).ok_or_else(|| format!("{prefix}-cert-file is not set"))?,

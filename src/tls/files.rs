@@ -18,7 +18,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_cert::der::{Any, Decode, Encode, TagNumber};
 
 use super::certificate::Certificate;
+use super::trust::Trust;
 use crate::base::clock;
+use crate::config::password::Password;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -67,11 +69,12 @@ pub struct IdentityFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
     /// Empty if the key is not encrypted.
-    pub passphrase: String,
+    pub passphrase: Password,
 }
 
 impl IdentityFiles {
-    pub(super) fn load(&self, provider: &CryptoProvider) -> Result<Arc<SingleCertAndKey>, String> {
+    /// If the file has no issuers, takes them from `trust`, as OpenSSL does.
+    pub(super) fn load(&self, provider: &CryptoProvider, trust: &Trust) -> Result<Arc<SingleCertAndKey>, String> {
         let chain = read_certificates(&self.certificate)?;
         require_current(&self.certificate, &chain[0])?;
         let section = read_sections(&self.key)?.into_iter().find(|section| section.tag().ends_with("PRIVATE KEY"));
@@ -84,7 +87,9 @@ impl IdentityFiles {
         if key.public_key().is_none_or(|public_key| public_key != chain[0].public_key) {
             return Err(in_file(&self.key, format!("the key does not belong to {}", self.certificate.display())));
         }
-        Ok(Arc::new(CertifiedKey::new(chain.into_iter().map(|certificate| certificate.der).collect(), key).into()))
+        let issuers = if let [only] = &chain[..] { trust.intermediates_of(only) } else { Vec::new() };
+        let sent = chain.iter().chain(issuers).map(|certificate| certificate.der.clone());
+        Ok(Arc::new(CertifiedKey::new(sent.collect(), key).into()))
     }
 }
 

@@ -92,6 +92,14 @@ impl Trust {
         }
     }
 
+    /// Returns the trusted certificates between `certificate` and its root, from its issuer on.
+    pub fn intermediates_of<'a>(&'a self, certificate: &'a Certificate) -> Vec<&'a Certificate> {
+        let issuer_of =
+            |last: &&Certificate| self.issuers(files::now()).find(|one| one.has_issued(last, self.algorithms.all));
+        let chain = std::iter::successors(Some(certificate), issuer_of).skip(1);
+        chain.take_while(|issuer| !issuer.is_self_issued()).take(CHAIN_LENGTH_MAX).collect()
+    }
+
     pub fn first_to_expire(&self) -> Option<CertificateSummary> {
         self.trusted.iter().map(Certificate::summary).min_by_key(|summary| summary.end_seconds)
     }

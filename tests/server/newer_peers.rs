@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::process::Command;
 
 use crate::differential::newer_command;
 use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
@@ -61,7 +62,7 @@ fn the_files_that_redis_8_and_valkey_rewrite_start_cairn() {
 
 #[test]
 fn settings_that_cannot_be_ignored_stop_the_start() {
-    for (text, reason) in [("import-mode yes\n", "import-mode"), ("# comment\rrequirepass secret\r", "CR")] {
+    for (text, reason) in [("tls-port 7000\n", "tls-cert-file"), ("# comment\rrequirepass secret\r", "CR")] {
         let exit = run_to_exit(&["-", "--check-config"], text);
         assert!(exit.output.contains(reason) && exit.code == Some(1), "{}", exit.output);
     }
@@ -356,4 +357,113 @@ fn a_password_can_have_any_bytes() {
     wait_for_link(&mut replica.client());
     assert!(primary.client().command(&["AUTH", "café"]).is_error());
     assert_eq!(primary.client().command(&[&b"AUTH"[..], b"caf\xe9"]), Reply::ok());
+}
+
+#[test]
+fn import_mode_keeps_expired_keys_for_its_source_as_in_valkey() {
+    for program in [Program::Valkey, Program::Cairn] {
+        let server = Server::start_program_on(program, &DataDirectory::new(), &["--hz", "100"]);
+        let (mut source, mut other) = (server.client(), server.client());
+        check(
+            &mut source,
+            r#"
+            CLIENT IMPORT-SOURCE ON => -ERR Server is not in import mode
+            CONFIG SET import-mode yes
+            CLIENT IMPORT-SOURCE ON
+            CLIENT INFO => contains "flags=I"
+            MSET counter 5 replaced 5 old 5
+            PEXPIREAT counter 1000 => :1
+            PEXPIREAT replaced 1000 => :1
+            PEXPIREAT old 1000 => :1
+            HSETEX hash PX 100 FIELDS 1 field value
+            "#,
+        );
+        // Several cycles of active expiry are due meanwhile.
+        other.wait_for("HEXISTS hash field", &Reply::Integer(0));
+        check(&mut other, "GET counter => nil\nKEYS c* => []\nINCR replaced => :1\nDBSIZE => :4");
+        check(
+            &mut source,
+            r#"
+            PTTL counter => :0
+            INCR counter => :6
+            PERSIST counter => :1
+            HGET hash field => "value"
+            CONFIG SET maxmemory-policy allkeys-lru maxmemory 1
+            SET more 1 => -OOM command not allowed when used memory > 'maxmemory'.
+            CONFIG SET maxmemory 0 import-mode no
+            "#,
+        );
+        other.wait_for("DBSIZE", &Reply::Integer(2));
+        check(&mut source, "MGET counter replaced old => [\"6\" \"1\" nil]");
+    }
+}
+
+#[test]
+fn import_mode_keeps_an_expired_key_across_a_restart_and_for_a_blocked_reader() {
+    for appendonly in ["yes", "no"] {
+        let (directory, arguments) = (DataDirectory::new(), ["--import-mode", "yes", "--appendonly", appendonly]);
+        let server = Server::start_on(&directory, &arguments);
+        check(&mut server.client(), "CLIENT IMPORT-SOURCE ON\nXADD s 1 f v\nPEXPIREAT s 1000\nSAVE");
+        let server = server.kill_and_restart(&directory, &arguments);
+        let (mut source, mut reader) = (server.client(), server.client());
+        reader.send_line("XREAD BLOCK 0 STREAMS s $");
+        wait_until("the reader is blocked", || source.info("clients", "blocked_clients") == "1");
+        check(&mut source, "CLIENT IMPORT-SOURCE ON\nXADD s 2 f v\nPERSIST s => :1\nXLEN s => :2");
+    }
+}
+
+#[test]
+fn migrate_to_valkey_outside_a_cluster_follows_rdb_dialect() {
+    let (server, valkey) =
+        (Server::start_with(&["--rdb-dialect", "valkey"]), start_peer(Program::Valkey, &DataDirectory::new()));
+    check(&mut server.client(), &format!("{EXPIRING_FIELD}\nMIGRATE 127.0.0.1 {} hash 0 60000 => +OK", valkey.port()));
+    check(&mut valkey.client(), HAS_EXPIRING_FIELD);
+}
+
+#[test]
+fn a_rewrite_keeps_the_other_name_of_an_unchanged_value() {
+    let server = Server::start_with_file("log-format legacy\nrepl-diskless-load flush-before-load\n", &[]);
+    let mut client = server.client();
+    check(&mut client, "CONFIG SET repl-diskless-load swapdb\nCONFIG REWRITE");
+    let text = fs::read_to_string(client.info("server", "config_file")).unwrap();
+    assert!(text.contains("log-format legacy\nrepl-diskless-load swapdb\n"), "{text}");
+}
+
+#[test]
+fn a_script_changes_nothing_after_script_debug_yes() {
+    let server = Server::start();
+    let mut client = server.client();
+    let delete = ["EVAL", "return redis.call('del', 'key')", "0"];
+    check(&mut client, "SET key value\nSCRIPT DEBUG YES");
+    assert!(client.command(&delete).error().contains("SCRIPT DEBUG YES"));
+    check(&mut client, "SCRIPT DEBUG SYNC");
+    assert_eq!(client.command(&delete), Reply::Integer(1));
+}
+
+#[test]
+fn the_unix_socket_gets_its_group() {
+    let directory = DataDirectory::new();
+    let socket = directory.path("socket").to_str().unwrap().to_owned();
+    let shell = |line: &str| String::from_utf8(Command::new("sh").args(["-c", line]).output().unwrap().stdout).unwrap();
+    // Only root can choose a group of which it is no member.
+    let group = shell("if [ $(id -u) = 0 ]; then echo daemon; else id -gn; fi");
+    let server = Server::start_with(&["--unixsocket", &socket, "--unixsocketgroup", group.trim()]);
+    assert_eq!(shell(&format!("stat -c %G {socket}")), group);
+    drop(server);
+    let exit = run_to_exit(&["--port", "0", "--unixsocket", &socket, "--unixsocketgroup", "no-such"], "");
+    assert!(exit.code == Some(1) && exit.output.contains("the group no-such does not exist"), "{}", exit.output);
+}
+
+#[test]
+fn a_replica_tells_the_owners_of_slots_while_it_loads_a_full_sync() {
+    let nodes = start_cluster("ccc", 2);
+    let (mut primary, mut replica) = (nodes[1].server.client(), nodes[2].server.client());
+    // A replica without keys would continue to serve clients.
+    check(&mut nodes[0].server.client(), "SET bar 1\nWAIT 1 0 => :1");
+    check(&mut primary, "SET foo 1\nCONFIG SET repl-diskless-sync-delay 0");
+    check(&mut replica, &format!("CONFIG SET key-load-delay 60000000\nCLUSTER REPLICATE {}", nodes[1].id()));
+    wait_until("the replica loads", || replica.info("persistence", "loading") == "1");
+    assert_eq!(replica.run("CLUSTER SLOTS").items().len(), 2);
+    check(&mut replica, "CLUSTER SHARDS\nCLUSTER NODES\nCLUSTER INFO\nCLUSTER MYID\nCLUSTER KEYSLOT foo => :12182");
+    assert!(replica.run("DBSIZE").error().starts_with("LOADING"));
 }

@@ -50,11 +50,13 @@ pub fn is_flush_mode(word: &[u8]) -> bool {
     word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async")
 }
 
-/// SCRIPT DEBUG YES | SYNC | NO. Has no effect, because Cairn has no debugger.
+/// SCRIPT DEBUG YES | SYNC | NO. Cairn has no debugger. After YES, Redis discards the writes of scripts, so Cairn
+/// refuses them.
 pub fn debug(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !["yes", "sync", "no"].iter().any(|mode| args[2].eq_ignore_ascii_case(mode.as_bytes())) {
         return Err(ReplyError::new("ERR Use SCRIPT DEBUG YES/SYNC/NO"));
     }
+    cx.session.is_debugging_scripts = args[2].eq_ignore_ascii_case(b"yes");
     cx.reply.ok();
     Ok(())
 }
@@ -66,7 +68,7 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         "SCRIPT",
         &[
             "DEBUG (YES|SYNC|NO)",
-            "    No effect, because Cairn has no debugger.",
+            "    Cairn has no debugger. After YES, the scripts of this client cannot write.",
             "EXISTS <sha1> [<sha1> ...]",
             "    Return which of these scripts are cached.",
             "FLUSH [ASYNC|SYNC]",

@@ -14,7 +14,7 @@ const FULL_COUNT_DEFAULT: usize = 10;
 
 /// XINFO CONSUMERS key group
 pub fn consumers(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (key, name, now_ms) = (args[2], args[3], cx.keyspace.now_ms as i64);
+    let (key, name, now_ms) = (args[2], args[3], cx.keyspace.wall_ms as i64);
     let entry = cx.keyspace.read_collection(key, ValueType::Stream)?.ok_or(ReplyError::NoSuchKey)?;
     let group = entry.downcast_large::<Stream>().group(name).ok_or_else(|| no_such_group(key, name))?;
     let since = |time_ms: u64| now_ms.wrapping_sub(time_ms as i64).max(0);

@@ -90,7 +90,7 @@ impl<'a> PendingFilter<'a> {
 /// XPENDING key group [[IDLE min-idle-time] start end count [consumer]]
 pub fn xpending(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let filter = PendingFilter::parse(args)?;
-    let (key, name, now_ms) = (args[1], args[2], cx.keyspace.now_ms);
+    let (key, name, now_ms) = (args[1], args[2], cx.keyspace.wall_ms);
     let entry = cx.keyspace.read_collection(key, ValueType::Stream)?;
     let group = entry.and_then(|entry| entry.downcast_large::<Stream>().group(name));
     let group = group.ok_or_else(|| parse::no_group_error(key, name, "'"))?;

@@ -60,7 +60,7 @@ pub static ROWS: &[CommandSpec] = &[
                 "Cancels the moves of slots from this node.",
                 "O(N), N: moves",
             ),
-            row("count-failure-reports", 3, ADMIN, cluster::count_failure_reports)
+            row("count-failure-reports", 3, ADMIN | LOADING, cluster::count_failure_reports)
                 .doc("3.0.0", "Counts the failure reports for a node.", "O(N), N: reports")
                 .tips(NONDETERMINISTIC)
                 .args(NODE_ID),
@@ -102,13 +102,13 @@ pub static ROWS: &[CommandSpec] = &[
                 .doc("9.0.0", "Lists the running and the recent moves of slots.", "O(N), N: moves")
                 .tips(NONDETERMINISTIC),
             row("help", 2, LOADING, cluster::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
-            row("info", 2, 0, cluster::info)
+            row("info", 2, LOADING, cluster::info)
                 .doc("3.0.0", "Returns the state of the cluster.", "O(1)")
                 .tips(NONDETERMINISTIC),
-            row("keyslot", 3, 0, cluster::keyslot)
+            row("keyslot", 3, LOADING, cluster::keyslot)
                 .doc("3.0.0", "Returns the slot of a key.", "O(N), N: bytes of the key")
                 .args(&[string("key")]),
-            row("links", 2, 0, cluster::links)
+            row("links", 2, LOADING, cluster::links)
                 .doc("7.0.0", "Lists the connections to other nodes.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
             admin_row("meet", -4, cluster::meet).doc("3.0.0", "Introduces a node to this one.", "O(1)").args(&[
@@ -122,14 +122,14 @@ pub static ROWS: &[CommandSpec] = &[
             admin_row("migration", -4, cluster::migration)
                 .doc("8.4.0", "Moves slots to this node, or shows or cancels moves.", "O(N), N: slots or moves")
                 .args(MIGRATION),
-            row("myid", 2, 0, cluster::myid).doc("3.0.0", "Returns the ID of this node.", "O(1)"),
-            row("myshardid", 2, 0, cluster::myshardid)
+            row("myid", 2, LOADING, cluster::myid).doc("3.0.0", "Returns the ID of this node.", "O(1)"),
+            row("myshardid", 2, LOADING, cluster::myshardid)
                 .doc("7.2.0", "Returns the ID of this node's shard.", "O(1)")
                 .tips(NONDETERMINISTIC),
-            row("nodes", 2, 0, cluster::nodes)
+            row("nodes", 2, LOADING, cluster::nodes)
                 .doc("3.0.0", "Lists the nodes as this one sees them.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
-            row("replicas", 3, ADMIN, cluster::replicas)
+            row("replicas", 3, ADMIN | LOADING, cluster::replicas)
                 .doc("5.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .tips(NONDETERMINISTIC)
                 .args(NODE_ID),
@@ -166,10 +166,10 @@ pub static ROWS: &[CommandSpec] = &[
                     ),
                     integer("timeout").token("TIMEOUT").since("8.0.0").optional(),
                 ]),
-            row("shards", 2, 0, cluster::shards)
+            row("shards", 2, LOADING, cluster::shards)
                 .doc("7.0.0", "Lists the shards with their slots and nodes.", "O(N), N: nodes")
                 .tips(NONDETERMINISTIC),
-            row("slaves", 3, ADMIN, cluster::replicas)
+            row("slaves", 3, ADMIN | LOADING, cluster::replicas)
                 .doc("3.0.0", "Lists the replicas of a node.", "O(N), N: replicas")
                 .deprecated("5.0.0", "`CLUSTER REPLICAS`")
                 .tips(NONDETERMINISTIC)
@@ -192,7 +192,7 @@ pub static ROWS: &[CommandSpec] = &[
                         .token("ORDERBY"),
                     ],
                 )]),
-            row("slots", 2, 0, cluster::slots)
+            row("slots", 2, LOADING, cluster::slots)
                 .doc("3.0.0", "Lists ranges of slots with their nodes.", "O(N), N: nodes")
                 .deprecated("7.0.0", "`CLUSTER SHARDS`")
                 .tips(NONDETERMINISTIC),

@@ -82,7 +82,7 @@ pub static ROWS: &[CommandSpec] = &[
             "O(1)",
         ),
         row("import-source", 3, NOSCRIPT | LOADING | STALE, CONNECTION, client::import_source)
-            .doc("8.1.0", "Fails with `ON`, because Cairn has no import mode.", "O(1)")
+            .doc("8.1.0", "Lets this client use expired keys in import mode.", "O(1)")
             .args(&[one_of("enabled", &[word("on", "ON"), word("off", "OFF")])]),
         row("info", 2, NOSCRIPT | LOADING | STALE, CONNECTION, client::info)
             .doc("6.2.0", "Describes this connection.", "O(1)")

@@ -98,7 +98,7 @@ impl CommandKeyspace<'_> {
     /// Returns statistics of each database. If the command holds no slots, locks one slot after another.
     pub fn db_counts(&mut self) -> Vec<DbStats> {
         let mut counts = vec![DbStats::default(); usize::from(self.shared_keyspace.database_count())];
-        let (now_ms, hasher) = (self.now_ms, self.shared_keyspace.hasher());
+        let (now_ms, hasher) = (self.wall_ms, self.shared_keyspace.hasher());
         self.visit_occupied_slots(|_, slot| {
             for (index, db) in slot.dbs() {
                 let counts = &mut counts[usize::from(index)];

@@ -60,7 +60,7 @@ impl Credentials {
         let identity = self.cert.as_ref().map(|certificate| IdentityFiles {
             certificate: certificate.clone(),
             key: self.key.as_ref().unwrap_or(certificate).clone(),
-            passphrase: self.key_pass.clone().unwrap_or_default(),
+            passphrase: self.key_pass.as_deref().unwrap_or_default().into(),
         });
         TlsConnector::load(
             &TrustFiles { file: self.cacert.clone(), directory: self.cacertdir.clone() },

@@ -62,7 +62,8 @@ pub fn add(
     let mut client = Client::to_node(node)?;
     let mut new = connect_to_new_node(new_node, &node.credentials)?;
     let mut members = view::read(&mut client)?;
-    let new_id = when_loaded(|| new.text(&["CLUSTER", "MYID"]))?;
+    when_loaded(|| view::read(&mut new))?;
+    let new_id = new.text(&["CLUSTER", "MYID"])?;
     if must_rebalance && members.len() > 1 && members.iter().any(|member| member.id == new_id && member.has("master")) {
         // The command runs again after an interrupt.
         return rebalance_when_ready(node, &mut new);

@@ -61,9 +61,11 @@ impl Node {
     }
 
     pub fn is_ok(&self) -> bool {
-        // A replica replies LOADING during its full sync.
+        // A node that loads its data may reply LOADING.
         let reply = self.run("CLUSTER INFO");
-        !reply.is_error() && reply.text().contains("cluster_state:ok")
+        !reply.is_error()
+            && reply.text().contains("cluster_state:ok")
+            && self.server.client().info("persistence", "loading") == "0"
     }
 }
 

@@ -57,6 +57,29 @@ fn only_trusted_certificates_are_accepted() {
 }
 
 #[test]
+fn issuers_that_are_only_in_the_ca_file_are_sent() {
+    let made = Certificates::new();
+    made.issue("upper", "ca", "basicConstraints=critical,CA:TRUE");
+    made.issue("lower", "upper", "basicConstraints=critical,CA:TRUE");
+    made.issue("node", "lower", "");
+    made.shell("cat upper.crt ca.crt lower.crt > all.crt");
+    let TlsServer { server: _server, port } =
+        made.start(Program::Cairn, &format!("--tls-ca-cert-file {}", made.path("all.crt")));
+    assert_eq!(made.cli("node", port, "PING"), "PONG");
+}
+
+#[test]
+fn a_passphrase_can_have_any_bytes() {
+    let made = Certificates::new();
+    made.shell(r"printf 'caf\351' | openssl pkey -in node.key -aes256 -passout stdin -out locked.key");
+    let TlsServer { server, port } = made.start(Program::Cairn, "");
+    let (mut client, key) = (server.client(), made.path("locked.key"));
+    let command: [&[u8]; 6] = [b"CONFIG", b"SET", b"tls-key-file", key.as_bytes(), b"tls-key-file-pass", b"caf\xe9"];
+    assert_eq!(client.command(&command), Reply::ok());
+    assert_eq!(made.cli("node", port, "PING"), "PONG");
+}
+
+#[test]
 fn a_trusted_certificate_that_is_no_authority_cannot_sign_others() {
     let made = Certificates::new();
     made.self_sign("other");
