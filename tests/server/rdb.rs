@@ -402,14 +402,24 @@ fn redis_loads_a_snapshot_of_several_threads() {
         select(&mut client, db);
         assert!(!client.command(&["EVAL", fill, "0", &db.to_string()]).is_error());
     }
-    let expected = client.run("DEBUG DIGEST");
-    assert!(!expected.is_error());
+    let read_all = |client: &mut Client| {
+        let read = "local found = {}
+            for i = 1, 2000 do
+                found[i] = redis.sha1hex(redis.call('get', i) .. redis.call('pexpiretime', i) .. redis.call('hget', 'hash' .. i % 8, i))
+            end
+            return found";
+        [0, 3, 15].map(|db| {
+            select(client, db);
+            client.command(&["EVAL", read, "0"]).items().to_vec()
+        })
+    };
+    let expected = read_all(&mut client);
     for command in ["SAVE", "BGSAVE"] {
         assert!(!client.run(command).is_error());
         wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
         let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
         redis.client().wait_for("DBSIZE", &Reply::Integer(2008));
-        assert_eq!(redis.client().run("DEBUG DIGEST"), expected, "{command}");
+        assert!(read_all(&mut redis.client()) == expected, "{command}");
         fs::remove_file(server.path("dump.rdb")).unwrap();
     }
 }
