@@ -79,9 +79,14 @@ impl<'a> ListMove<'a> {
             let bytes = [&pop[..], &push].map(|effect| record::record_bytes(record::effect_bytes(effect)));
             effects::reserve_log_space(cx, args, bytes.iter().sum())?;
         }
+        let mut effects = [&pop[..], &push];
         if self.source == self.destination {
             // Pops and pushes in a single edit. Otherwise the pop would delete a list that has only one element.
             cx.keyspace.edit(self.source, ValueType::List, |entry| {
+                if ListRef::new(entry.view()).count() == 1 {
+                    // In a replay, the pop would delete the key with its expiry.
+                    effects.reverse();
+                }
                 let mut list = ListMut::new(entry, &limits);
                 list.pop(self.from, 1, |_| ());
                 list.push(self.to, &[element]);
@@ -104,8 +109,8 @@ impl<'a> ListMove<'a> {
             cx.keyspace.changes -= 1;
         }
         let db = cx.keyspace.db;
-        cx.keyspace.effect.set(db, &pop);
-        cx.keyspace.effect.add(db, &push);
+        cx.keyspace.effect.set(db, effects[0]);
+        cx.keyspace.effect.add(db, effects[1]);
         cx.reply.bulk(element);
         Ok(())
     }

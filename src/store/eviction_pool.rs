@@ -4,7 +4,6 @@
 use super::entry_table::WordIndex;
 use super::slot::DbIndex;
 use crate::base::key_slot::SlotId;
-use crate::base::random;
 
 const CANDIDATES_MAX: usize = 48;
 
@@ -41,9 +40,6 @@ impl EvictionPool {
 
     /// Keeps only the best candidates. Must be called between `add` and `pop_best`.
     pub fn sort(&mut self) {
-        // Among equal scores, the order of the samples must not decide: it follows the numbers of the databases.
-        let first = random::below(self.candidates.len() as u64 + 1);
-        self.candidates.rotate_left(first as usize);
         self.candidates.sort_unstable_by_key(|candidate| candidate.score);
         self.candidates.dedup();
         self.candidates.drain(..self.candidates.len().saturating_sub(CANDIDATES_MAX));

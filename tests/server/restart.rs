@@ -537,3 +537,31 @@ fn writes_and_waitaof_with_every_fsync_policy() {
         "WAITAOF 1 0 0 => -ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
     );
 }
+
+/// The effects of such a command must not remove the key in between, because it would lose its expiry.
+#[test]
+fn a_command_from_a_key_with_one_item_to_the_same_key_is_replayed_exactly() {
+    let directory = DataDirectory::new();
+    let server = Server::start_on(&directory, &[]);
+    let mut client = server.client();
+    let cases = [
+        (
+            "RPUSH # 1",
+            "RPOPLPUSH # #|BRPOPLPUSH # # 0|LMOVE # # LEFT LEFT|BLMOVE # # LEFT RIGHT 0|SORT # STORE #|RENAME # #",
+        ),
+        ("SADD # 1", "SMOVE # # 1|SUNIONSTORE # #|SINTERSTORE # #|SDIFFSTORE # #"),
+        ("ZADD # 1 1", "ZUNIONSTORE # 1 #|ZRANGESTORE # # 0 -1"),
+        ("PFADD # 1", "PFMERGE # #|BITOP NOT # #"),
+    ];
+    let mut expected = Vec::new();
+    for (create, command) in cases.iter().flat_map(|(create, all)| all.split('|').map(move |one| (create, one))) {
+        let key = expected.len().to_string();
+        check(&mut client, &format!("{create}\nPEXPIRE # 100000000\n{command}").replace('#', &key));
+        expected.push((command, client.command(&["DEBUG", "DIGEST", &key])));
+    }
+    let server = server.kill_and_restart(&directory, &[]);
+    for (key, (command, digest)) in expected.into_iter().enumerate() {
+        assert!(!digest.is_error());
+        assert_eq!(server.client().run(&format!("DEBUG DIGEST {key}")), digest, "{command}");
+    }
+}

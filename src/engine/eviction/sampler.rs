@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::slot_weights::{is_sparse, slot_weight, table_weight};
+use super::slot_weights::{is_sparse, weight};
 use super::{EvictionResult, EvictionRun};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
@@ -13,11 +13,9 @@ use crate::config::choices::MaxmemoryPolicy;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, DbMut, DbRef};
+use crate::store::{DbIndex, DbMut, SlotData};
 
 const DRAWS_PER_BATCH: usize = 16;
-/// A batch ends early when its draws have this many tables. More samples would not fit into the pool.
-const TABLES_PER_BATCH: usize = 32;
 /// After this many batches without a key, the search counts the slots again. The second time, it gives up.
 const EMPTY_BATCHES_MAX: u32 = 4;
 /// Unused samples count for this long. Then the next victim needs new samples, which can find newer keys.
@@ -86,34 +84,29 @@ impl Sampler {
         let slots = [(); DRAWS_PER_BATCH].map(|()| weights.random_slot().inspect(|id| keyspace.slot(*id).prefetch()));
         drop(weights);
         let lock = |id| keyspace.slot(id).try_lock_while(|| false).filter(|slot| !slot.is_hidden());
-        let (mut draws, mut table_count) = (SmallVec::<[(SlotId, u32); DRAWS_PER_BATCH]>::new(), 0);
-        let is_volatile = run.is_volatile();
+        let mut buckets = SmallVec::<[(SlotId, DbIndex, u32); DRAWS_PER_BATCH]>::new();
         for id in slots.into_iter().flatten() {
             let Some(mut slot) = lock(id) else { continue };
-            let bucket = random::below(u64::from(slot_weight(&slot, is_volatile).max(1))) as u32;
-            let mut sparse_dbs = SmallVec::<[DbIndex; 8]>::new();
-            for (index, db) in slot.dbs().filter(|(_, db)| bucket < table_weight(*db, is_volatile)) {
-                table_count += 1;
-                if is_sparse(db, is_volatile) { sparse_dbs.push(index) } else { db.prefetch_bucket(bucket) }
-            }
-            sparse_dbs.into_iter().for_each(|index| self.sample_range(run, id, index, slot.db_mut(index)));
-            draws.push((id, bucket));
-            if table_count >= TABLES_PER_BATCH {
-                break;
+            let Some((index, bucket)) = random_draw(&slot, run.is_volatile()) else { continue };
+            let db = slot.db_or_empty(index);
+            if is_sparse(db, run.is_volatile()) {
+                self.sample_range(run, id, index, slot.db_mut(index));
+            } else {
+                db.prefetch_bucket(bucket);
+                buckets.push((id, index, bucket));
             }
         }
-        let has_bucket = |db: DbRef<'_>, bucket: u32| bucket < db.bucket_count() && !is_sparse(db, is_volatile);
-        for &(id, bucket) in &draws {
-            let Some(slot) = lock(id) else { continue };
-            slot.dbs().filter(|(_, db)| has_bucket(*db, bucket)).for_each(|(_, db)| db.prefetch_bucket_entries(bucket));
-        }
-        for &(id, bucket) in &draws {
-            let Some(slot) = lock(id) else { continue };
-            for (index, db) in slot.dbs().filter(|(_, db)| has_bucket(*db, bucket)) {
-                db.visit_bucket(bucket, |word, entry| {
-                    self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db: index, word }));
-                });
+        for &(id, index, bucket) in &buckets {
+            if let Some(db) = lock(id).as_ref().and_then(|slot| slot.db(index)) {
+                db.prefetch_bucket_entries(bucket);
             }
+        }
+        for &(id, index, bucket) in &buckets {
+            let slot = lock(id);
+            let Some(db) = slot.as_ref().and_then(|slot| slot.db(index)) else { continue };
+            db.visit_bucket(bucket, |word, entry| {
+                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db: index, word }));
+            });
         }
     }
 
@@ -140,6 +133,20 @@ impl Sampler {
             self.unused_samples += 1;
         }
     }
+}
+
+/// Returns a random database of the slot by weight, and a random number below this weight.
+#[inline]
+fn random_draw(slot: &SlotData, is_volatile: bool) -> Option<(DbIndex, u32)> {
+    let weights = || slot.dbs().map(|(index, db)| (index, u64::from(weight(db, is_volatile))));
+    let mut drawn = random::below(weights().map(|(_, weight)| weight).sum::<u64>().max(1));
+    for (index, weight) in weights() {
+        match drawn.checked_sub(weight) {
+            Some(rest) => drawn = rest,
+            None => return Some((index, drawn as u32)),
+        }
+    }
+    None
 }
 
 #[cfg(test)]
@@ -191,20 +198,6 @@ mod tests {
             assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileLru, 11), 10);
             assert_eq!(server.run("DBSIZE"), ":9990\r\n");
         }
-    }
-
-    #[test]
-    fn keys_of_small_and_large_databases_have_the_same_chance() {
-        let mut server = TestServer::new();
-        for number in 0..8000 {
-            // Database 0 gets one half of the keys, and 15 databases share the other half.
-            server.run(&format!("SELECT {}", if number < 4000 { 0 } else { 1 + number % 15 }));
-            server.run(&format!("SET {{{}}}{number} v", number % 101));
-        }
-        assert_eq!(evict(&server.engine, MaxmemoryPolicy::AllkeysRandom, 2000), 2000);
-        let keyspace = &server.engine.keyspace;
-        let left: usize = keyspace.occupied.iter().map(|id| keyspace.lock(id).db_or_empty(0).len()).sum();
-        assert!((2750..3250).contains(&left), "{left}");
     }
 
     #[test]

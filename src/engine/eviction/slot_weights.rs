@@ -1,10 +1,7 @@
 //! Chooses random slots for eviction, so that each key has about the same chance to be sampled.
 //!
-//! A *draw* chooses a slot and a bucket number, and samples this bucket in each database. So the cost of a sample does
-//! not grow with the number of databases. If few keys of a table can be evicted, the draw samples a range with expiry
-//! times instead.
-//!
-//! The *weight* of a table or slot is the number of its different draws. The weights of all slots are added up once a
+//! One *draw* samples the keys of a bucket. If few keys of a table can be evicted, it samples a range with expiry times
+//! instead. The *weight* of a table is the number of different draws. The weights of all slots are added up once a
 //! second, so a choice needs only a binary search.
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -12,8 +9,8 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use super::EvictionRun;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
+use crate::store::DbRef;
 use crate::store::expiry_ranges::RANGE_ENTRIES;
-use crate::store::{DbRef, SlotData};
 
 const AGE_MS_MAX: u64 = 1000;
 
@@ -24,12 +21,7 @@ pub(super) fn is_sparse(db: DbRef<'_>, is_volatile: bool) -> bool {
 }
 
 #[inline]
-pub(super) fn slot_weight(slot: &SlotData, is_volatile: bool) -> u32 {
-    slot.dbs().map(|(_, db)| table_weight(db, is_volatile)).fold(0, u32::max)
-}
-
-#[inline]
-pub(super) fn table_weight(db: DbRef<'_>, is_volatile: bool) -> u32 {
+pub(super) fn weight(db: DbRef<'_>, is_volatile: bool) -> u32 {
     match is_sparse(db, is_volatile) {
         _ if db.is_empty() => 0,
         true => db.expiring_count().min(db.len().div_ceil(RANGE_ENTRIES)) as u32,
@@ -80,7 +72,7 @@ impl SlotWeights {
         for id in keyspace.occupied.iter() {
             let weight = match keyspace.slot(id).try_lock_while(|| false) {
                 Some(slot) if slot.is_hidden() => 0,
-                Some(slot) => slot_weight(&slot, is_volatile),
+                Some(slot) => slot.dbs().map(|(_, db)| weight(db, is_volatile)).fold(0, u32::saturating_add),
                 // A locked slot may have keys.
                 None => previous.of_slot(id).unwrap_or(1),
             };
