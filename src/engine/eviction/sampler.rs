@@ -135,7 +135,8 @@ impl Sampler {
     }
 }
 
-/// Returns a random database of the slot by weight, and a random number below this weight.
+/// Returns a random database of the slot by weight, and a random number below this weight. Sampling all its databases at
+/// once would be cheaper. But databases often have the same names of keys, and then these samples are all hot or all cold.
 #[inline]
 fn random_draw(slot: &SlotData, is_volatile: bool) -> Option<(DbIndex, u32)> {
     let weights = || slot.dbs().map(|(index, db)| (index, u64::from(weight(db, is_volatile))));
@@ -198,6 +199,25 @@ mod tests {
             assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileLru, 11), 10);
             assert_eq!(server.run("DBSIZE"), ":9990\r\n");
         }
+    }
+
+    #[test]
+    fn the_victims_are_among_the_best_if_databases_have_the_same_keys() {
+        let mut server = TestServer::new();
+        let keys = || (0..16).flat_map(|db| (0..125).map(move |number| (db, number)));
+        for (db, number) in keys() {
+            for line in [format!("SELECT {db}"), format!("SET a{number} v EX 1000"), format!("SET b{number} v EX 2000")]
+            {
+                server.run(&line);
+            }
+        }
+        assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileTtl, 1000), 1000);
+        let lost = keys().filter(|(db, number)| {
+            server.run(&format!("SELECT {db}"));
+            server.run(&format!("EXISTS b{number}")) == ":0\r\n"
+        });
+        let lost = lost.count();
+        assert!(lost < 50, "{lost}");
     }
 
     #[test]
