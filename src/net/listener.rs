@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 
 use super::socket::AcceptedSocket;
 use super::worker::{ConnectionKind, NewConnection, WorkerHandle};
-use crate::base::{clock, open_files};
+use crate::base::{clock, open_files, process};
 use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -206,8 +206,8 @@ pub fn bind_unix(config: &Config) -> io::Result<Option<(UnixListener, SocketFile
     socket.bind(&address)?;
     let file = SocketFile { identity: file_identity(&path)?, path };
     if !config.unixsocketgroup.is_empty() {
-        crate::base::process::group_id(&config.unixsocketgroup)
-            .and_then(|group| std::os::unix::fs::lchown(&file.path, None, Some(group)))
+        process::group_id(&config.unixsocketgroup)
+            .and_then(|group| lchown(&file.path, None, Some(group)))
             .map_err(|error| io::Error::other(format!("unixsocketgroup: {error}")))?;
     }
     if config.unixsocketperm != 0 {

@@ -197,3 +197,14 @@ fn valkey_cli_moves_slots_as_one_piece() {
     assert_eq!(nodes[0].run("CLUSTER GETSLOTMIGRATIONS").items()[0].field("state").text(), "success");
     assert_eq!(nodes[1].run("GET hello"), Reply::bulk("1"));
 }
+
+#[test]
+fn a_key_that_the_target_cannot_hold_is_named() {
+    let nodes = start_cluster("cr", 2);
+    check(&mut nodes[0].server.client(), "SET bar 1\nARSET {bar}array 0 x");
+    let output = text(&run(&["reshard", &nodes[0].address(), "--slots", "5061", "--to", &nodes[1].id()]));
+    assert!(output.contains("cannot hold the key \"{bar}array\" of the database 0"), "{output}");
+    check(&mut nodes[0].server.client(), "DEL {bar}array => :1");
+    tool(&format!("finish-moves {}", nodes[0].address()));
+    assert_eq!(nodes[1].run("GET bar"), Reply::bulk("1"));
+}

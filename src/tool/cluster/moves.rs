@@ -205,6 +205,13 @@ impl<'c> Primary<'c> {
     fn move_key(&mut self, db: &str, key: &[u8], to: &mut Self, is_owner: bool) -> Result<(), String> {
         match self.migrate(db, key, &to.view, false) {
             Err(error) if error.contains("BUSYKEY") => {}
+            Err(error) if error.contains("Bad data format") || error.contains("DUMP payload version") => {
+                let (key, address) = (key.escape_ascii(), &to.view.address);
+                return Err(format!(
+                    "{error}\n{address} cannot hold the key \"{key}\" of the database {db}. First delete this key, or replace \
+                     that node by a server that can hold it."
+                ));
+            }
             moved => return moved,
         }
         let (owner, other) = if is_owner { (&mut *self, &mut *to) } else { (&mut *to, &mut *self) };
