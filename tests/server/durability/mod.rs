@@ -33,7 +33,9 @@ fn start_background_jobs(client: &mut Client, random: &mut Random) {
         if reply.is_error() {
             let text = reply.error();
             let busy = text.contains("in progress") || text.contains("is active");
-            assert!(busy, "{command} => {text}");
+            // SAVE replies at its end, and SIGTERM cancels it.
+            let is_cancelled = ["cancelled", "interrupted", "shutting down"].iter().any(|word| text.contains(word));
+            assert!(busy || command == "SAVE" && is_cancelled, "{command} => {text}");
         }
         // A random pause, so that the kill can happen during a job or between two jobs.
         std::thread::sleep(Duration::from_millis(random.below(60) as u64));
