@@ -448,6 +448,7 @@ fn the_unix_socket_gets_its_group() {
     // Only root can choose a group of which it is no member.
     let group = shell("if [ $(id -u) = 0 ]; then echo daemon; else id -gn; fi");
     let server = Server::start_with(&["--unixsocket", &socket, "--unixsocketgroup", group.trim()]);
+    wait_until("the socket is ready", || server.log().contains("Ready to accept connections unix"));
     assert_eq!(shell(&format!("stat -c %G {socket}")), group);
     drop(server);
     let exit = run_to_exit(&["--port", "0", "--unixsocket", &socket, "--unixsocketgroup", "no-such"], "");
