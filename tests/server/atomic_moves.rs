@@ -173,7 +173,9 @@ fn waiting_clients_learn_of_the_handover() {
     let id = nodes[1].run(&format!("CLUSTER MIGRATION IMPORT {RANGE}")).text().to_owned();
     assert_eq!(blocked.reply().error(), format!("MOVED {SLOT} {}", nodes[1].address()));
     assert_eq!(subscriber.reply().items()[0].text(), "sunsubscribe");
-    let mut invalidated = [0; 2].map(|_| tracker.reply().items()[1].items()[0].text().to_owned());
+    let messages = [0; 2].map(|_| tracker.reply());
+    assert!(messages.iter().all(|message| message.items()[0].text() == "invalidate"));
+    let mut invalidated = messages.map(|message| message.items()[1].items()[0].text().to_owned());
     invalidated.sort();
     assert_eq!(invalidated, ["bar", "{bar}missing"]);
     assert_eq!(client.info("stats", "tracking_total_keys"), "1");

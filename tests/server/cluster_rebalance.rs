@@ -151,6 +151,17 @@ fn a_slot_stays_closed_if_the_target_lacks_one_of_its_databases() {
 }
 
 #[test]
+fn slots_move_key_by_key_between_valkey_nodes_with_several_databases() {
+    let nodes = start_cluster_with("vv", 2, &["--cluster-databases", "2"]);
+    check(&mut nodes[0].server.client(), "SET bar 0\nSELECT 1\nSET bar 1");
+    tool(&format!("reshard {} --slots 5061 --to {}", nodes[0].address(), nodes[1].id()));
+    check(
+        &mut nodes[1].server.client(),
+        "CLUSTER GETSLOTMIGRATIONS => []\nGET bar => \"0\"\nSELECT 1\nGET bar => \"1\"",
+    );
+}
+
+#[test]
 fn slots_move_key_by_key_if_an_atomic_move_of_valkey_could_lose_writes() {
     for (databases, atomic_moves) in [(1, 1), (2, 0)] {
         let nodes = start_cluster_with("cv", 2, &["--cluster-databases", &databases.to_string()]);

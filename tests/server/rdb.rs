@@ -419,6 +419,13 @@ fn redis_loads_a_snapshot_of_several_threads() {
         wait_until("the snapshot is written", || client.info("persistence", "rdb_bgsave_in_progress") == "0");
         let redis = Server::start_redis(&["--dir", server.path("").to_str().unwrap()]);
         redis.client().wait_for("DBSIZE", &Reply::Integer(2008));
+        for db in 0..16 {
+            let [own, loaded] = [&mut client, &mut redis.client()].map(|one| {
+                select(one, db);
+                one.run("DBSIZE")
+            });
+            assert_eq!(loaded, own, "{command}: database {db}");
+        }
         assert!(read_all(&mut redis.client()) == expected, "{command}");
         fs::remove_file(server.path("dump.rdb")).unwrap();
     }
