@@ -135,8 +135,8 @@ impl<'a> CommandKeyspace<'a> {
         self.now_ms = 0;
     }
 
-    /// Makes all keys count as not expired, for the source of an import. Uses the time 1, because handlers take 0 for a
-    /// replay, and then skip some checks.
+    /// Makes all keys count as not expired, for the source of an import. Sets `now_ms` to 1.
+    /// The value 0 means a replay, in which handlers skip some checks.
     pub fn show_expired_keys(&mut self) {
         self.now_ms = 1;
     }

@@ -203,7 +203,7 @@ impl LiveReader {
         self.read_to_shared(keyspace, pacer, &Mutex::new(write))
     }
 
-    /// Like [`LiveReader::read`], for an output that other readers use, too. Holds its lock for all parts of a large key.
+    /// Like [`LiveReader::read`], for an output that other readers use, too. Locks `write` for a whole large key.
     pub fn read_to_shared(
         &self,
         keyspace: &Keyspace,

@@ -21,7 +21,7 @@ use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
 use crate::store::value_reader::{Item, LargeKey, StreamOrder, ValueHead};
 use crate::store::{DbIndex, EntryRef};
 
-/// Maximum number of threads. Each may use a quarter of a busy core, so all together use one core, as the child of Redis does.
+/// Maximum number of threads. Each may use a quarter of a busy core, so four threads use one core.
 const THREADS_MAX: usize = 4;
 
 impl KeyEncoder for RdbWriteOptions {

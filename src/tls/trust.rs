@@ -92,7 +92,7 @@ impl Trust {
         }
     }
 
-    /// Returns the trusted certificates between `certificate` and its root, from its issuer on.
+    /// Returns the trusted certificates between `certificate` and its root. The direct issuer is first.
     pub fn intermediates_of<'a>(&'a self, certificate: &'a Certificate) -> Vec<&'a Certificate> {
         let issuer_of =
             |last: &&Certificate| self.issuers(files::now()).find(|one| one.has_issued(last, self.algorithms.all));

@@ -136,7 +136,7 @@ impl Sampler {
 }
 
 /// Returns a random database of the slot by weight, and a random number below this weight. Sampling all its databases at
-/// once would be cheaper. But databases often have the same names of keys, and then these samples are all hot or all cold.
+/// once would be cheaper. But databases often have equal key names, and such keys have similar scores.
 #[inline]
 fn random_draw(slot: &SlotData, is_volatile: bool) -> Option<(DbIndex, u32)> {
     let weights = || slot.dbs().map(|(index, db)| (index, u64::from(weight(db, is_volatile))));

@@ -1,4 +1,4 @@
-//! Several readers that divide the slots among them, so that several threads can read the same moment.
+//! A group of readers, one for each thread. All readers see their slots as they were at the same moment.
 
 use super::{KeyEncoder, LiveReader};
 use crate::base::key_slot::SlotId;

@@ -75,7 +75,7 @@ impl PersistenceService {
         })
     }
 
-    /// Cancels the jobs that could read the memory for long, so that a replica can take the data of its primary soon.
+    /// Cancels the jobs that can hold `data_set_lock` for a long time. Otherwise a full sync or rewind must wait.
     /// Redis also ends its save before it loads a full sync.
     pub(super) fn cancel_readers_of_memory(&self) {
         self.engine.replication.replicas.full_syncs.cancel_piped();
