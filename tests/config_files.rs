@@ -125,7 +125,7 @@ fn defaults_agree_with_redis_server() {
             panic!("{} is not a directive of Cairn", pair[0]);
         };
         if !DIFFERENT.contains(&pair[0].as_str()) {
-            assert_eq!(value, &pair[1], "{}", pair[0]);
+            assert_eq!(str::from_utf8(value).unwrap(), pair[1], "{}", pair[0]);
         }
     }
     assert!(config::DIRECTIVES.iter().any(|row| row.has_flag(HIDDEN)));
@@ -238,7 +238,9 @@ fn config_set_replies_like_redis_server() {
         assert_eq!(ours, theirs, "CONFIG SET {change:?}");
         if ours.is_ok() {
             for pair in change.chunks(2) {
-                let ours = config::get(&live.load(), &[pair[0].as_bytes()]).into_iter().map(|(_, value)| value);
+                let ours = config::get(&live.load(), &[pair[0].as_bytes()])
+                    .into_iter()
+                    .map(|(_, value)| String::from_utf8(value).unwrap());
                 let theirs = oracle.call(&["CONFIG", "GET", pair[0]]).unwrap();
                 assert_eq!(ours.collect::<Vec<_>>(), theirs[1..], "after CONFIG SET {change:?}");
             }

@@ -13,8 +13,8 @@ use super::{random, sha1};
 static CONFIGURED_SEED: OnceLock<(u64, u64)> = OnceLock::new();
 
 /// Derives the seed of [`KeyHasher::for_process`] from a text. Call this before the first table is created.
-pub fn set_seed(text: &str) {
-    let digest = sha1::digest(text.as_bytes());
+pub fn set_seed(text: &[u8]) {
+    let digest = sha1::digest(text);
     let words = digest.as_chunks().0;
     CONFIGURED_SEED.set((u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))).expect("the seed is set once");
 }

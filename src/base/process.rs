@@ -58,7 +58,7 @@ pub fn set_sched_slice(nanos: u64) -> io::Result<()> {
 }
 
 /// Returns the id of the group of users with this name.
-pub fn group_id(name: &str) -> io::Result<u32> {
+pub fn group_id(name: &[u8]) -> io::Result<u32> {
     /// Space for the names of all members.
     const BUFFER_BYTES: usize = 1 << 20;
     let (c_name, mut buffer, mut found) = (CString::new(name)?, vec![0; BUFFER_BYTES], std::ptr::null_mut());
@@ -68,7 +68,7 @@ pub fn group_id(name: &str) -> io::Result<u32> {
         (libc::getgrnam_r(c_name.as_ptr(), &mut group, buffer.as_mut_ptr(), buffer.len(), &mut found), group.gr_gid)
     };
     match code {
-        0 if found.is_null() => Err(io::Error::other(format!("the group {name} does not exist"))),
+        0 if found.is_null() => Err(io::Error::other(format!("the group {} does not exist", c_name.to_string_lossy()))),
         0 => Ok(id),
         _ => Err(io::Error::from_raw_os_error(code)),
     }

@@ -18,7 +18,7 @@ pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     cx.reply.map(found.len());
     for (name, value) in &found {
         cx.reply.bulk_text(name);
-        cx.reply.bulk_text(value);
+        cx.reply.bulk(value);
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ fn reply_hello(cx: &mut Cx<'_>) {
     reply.array(0);
     if !zone.is_empty() {
         reply.bulk_text("availability_zone");
-        reply.bulk_text(&zone);
+        reply.bulk(zone.as_bytes());
     }
 }
 
@@ -280,7 +280,7 @@ mod tests {
             info.contains(" name= ") && info.contains(" flags=N db=0 ") && info.contains(" lib-name=lib "),
             "{info}"
         );
-        assert!(server.session(0).watched_keys().len() == 0 && !server.session(0).no_touch);
+        assert!(server.session(0).watched_keys().is_empty() && !server.session(0).no_touch);
         server.expect(&[("EXEC", "-ERR EXEC without MULTI\r\n"), ("CLIENT REPLY OFF", ""), ("PING", "")]);
         server.expect(&[
             ("RESET", "+RESET\r\n"),

@@ -10,7 +10,9 @@ use smallvec::SmallVec;
 use super::arguments::parse_integer;
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
+use crate::engine::Lookup;
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::spec::WRITE;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
 use crate::store::hash::{self, FieldExpiry, HashField, HashMut, HashRef};
@@ -40,7 +42,7 @@ pub(super) fn remove_expired_named(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]])
     let is_expired = |name: &&&[u8]| fields.get(name).is_some_and(|field| field.is_expired(now_ms));
     let expired: Vec<&[u8]> = names.iter().filter(is_expired).copied().collect();
     if !expired.is_empty() {
-        cx.keyspace.expire_fields(key, &expired);
+        cx.keyspace.expire_fields(Lookup::Write, key, &expired);
     }
     Ok(())
 }
@@ -61,7 +63,7 @@ fn read_field(
     let expired = field.is_some_and(|field| field.is_expired(now_ms));
     write(&mut cx.reply, field.filter(|_| !expired).map(|field| field.value));
     if expired {
-        cx.keyspace.expire_fields(args[1], &args[2..3]);
+        cx.keyspace.expire_fields(Lookup::Read, args[1], &args[2..3]);
     }
     Ok(())
 }
@@ -108,7 +110,8 @@ pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Resu
     }
     let found = hash.is_some();
     if !expired.is_empty() {
-        cx.keyspace.expire_fields(key, &expired);
+        let lookup = if cx.command.has(WRITE) { Lookup::Write } else { Lookup::Read };
+        cx.keyspace.expire_fields(lookup, key, &expired);
     }
     Ok(found)
 }

@@ -199,7 +199,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("listener0", format!("name=tcp,bind={addresses},port={}", config.port));
     }
     if !config.unixsocket.is_empty() {
-        text.field("listener1", format!("name=unix,bind={}", item(&config.unixsocket)));
+        text.field("listener1", format!("name=unix,bind={}", item(&config.unixsocket.to_string())));
     }
     if config.tls_port != 0 && !config.bind.is_empty() {
         text.field("listener2", format!("name=tls,bind={addresses},port={}", config.tls_port));

@@ -38,9 +38,9 @@ pub fn watch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         for key in &args[1..] {
             // Removes the key if it has expired. Otherwise the later removal of the expired key would count as a
             // change.
-            cx.keyspace.exists(key);
+            let existed = cx.keyspace.exists(key);
             let session = &mut cx.session;
-            cx.keyspace.slots.with_slot(SlotId::of_key(key), |slot| session.watch(slot, key));
+            cx.keyspace.slots.with_slot(SlotId::of_key(key), |slot| session.watch(slot, key, existed));
         }
     }
     cx.reply.ok();

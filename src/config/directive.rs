@@ -17,7 +17,7 @@ pub struct Directive {
     /// Lines of documentation for operators.
     pub documentation: &'static [&'static str],
     pub(super) assign_field: AssignFn,
-    pub(super) value_text: fn(&Config, &Directive) -> String,
+    pub(super) value: fn(&Config, &Directive) -> Vec<u8>,
     pub(super) rewrite_action: fn(&Config, &Config, &Directive) -> RewriteAction,
 }
 
@@ -119,13 +119,17 @@ impl Directive {
     }
 
     /// Returns the value as CONFIG GET shows it.
+    pub fn value(&self, config: &Config) -> Vec<u8> {
+        (self.value)(config, self)
+    }
+
     pub fn value_text(&self, config: &Config) -> String {
-        (self.value_text)(config, self)
+        String::from_utf8_lossy(&self.value(config)).into_owned()
     }
 
     /// Returns true if the directive has different values in the two configurations.
     pub fn differs(&self, left: &Config, right: &Config) -> bool {
-        self.value_text(left) != self.value_text(right)
+        self.value(left) != self.value(right)
     }
 }
 
@@ -203,7 +207,7 @@ macro_rules! directives {
                     assign_field: |config, directive, arguments, state| {
                         config.$field.assign_bytes(directive, arguments, state)
                     },
-                    value_text: |config, directive| config.$field.to_text(directive),
+                    value: |config, directive| config.$field.to_bytes(directive),
                     rewrite_action: |config, default, directive| {
                         config.$field.rewrite_action(&default.$field, directive)
                     },

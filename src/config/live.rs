@@ -173,11 +173,11 @@ impl LiveConfig {
 
 /// CONFIG GET: returns name and value of each matching directive, without duplicates. A pattern without wildcards also
 /// finds hidden directives, by name or alias. The result then keeps the client's spelling.
-pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(String, String)> {
-    let mut found: Vec<(String, String)> = Vec::new();
+pub fn get(config: &Config, patterns: &[&[u8]]) -> Vec<(String, Vec<u8>)> {
+    let mut found: Vec<(String, Vec<u8>)> = Vec::new();
     let mut add = |name: &str, directive: &Directive| {
         if !found.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
-            found.push((name.to_string(), directive.value_text(config)));
+            found.push((name.to_string(), directive.value(config)));
         }
     };
     for pattern in patterns {
@@ -277,6 +277,9 @@ mod tests {
     fn shown(live: &LiveConfig, patterns: &[&str]) -> Vec<(String, String)> {
         let patterns: Vec<&[u8]> = patterns.iter().map(|pattern| pattern.as_bytes()).collect();
         get(&live.load(), &patterns)
+            .into_iter()
+            .map(|(name, value)| (name, String::from_utf8(value).unwrap()))
+            .collect()
     }
 
     #[test]

@@ -5,8 +5,10 @@
 //! `include` paths refer to it.
 
 use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::fmt;
 use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use super::command_line::CommandLine;
@@ -202,7 +204,7 @@ impl ConfigLoader {
             };
             let name = as_text(name).map_err(fault)?.to_ascii_lowercase();
             if name == "include" && arguments.len() == 1 {
-                self.include(as_text(&arguments[0]).map_err(fault)?, depth).map_err(|error| match error {
+                self.include(&arguments[0], depth).map_err(|error| match error {
                     IncludeError::Line(reason) => fault(reason),
                     IncludeError::File(error) => error,
                 })?;
@@ -226,15 +228,15 @@ impl ConfigLoader {
         Ok(())
     }
 
-    fn include(&mut self, name: &str, depth: usize) -> Result<(), IncludeError> {
+    fn include(&mut self, name: &[u8], depth: usize) -> Result<(), IncludeError> {
         if depth >= INCLUDE_DEPTH_MAX {
             return Err(IncludeError::Line(format!("include files are nested deeper than {INCLUDE_DEPTH_MAX} levels")));
         }
-        for path in include::expand(Path::new(name), &self.parse_state.base_directory) {
+        for path in include::expand(Path::new(OsStr::from_bytes(name)), &self.parse_state.base_directory) {
             self.read_file(&path, depth + 1).map_err(IncludeError::File)?;
             self.included_files.push(path);
         }
-        self.config.include.push(vec![name.to_string()]);
+        self.config.include.push(vec![name.to_vec()]);
         Ok(())
     }
 
@@ -285,9 +287,11 @@ impl ConfigLoader {
             check_usable(TextFormat::NodeAddress, &self.config.cluster_announce_ip)
                 .map_err(|reason| LoadError::general(format!("cluster-announce-ip: {reason}")))?;
             // The node works without this name.
-            if let Err(reason) = check_usable(TextFormat::NodeName, &self.config.cluster_announce_human_nodename) {
+            if let Err(reason) =
+                check_usable(TextFormat::NodeName, &self.config.cluster_announce_human_nodename.to_string())
+            {
                 warnings.push(format!("WARNING: cluster-announce-human-nodename is ignored. {reason}"));
-                self.config.cluster_announce_human_nodename.clear();
+                self.config.cluster_announce_human_nodename = "".into();
             }
         }
         self.config.clamp();
@@ -401,13 +405,13 @@ mod tests {
     #[test]
     fn a_cluster_node_announces_only_what_other_nodes_can_read() {
         let lines = "cluster-announce-human-nodename \"my node\"\ncluster-announce-ip ${POD_IP}\n";
-        assert_eq!(load_text(lines).unwrap().cluster_announce_human_nodename, "my node");
+        assert_eq!(load_text(lines).unwrap().cluster_announce_human_nodename, "my node".into());
         assert_eq!(
             reason(&format!("{lines}cluster-enabled yes")),
             "cluster-announce-ip: argument must be an IP address or a host name of at most 45 characters"
         );
         let config = load_text(&format!("{lines}cluster-enabled yes\ncluster-announce-ip fe80::1%eth0")).unwrap();
-        assert_eq!(config.cluster_announce_human_nodename, "");
+        assert_eq!(config.cluster_announce_human_nodename, "".into());
     }
 
     #[test]

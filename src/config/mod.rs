@@ -19,6 +19,7 @@
 //! `special_values.rs`. Then `UPDATE=1 cargo test --test config_files` generates `config/cairn.conf` and
 //! `docs/directives.md`.
 
+pub mod byte_string;
 pub mod choices;
 mod command_line;
 pub mod directive;
@@ -27,7 +28,6 @@ mod line;
 mod live;
 mod load;
 pub mod modules;
-pub mod password;
 mod render;
 mod rewrite;
 mod rewrite_check;

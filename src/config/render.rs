@@ -176,7 +176,7 @@ pub fn render_directives_page() -> String {
          | `cluster-announce-ip` | A value that a message of the cluster bus cannot hold is an error. |\n\
          | `cluster-announce-human-nodename` | CONFIG SET refuses spaces, commas and control characters. In a file, \
          such a name is ignored with a warning. |\n\
-         | all | Values must be UTF-8, except for `dir`, `user`, passwords and passphrases. Included files may include other files, up to \
+         | `include` | Included files may include other files, up to \
          16 levels deep. |\n\n\
          CONFIG REWRITE differs in four ways. It quotes names, patterns and addresses where that is needed to read them \
          again. The file keeps its permissions. If the file is a symbolic link, the \

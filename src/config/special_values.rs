@@ -433,24 +433,7 @@ impl DirectiveValue for KeyspaceEvents {
     }
 }
 
-/// A directive that may occur several times in a file: the arguments of each line.
-impl DirectiveValue for Vec<Vec<String>> {
-    fn assign(&mut self, directive: &Directive, arguments: &[&str], _state: &mut ParseState) -> Result<(), String> {
-        check_argument_count(directive, arguments.len())?;
-        self.push(arguments.iter().map(|argument| argument.to_string()).collect());
-        Ok(())
-    }
-
-    fn to_text(&self, _directive: &Directive) -> String {
-        self.iter().map(|line| line.join(" ")).collect::<Vec<_>>().join("\n")
-    }
-
-    fn rewrite_action(&self, _default: &Self, _directive: &Directive) -> RewriteAction {
-        RewriteAction::Keep
-    }
-}
-
-/// `user`: the arguments of each line. Names and patterns may have any bytes, as keys do.
+/// A directive that may occur several times in a file: the arguments of each line. They may have any bytes.
 impl DirectiveValue for Vec<Vec<Vec<u8>>> {
     fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
         self.assign_bytes(directive, &as_bytes(arguments), state)

@@ -7,11 +7,11 @@
 
 use std::path::PathBuf;
 
+use super::byte_string::ByteString;
 use super::choices::*;
 use super::directive::DirectiveKind::{Bool, Enum, EnumSet, Integer, Memory, Octal, Repeated, Special, Text};
 use super::directive::Support::{NoEffect, Supported};
 use super::directive::*;
-use super::password::Password;
 use super::slot_metrics::SlotMetrics;
 use super::special_values::*;
 use super::value::DirectiveValue;
@@ -43,12 +43,12 @@ const ONE_SYNC_CONNECTION: Support =
 const OWN_HANDOVER: Support = NoEffect("A handover begins when the target has caught up, and fails after 5 seconds.");
 const FIXED_MOVE_LOG: Support = NoEffect("A node remembers its last 1,000 moves.");
 
-fn string(value: &str) -> String {
-    value.to_string()
+fn string<T: From<&'static str>>(value: &'static str) -> T {
+    value.into()
 }
 
-fn unset() -> String {
-    String::new()
+fn unset<T: Default>() -> T {
+    T::default()
 }
 
 directives! {
@@ -65,7 +65,7 @@ section "Network" {
     /// Maximum number of connections that wait to be accepted. The kernel also limits it to net.core.somaxconn.
     tcp_backlog: u32 = 511, "tcp-backlog", Integer(0, INT_MAX), [], Supported;
     /// Path of a Unix socket to listen on. Empty means none.
-    unixsocket: String = unset(), "unixsocket", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
+    unixsocket: ByteString = unset(), "unixsocket", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
     /// Permissions of the Unix socket, in octal. 0 means that the umask determines them.
     unixsocketperm: u32 = 0, "unixsocketperm", Octal(0, 0o777), [], Supported;
     /// Seconds after which an idle client is disconnected. 0 means never. Replicas, subscribers, blocked clients and
@@ -81,7 +81,7 @@ section "Network" {
     socket_mark_id: u32 = 0, "socket-mark-id", Integer(0, UINT_MAX), [],
         NoEffect("Cairn does not mark sockets yet.");
     /// Group of the Unix socket. Empty means the group of the process.
-    unixsocketgroup: String = unset(), "unixsocketgroup", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
+    unixsocketgroup: ByteString = unset(), "unixsocketgroup", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
     /// Maximum number of new connections that are accepted at a time.
     max_new_connections_per_cycle: u32 = 10, "max-new-connections-per-cycle", Integer(1, 1000), [MUTABLE],
         NoEffect("Connections are accepted by a thread that runs no commands.");
@@ -101,29 +101,29 @@ section "TLS" {
     /// TCP port for clients that use TLS. 0 means none.
     tls_port: u16 = 0, "tls-port", Integer(0, 65535), [MUTABLE], Supported;
     /// File with the certificate of the server, in PEM format.
-    tls_cert_file: String = unset(), "tls-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
+    tls_cert_file: ByteString = unset(), "tls-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// File with the private key of the certificate, in PEM format.
-    tls_key_file: String = unset(), "tls-key-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
+    tls_key_file: ByteString = unset(), "tls-key-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key, if it is encrypted.
-    tls_key_file_pass: Password = Password::default(), "tls-key-file-pass", Text(TextFormat::Any),
+    tls_key_file_pass: ByteString = unset(), "tls-key-file-pass", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with the certificate for connections that the server opens, in PEM format. Empty means tls-cert-file.
-    tls_client_cert_file: String = unset(), "tls-client-cert-file", Text(TextFormat::Any),
+    tls_client_cert_file: ByteString = unset(), "tls-client-cert-file", Text(TextFormat::Any),
         [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// File with the private key of tls-client-cert-file, in PEM format.
-    tls_client_key_file: String = unset(), "tls-client-key-file", Text(TextFormat::Any),
+    tls_client_key_file: ByteString = unset(), "tls-client-key-file", Text(TextFormat::Any),
         [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// Password of the private key in tls-client-key-file, if it is encrypted.
-    tls_client_key_file_pass: Password = Password::default(), "tls-client-key-file-pass", Text(TextFormat::Any),
+    tls_client_key_file_pass: ByteString = unset(), "tls-client-key-file-pass", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// File with Diffie-Hellman parameters, in PEM format. Only old versions of OpenSSL need it.
-    tls_dh_params_file: String = unset(), "tls-dh-params-file", Text(TextFormat::Any),
+    tls_dh_params_file: ByteString = unset(), "tls-dh-params-file", Text(TextFormat::Any),
         [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_DHE;
     /// File with the CA certificates that the server trusts, in PEM format.
-    tls_ca_cert_file: String = unset(), "tls-ca-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
+    tls_ca_cert_file: ByteString = unset(), "tls-ca-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
         Supported;
     /// Directory with the CA certificates that the server trusts.
-    tls_ca_cert_dir: String = unset(), "tls-ca-cert-dir", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
+    tls_ca_cert_dir: ByteString = unset(), "tls-ca-cert-dir", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
         Supported;
     /// Whether TLS clients must have a valid certificate.
     tls_auth_clients: TlsAuthClients = TlsAuthClients::Yes, "tls-auth-clients", Enum(TlsAuthClients::NAMES),
@@ -159,18 +159,18 @@ section "TLS" {
 section "General" {
     /// Read another file at this position. If the name contains `*`, `?` or `[`, all matching files are read in
     /// alphabetical order. If a directive occurs several times, the last one counts.
-    include: Vec<Vec<String>> = vec![], "include", Repeated(1, 1, "file"), [FILE_ONLY], Supported;
+    include: Vec<Vec<Vec<u8>>> = vec![], "include", Repeated(1, 1, "file"), [FILE_ONLY], Supported;
     /// Run in the background, without a terminal, and write a pid file.
     daemonize: bool = false, "daemonize", Bool, [], Supported;
     /// Report to systemd when the server is ready: `systemd` or `auto`, if NOTIFY_SOCKET is set. `upstart` has no
     /// effect.
     supervised: Supervised = Supervised::No, "supervised", Enum(Supervised::NAMES), [], Supported;
     /// File for the process id. If it is empty and daemonize is yes, the server uses /var/run/redis.pid.
-    pidfile: String = unset(), "pidfile", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
+    pidfile: ByteString = unset(), "pidfile", Text(TextFormat::Any), [EMPTY_IS_UNSET], Supported;
     /// Lowest level of messages that are logged.
     loglevel: LogLevel = LogLevel::Notice, "loglevel", Enum(LogLevel::NAMES), [MUTABLE], Supported;
     /// File for log messages. Empty means standard output. If daemonize is yes, empty means no log.
-    logfile: String = unset(), "logfile", Text(TextFormat::Any), [], Supported;
+    logfile: ByteString = unset(), "logfile", Text(TextFormat::Any), [], Supported;
     /// Format of log messages. `redis` (or `legacy`) is the format of Redis's log. `json` writes one JSON object per
     /// line, and `logfmt` writes pairs of names and values.
     log_format: LogFormat = LogFormat::Redis, "log-format", Enum(LogFormat::NAMES), [MUTABLE], Supported;
@@ -182,7 +182,7 @@ section "General" {
     /// Also send log messages to the system logger.
     syslog_enabled: bool = false, "syslog-enabled", Bool, [], Supported;
     /// Name of the server in the system logger.
-    syslog_ident: String = string("redis"), "syslog-ident", Text(TextFormat::Any), [], Supported;
+    syslog_ident: ByteString = string("redis"), "syslog-ident", Text(TextFormat::Any), [], Supported;
     /// Facility of the messages to the system logger.
     syslog_facility: SyslogFacility = SyslogFacility::Local0, "syslog-facility", Enum(SyslogFacility::NAMES), [],
         Supported;
@@ -200,10 +200,10 @@ section "General" {
     set_proc_title: bool = true, "set-proc-title", Bool, [], Supported;
     /// Title in the process list. It may contain the variables {title}, {listen-addr}, {server-mode}, {config-file},
     /// {port}, {tls-port} and {unixsocket}.
-    proc_title_template: String = string("{title} {listen-addr} {server-mode}"), "proc-title-template",
+    proc_title_template: ByteString = string("{title} {listen-addr} {server-mode}"), "proc-title-template",
         Text(TextFormat::TitleTemplate), [MUTABLE], Supported;
     /// Locale that determines the order of strings in SORT ALPHA and in Lua. Empty means the locale of the environment.
-    locale_collate: String = unset(), "locale-collate", Text(TextFormat::Any), [MUTABLE],
+    locale_collate: ByteString = unset(), "locale-collate", Text(TextFormat::Any), [MUTABLE],
         NoEffect("Strings are always compared byte by byte.");
     /// Data directory. The server changes to it at the start, so other relative paths are relative to this directory.
     dir: PathBuf = PathBuf::from("."), "dir", Special("existing directory"), [MUTABLE PROTECTED NOT_WHILE_LOADING],
@@ -214,7 +214,7 @@ section "General" {
     dynamic_hz: bool = true, "dynamic-hz", Bool, [MUTABLE],
         NoEffect("Background tasks run hz times per second, unless the server is idle.");
     /// Names of checks at the start whose warnings are not logged.
-    ignore_warnings: String = unset(), "ignore-warnings", Text(TextFormat::Any), [MUTABLE],
+    ignore_warnings: ByteString = unset(), "ignore-warnings", Text(TextFormat::Any), [MUTABLE],
         NoEffect("Cairn does not have these checks.");
     /// Disable transparent huge pages for the server process.
     disable_thp: bool = true, "disable-thp", Bool, [],
@@ -225,7 +225,7 @@ section "General" {
     /// On a panic, exit instead of abort.
     use_exit_on_panic: bool = false, "use-exit-on-panic", Bool, [MUTABLE HIDDEN], TEST_ONLY;
     /// A module to load, with its arguments.
-    loadmodule: Vec<Vec<String>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
+    loadmodule: Vec<Vec<Vec<u8>>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
         NoEffect("Cairn does not support modules. It ignores the module and the directives of the module.");
     /// Use the name Redis in replies and log messages.
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
@@ -233,18 +233,17 @@ section "General" {
     /// Only in Cairn: the version in the replies of INFO and HELLO, for programs that need a certain one.
     redis_version: String = string(REDIS_VERSION), "redis-version", Text(TextFormat::Version), [MUTABLE], Supported;
     /// The zone of this server. Clients can prefer replicas in their own zone.
-    availability_zone: String = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE EMPTY_IS_UNSET],
+    availability_zone: ByteString = unset(), "availability-zone", Text(TextFormat::Short), [MUTABLE EMPTY_IS_UNSET],
         Supported;
     /// Seed of the hash function. With the same seed and the same build of Cairn, SCAN, HSCAN, SSCAN and ZSCAN can continue
     /// on another server. Keep it secret: a client that knows it can choose keys that collide. Empty means a random seed.
-    hash_seed: String = unset(), "hash-seed", Text(TextFormat::Short), [EMPTY_IS_UNSET],
+    hash_seed: ByteString = unset(), "hash-seed", Text(TextFormat::Short), [EMPTY_IS_UNSET],
         Supported;
     /// Keep expired keys and evict no keys, while a tool copies data from another server. Only clients that have sent
-    /// CLIENT IMPORT-SOURCE ON see the expired keys. If another client sends a write, or a script or transaction that may
-    /// write, it removes the expired keys that it uses.
+    /// CLIENT IMPORT-SOURCE ON see the expired keys. Other clients can still overwrite or delete them.
     import_mode: bool = false, "import-mode", Bool, [MUTABLE], Supported;
     /// Text for crash reports.
-    debug_context: String = unset(), "debug-context",
+    debug_context: ByteString = unset(), "debug-context",
         Text(TextFormat::Any), [MUTABLE HIDDEN], TEST_ONLY;
     /// Run further checks.
     enable_debug_assert: bool = false, "enable-debug-assert",
@@ -293,12 +292,12 @@ section "Workers" {
 
 section "Security" {
     /// Password of the default user. Clients send it with AUTH. Empty means no password.
-    requirepass: Password = Password::default(), "requirepass", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
+    requirepass: ByteString = unset(), "requirepass", Text(TextFormat::Any), [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// A user with ACL rules. Do not use it together with aclfile.
     user: Vec<Vec<Vec<u8>>> = vec![], "user", Repeated(1, UNLIMITED, "name [rule ...]"), [FILE_ONLY SENSITIVE],
         Supported;
     /// File with users and their ACL rules. ACL LOAD reads it and ACL SAVE writes it. Empty means none.
-    aclfile: String = unset(), "aclfile", Text(TextFormat::Any), [], Supported;
+    aclfile: ByteString = unset(), "aclfile", Text(TextFormat::Any), [], Supported;
     /// Maximum number of entries in ACL LOG.
     acllog_max_len: u64 = 128, "acllog-max-len", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Channels that a new user may use if no rule allows or forbids them: all or none.
@@ -306,7 +305,7 @@ section "Security" {
         Enum(AclPubsubDefault::NAMES), [MUTABLE], Supported;
     /// Rename a command. The new name "" disables the command. ACL rules are a better way to restrict commands.
     /// Replicas and the other nodes of a cluster need the same lines.
-    rename_command: Vec<Vec<String>> = vec![], "rename-command", Repeated(2, 2, "command new-name"), [FILE_ONLY],
+    rename_command: Vec<Vec<Vec<u8>>> = vec![], "rename-command", Repeated(2, 2, "command new-name"), [FILE_ONLY],
         Supported;
     /// Who may change dir and dbfilename with CONFIG SET: nobody, all clients, or only clients on this machine.
     enable_protected_configs: ProtectedAction = ProtectedAction::No, "enable-protected-configs",
@@ -398,10 +397,10 @@ section "Log of changes" {
     /// changes are lost.
     appendfsync: AppendFsync = AppendFsync::Everysec, "appendfsync", Enum(AppendFsync::NAMES), [MUTABLE], Supported;
     /// Name of Redis's append-only file. Cairn imports the file at the start if it has no log yet.
-    appendfilename: String = string("appendonly.aof"), "appendfilename",
+    appendfilename: ByteString = string("appendonly.aof"), "appendfilename",
         Text(TextFormat::RequiredBaseName("filename")), [], Supported;
     /// Directory of Redis's append-only files, inside dir. Cairn's own log is in the directory cairn-log.
-    appenddirname: String = string("appendonlydir"), "appenddirname", Text(TextFormat::RequiredBaseName("dirname")), [],
+    appenddirname: ByteString = string("appendonlydir"), "appenddirname", Text(TextFormat::RequiredBaseName("dirname")), [],
         Supported;
     /// Only in Cairn: journal size that starts a checkpoint. A checkpoint moves changes from the journal to the log of
     /// each slot. For large data sets, 30 percent of the live data is the limit instead. At four times the limit, the
@@ -454,10 +453,10 @@ section "Snapshots" {
     /// Write a checksum at the end of a snapshot, and check it when a snapshot is loaded.
     rdbchecksum: bool = true, "rdbchecksum", Bool, [], Supported;
     /// File name of snapshots, inside dir.
-    dbfilename: String = string("dump.rdb"), "dbfilename", Text(TextFormat::BaseName), [MUTABLE PROTECTED], Supported;
-    /// Only in Cairn: the server that must be able to load snapshots, and the payloads of DUMP and MIGRATE. `redis` also
-    /// suits Valkey, unless hash fields expire. `valkey` needs Valkey 9. `auto` is `redis`, unless a snapshot replaces one
-    /// of Valkey 9.
+    dbfilename: ByteString = string("dump.rdb"), "dbfilename", Text(TextFormat::BaseName), [MUTABLE PROTECTED], Supported;
+    /// Only in Cairn: the format of snapshots, DUMP and MIGRATE. Redis reads `redis`, and so does Valkey if no hash field
+    /// has an expiry. Only Valkey 9 reads `valkey`. `auto` writes `redis`, except that it keeps the format of an existing
+    /// snapshot of Valkey 9.
     rdb_dialect: SnapshotDialect = SnapshotDialect::Auto, "rdb-dialect", Enum(SnapshotDialect::NAMES), [MUTABLE],
         Supported;
     /// With `relaxed`, try to load snapshots with an unknown version.
@@ -481,10 +480,10 @@ section "Replication" {
     /// Address of the primary. The server is then a replica.
     replicaof: Option<(String, u16)> = None, "replicaof" | "slaveof", Special("host port"), [MULTI_ARG], Supported;
     /// Password for the primary.
-    masterauth: Password = Password::default(), "masterauth" | "primaryauth", Text(TextFormat::Any),
+    masterauth: ByteString = unset(), "masterauth" | "primaryauth", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// User name for the primary.
-    masteruser: String = unset(), "masteruser" | "primaryuser", Text(TextFormat::Any),
+    masteruser: ByteString = unset(), "masteruser" | "primaryuser", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
     /// Answer reads while the replica is not connected to its primary. The data may be out of date.
     replica_serve_stale_data: bool = true, "replica-serve-stale-data" | "slave-serve-stale-data", Bool, [MUTABLE],
@@ -593,7 +592,7 @@ section "Cluster" {
     cluster_enabled: bool = false, "cluster-enabled", Bool, [],
         Supported;
     /// File for the state of the cluster. The node writes it. Do not edit it.
-    cluster_config_file: String = string("nodes.conf"), "cluster-config-file", Text(TextFormat::Any), [], Supported;
+    cluster_config_file: ByteString = string("nodes.conf"), "cluster-config-file", Text(TextFormat::Any), [], Supported;
     /// Milliseconds without an answer after which a node counts as failed.
     cluster_node_timeout: i64 = 15000, "cluster-node-timeout", Integer(0, LONG_MAX), [MUTABLE], Supported;
     /// Number of databases of a cluster node. All nodes must have the same number. With 1, clients can only use
@@ -637,7 +636,7 @@ section "Cluster" {
     cluster_announce_hostname: String = unset(), "cluster-announce-hostname", Text(TextFormat::Hostname),
         [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Readable name of the node in log messages, without spaces and commas.
-    cluster_announce_human_nodename: String = unset(), "cluster-announce-human-nodename", Text(TextFormat::NodeName),
+    cluster_announce_human_nodename: ByteString = unset(), "cluster-announce-human-nodename", Text(TextFormat::NodeName),
         [MUTABLE EMPTY_IS_UNSET], Supported;
     /// How the node names other nodes to clients: by address, by host name, or not at all.
     cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip, "cluster-preferred-endpoint-type",

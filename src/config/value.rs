@@ -28,8 +28,12 @@ pub trait DirectiveValue: PartialEq + Sized {
         self.assign(directive, &arguments?, state)
     }
 
-    /// Returns the value as CONFIG GET shows it.
     fn to_text(&self, directive: &Directive) -> String;
+
+    /// Returns the value as CONFIG GET shows it.
+    fn to_bytes(&self, directive: &Directive) -> Vec<u8> {
+        self.to_text(directive).into_bytes()
+    }
 
     /// Returns what CONFIG REWRITE does with the lines of the directive.
     fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
@@ -138,12 +142,7 @@ fn parse_bounded_integer(directive: &Directive, argument: &str) -> Result<i128, 
 impl DirectiveValue for String {
     fn assign(&mut self, directive: &Directive, arguments: &[&str], state: &mut ParseState) -> Result<(), String> {
         let argument = single_argument(arguments)?;
-        if let DirectiveKind::Text(form) = directive.kind {
-            check_text_format(form, directive.name, argument)?;
-            if !state.from_file {
-                check_usable(form, argument)?;
-            }
-        }
+        check_text(directive, argument, state)?;
         *self = argument.to_string();
         Ok(())
     }
@@ -153,11 +152,22 @@ impl DirectiveValue for String {
     }
 
     fn rewrite_action(&self, default: &Self, directive: &Directive) -> RewriteAction {
-        if self.is_empty() && directive.has_flag(EMPTY_IS_UNSET) {
-            return RewriteAction::Remove;
-        }
-        one_line(ConfigLine::text(directive, self.as_bytes()), self != default)
+        text_rewrite_action(directive, self.as_bytes(), self != default)
     }
+}
+
+pub fn text_rewrite_action(directive: &Directive, value: &[u8], forced: bool) -> RewriteAction {
+    if value.is_empty() && directive.has_flag(EMPTY_IS_UNSET) {
+        return RewriteAction::Remove;
+    }
+    one_line(ConfigLine::text(directive, value), forced)
+}
+
+/// Checks that `value` has the format of the directive.
+pub fn check_text(directive: &Directive, value: &str, state: &ParseState) -> Result<(), String> {
+    let DirectiveKind::Text(form) = directive.kind else { return Ok(()) };
+    check_text_format(form, directive.name, value)?;
+    if state.from_file { Ok(()) } else { check_usable(form, value) }
 }
 
 /// Maximum length of a host name plus one, as in Redis, which counts the terminating zero.
@@ -281,6 +291,10 @@ impl DirectiveValue for PathBuf {
 
     fn to_text(&self, _directive: &Directive) -> String {
         self.to_string_lossy().into_owned()
+    }
+
+    fn to_bytes(&self, _directive: &Directive) -> Vec<u8> {
+        self.as_os_str().as_bytes().to_vec()
     }
 
     fn rewrite_action(&self, _default: &Self, directive: &Directive) -> RewriteAction {

@@ -184,12 +184,12 @@ pub fn cluster_settings(config: &Config) -> Settings {
             bus_port: or(config.cluster_announce_bus_port, bus_port(config)),
         },
         hostname: config.cluster_announce_hostname.clone(),
-        human_name: config.cluster_announce_human_nodename.clone(),
+        human_name: config.cluster_announce_human_nodename.to_string(),
         for_clients: ClientView {
             ips: client_ips.into_iter().filter_map(|ip| ip.parse().ok()).collect(),
             port: Some(config.cluster_announce_client_port).filter(|port| *port > 0),
             tls_port: Some(config.cluster_announce_client_tls_port).filter(|port| *port > 0),
-            zone: Some(config.availability_zone.clone()).filter(|zone| !zone.is_empty()),
+            zone: Some(config.availability_zone.to_string()).filter(|zone| !zone.is_empty()),
         },
     }
 }

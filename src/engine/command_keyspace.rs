@@ -51,6 +51,40 @@ pub enum Expiry {
     At(u64),
 }
 
+/// What a command does with the expired keys and fields that it finds. It never sees their values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnExpired {
+    Remove,
+    /// Removes only what the command overwrites or deletes. With `import-mode`, the source may still extend an expiry.
+    RemoveIfWritten,
+    /// For reads during a pause or on a replica. A write must not use it: the log and the replicas would apply the
+    /// write to the expired value.
+    Keep,
+}
+
+impl OnExpired {
+    /// Returns the rule for a client that does not write to a replica.
+    pub fn for_role(is_replica: bool, import_mode: bool) -> OnExpired {
+        match (is_replica, import_mode) {
+            (true, _) => OnExpired::Keep,
+            (false, true) => OnExpired::RemoveIfWritten,
+            (false, false) => OnExpired::Remove,
+        }
+    }
+
+    fn removes(self, lookup: Lookup) -> bool {
+        matches!((self, lookup), (OnExpired::Remove, _) | (OnExpired::RemoveIfWritten, Lookup::Write))
+    }
+}
+
+/// Why a command looks for a key or field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    Read,
+    /// The command creates, replaces or deletes it.
+    Write,
+}
+
 pub struct CommandKeyspace<'a> {
     shared_keyspace: &'a Keyspace,
     pub slots: LockedSlots<'a>,
@@ -73,9 +107,7 @@ pub struct CommandKeyspace<'a> {
     pub changes: u64,
     /// The effect that the current command propagates if it changes data.
     pub effect: Effect,
-    /// True for reads during a pause, in import mode or on a replica. Then expired keys and fields are hidden, but not
-    /// removed. It must be false for a write: otherwise the log and the replicas would apply the write to the expired value.
-    pub keeps_expired: bool,
+    pub on_expired: OnExpired,
     /// On a writable replica, the keys whose expiry was set by its own clients. The primary does not know about these
     /// expiries.
     pub local_expiries: Option<&'a LocalExpiries>,
@@ -110,7 +142,7 @@ impl<'a> CommandKeyspace<'a> {
             access_clock: clock,
             changes: 0,
             effect: Effect::default(),
-            keeps_expired: false,
+            on_expired: OnExpired::Remove,
             local_expiries: None,
             removed_empty_key: false,
         }
@@ -170,15 +202,22 @@ impl<'a> CommandKeyspace<'a> {
 
     // ---- finding ------------------------------------------------------------------------------------------------
 
-    /// Finds a key in its table. If the key has expired, removes it and returns no position.
     #[inline(always)]
     fn find(&mut self, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
+        self.find_for(Lookup::Read, key)
+    }
+
+    /// Finds a key in its table. If the key has expired, applies `on_expired` and returns no position.
+    #[inline(always)]
+    fn find_for(&mut self, lookup: Lookup, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
         let location = self.locate(key);
         let (index, now_ms) = (self.db, self.now_ms);
         let db = self.slots.slot(location.slot).db_or_empty(index);
         match db.find(location.hash, key) {
             Some(at) if db.entry(at).is_expired(now_ms) => {
-                self.delete_expired(location, at, key);
+                if self.on_expired.removes(lookup) {
+                    self.delete_expired(location, at, key);
+                }
                 (location, None)
             }
             found => (location, found),
@@ -187,7 +226,7 @@ impl<'a> CommandKeyspace<'a> {
 
     #[cold]
     fn delete_expired(&mut self, location: KeyLocation, at: EntryPosition, key: &[u8]) {
-        if self.keeps_expired || !self.pending_effects.can_delete_expired(effect::del_effect_bytes(key)) {
+        if !self.pending_effects.can_delete_expired(effect::del_effect_bytes(key)) {
             return;
         }
         let (index, keyspace) = (self.db, self.shared_keyspace);
@@ -409,7 +448,7 @@ impl<'a> CommandKeyspace<'a> {
         create: impl FnOnce(V, Option<u64>, u32) -> Entry,
         replace: impl FnOnce(&mut Entry, V),
     ) -> Option<ValueType> {
-        let (location, at) = self.find(key);
+        let (location, at) = self.find_for(Lookup::Write, key);
         let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
         let mut db = self.db_for_change(location);
         let mut old_type = None;
@@ -446,7 +485,7 @@ impl<'a> CommandKeyspace<'a> {
         encoding: StringEncoding,
         rewrite: impl FnOnce(Option<&[u8]>) -> Result<T, ReplyError>,
     ) -> Result<T, ReplyError> {
-        let (location, at) = self.find(key);
+        let (location, at) = self.find_for(Lookup::Write, key);
         let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
         let mut db = self.db_for_change(location);
         let old = at.map(|at| db.entry(at));
@@ -491,7 +530,7 @@ impl<'a> CommandKeyspace<'a> {
         ranges: impl IntoIterator<Item = Range<usize>>,
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
-        let (location, at) = self.find(key);
+        let (location, at) = self.find_for(Lookup::Write, key);
         let (clock, keyspace, index, mut len) = (self.access_clock, self.shared_keyspace, self.db, 0);
         for range in ranges {
             len = len.max(range.end);
@@ -524,7 +563,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Removes a key and returns its entry.
     pub fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let (location, at) = self.find(key);
+        let (location, at) = self.find_for(Lookup::Write, key);
         let hasher = self.shared_keyspace.hasher();
         let entry = self.db_for_change(location).remove(at?, hasher);
         self.signal_modified_key(location, key);
@@ -535,7 +574,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn put(&mut self, entry: Entry) -> Option<Entry> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
-        let (location, at) = self.find(&key);
+        let (location, at) = self.find_for(Lookup::Write, &key);
         let keyspace = self.shared_keyspace;
         let mut db = self.db_for_change(location);
         let replaced = at.map(|at| db.remove(at, keyspace.hasher()));

@@ -56,9 +56,8 @@ impl ExpiryCycle {
         let started = clock::ticks();
         let mut now_ms = clock::unix_ms();
         let sink = engine.effect_sink();
-        let must_stop = || sink.as_ref().is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
         let config = engine.config.load();
-        if config.import_mode || must_stop() || !engine.keyspace.begin_expiry_scan(now_ms) {
+        if must_stop(engine, sink.as_deref()) || !engine.keyspace.begin_expiry_scan(now_ms) {
             return;
         }
         let mut events = BackgroundEvents::new(engine, &config);
@@ -72,7 +71,7 @@ impl ExpiryCycle {
             }
             let slot_earliest_ms = expire_slot(engine, sink.as_deref(), &mut events, &mut thread, id, now_ms);
             earliest_ms = earliest_ms.min(slot_earliest_ms);
-            if must_stop() {
+            if must_stop(engine, sink.as_deref()) {
                 self.next_slot = number;
                 earliest_ms = 0;
                 break;
@@ -102,17 +101,13 @@ impl ExpiryCycle {
 /// caller holds the global lock shared, and no slot.
 pub fn run_slice(worker: &Worker) -> bool {
     let (engine, sink) = (&*worker.engine, worker.effect_sink());
-    let must_stop = || sink.is_some_and(|sink| !sink.is_running()) || !may_expire(engine);
-    if engine.persistence.is_loading()
-        || worker.config().import_mode
-        || !engine.debug.active_expiry.load(Ordering::Relaxed)
-    {
+    if engine.persistence.is_loading() || !engine.debug.active_expiry.load(Ordering::Relaxed) {
         return false;
     }
     let mut events = BackgroundEvents::new(engine, worker.config());
     let mut thread = ExpiryThread::Worker { lane: worker.index, began: clock::ticks(), has_found: false };
     let slots = engine.keyspace.occupied.iter_wrapping(random::below(SLOT_COUNT as u64) as usize);
-    for id in slots.take_while(|_| !must_stop()) {
+    for id in slots.take_while(|_| !must_stop(engine, sink)) {
         expire_slot(engine, sink, &mut events, &mut thread, id, worker.now_ms);
         if thread.is_out_of_time() {
             break;
@@ -181,7 +176,11 @@ pub fn expire_local_keys(engine: &Engine) {
 /// Returns true if the cycle may remove data. A removal on a replica would be missing in the stream, and the primary
 /// may have changed the expiry. During a pause, the data set must not change, so that a replica can catch up.
 fn may_expire(engine: &Engine) -> bool {
-    !engine.is_replica() && engine.pause.current().is_none()
+    !engine.is_replica() && engine.pause.current().is_none() && !engine.config.load().import_mode
+}
+
+fn must_stop(engine: &Engine, sink: Option<&dyn EffectSink>) -> bool {
+    sink.is_some_and(|sink| !sink.is_running()) || !may_expire(engine)
 }
 
 /// Locks a slot. First locks the global lock shared, because a thread that has the global lock exclusively may use all

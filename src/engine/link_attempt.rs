@@ -30,7 +30,7 @@ impl Engine {
         let config = self.config.load();
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         ReplicaInfo {
-            user: some(&config.masteruser),
+            user: config.masteruser.clone(),
             password: Some(config.masterauth.clone()).filter(|password| !password.is_empty()),
             listening_port: match config.replica_announce_port {
                 0 if config.tls_replication && config.tls_port > 0 => config.tls_port,

@@ -134,9 +134,11 @@ const WATCHED_KEY_BYTES: usize = 96;
 
 /// A key that was watched with WATCH. EXEC fails if it has changed.
 #[derive(Debug)]
-struct WatchedKey {
-    db: DbIndex,
-    key: Vec<u8>,
+pub struct WatchedKey {
+    pub db: DbIndex,
+    pub key: Vec<u8>,
+    /// False if the key was missing or had expired at the time of WATCH.
+    pub existed: bool,
 }
 
 pub struct Session {
@@ -483,12 +485,12 @@ impl Session {
 
     /// Watches `key` of the selected database. `slot` must be the locked slot of the key. An expired key must be
     /// removed first, because its later removal would count as a change.
-    pub fn watch(&mut self, slot: &mut SlotData, key: &[u8]) {
+    pub fn watch(&mut self, slot: &mut SlotData, key: &[u8], existed: bool) {
         if self.watched_keys.iter().any(|watched| watched.db == self.db && watched.key == key) {
             return;
         }
         slot.watch(self.db, key, &self.watch_flag);
-        self.watched_keys.push(WatchedKey { db: self.db, key: key.to_vec() });
+        self.watched_keys.push(WatchedKey { db: self.db, key: key.to_vec(), existed });
         self.handle.watched_keys.store(self.watched_keys.len() as u32, Ordering::Relaxed);
         self.handle.watched_bytes.fetch_add(key.len() + WATCHED_KEY_BYTES, Ordering::Relaxed);
     }
@@ -504,7 +506,7 @@ impl Session {
             return;
         }
         let mut are_removed = true;
-        for WatchedKey { db, key } in self.watched_keys.drain(..) {
+        for WatchedKey { db, key, .. } in self.watched_keys.drain(..) {
             let flag = &self.watch_flag;
             if !with_slot_if_locked(SlotId::of_key(&key), &mut |slot| slot.unwatch(db, &key, flag)) {
                 let registration = KeyRegistration::Watched { db, key, flag: flag.clone() };
@@ -522,9 +524,8 @@ impl Session {
         self.handle.set_flag(flag::DIRTY_CAS, false);
     }
 
-    /// Returns the watched keys with their databases.
-    pub fn watched_keys(&self) -> impl ExactSizeIterator<Item = (DbIndex, &[u8])> {
-        self.watched_keys.iter().map(|watched| (watched.db, &watched.key[..]))
+    pub fn watched_keys(&self) -> &[WatchedKey] {
+        &self.watched_keys
     }
 
     /// Returns true if a watched key has changed since WATCH.

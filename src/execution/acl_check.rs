@@ -4,7 +4,6 @@
 //! [`check`] decides about requests, queued commands and commands in scripts. [`record_denial`] counts a denial and
 //! writes it to ACL LOG. [`load_users`] loads the users from the configuration or from the ACL file.
 
-use std::path::Path;
 use std::sync::LazyLock;
 
 use super::client_info::write_client_info;
@@ -322,7 +321,7 @@ pub fn load_file(users: &Users, config: &Config) -> Result<(), String> {
         let reason = crate::config::text::os_error_text(&error);
         format!("Error loading ACLs, opening file '{name}': {reason}")
     })?;
-    let loaded = file::parse(&text, name, rule_context(config), || users.next_id())?;
+    let loaded = file::parse(&text, &name.to_string(), rule_context(config), || users.next_id())?;
     users.replace_all(loaded, User::unrestricted(users.next_id(), registry::count()));
     Ok(())
 }
@@ -330,5 +329,5 @@ pub fn load_file(users: &Users, config: &Config) -> Result<(), String> {
 /// Writes all users to the ACL file.
 pub fn save_file(engine: &Engine, config: &Config) -> std::io::Result<()> {
     let users = engine.users.all();
-    replace_file(Path::new(&config.aclfile), &file::format(users.iter().map(|user| &**user)))
+    replace_file(config.aclfile.as_path(), &file::format(users.iter().map(|user| &**user)))
 }

@@ -408,7 +408,7 @@ fn needs_memory(session: &Session, command: &Command) -> bool {
 /// Returns the maximum log space for the effects of a transaction, in bytes. Includes the removal of watched keys that
 /// have expired.
 pub fn transaction_log_bytes(session: &Session, transaction: &Transaction) -> usize {
-    let watched: usize = session.watched_keys().map(|(_, key)| del_effect_bytes(key)).sum();
+    let watched: usize = session.watched_keys().iter().map(|watched| del_effect_bytes(&watched.key)).sum();
     effect_bytes_for_request(transaction.queue_bytes, transaction.queue.len()) + watched
 }
 

@@ -40,7 +40,7 @@ use crate::engine::feeds::Propagator;
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{BlockedOn, ReplyMode};
 use crate::engine::slot_reservations::SlotReservation;
-use crate::engine::{CommandKeyspace, Session, Worker};
+use crate::engine::{CommandKeyspace, OnExpired, Session, Worker};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::ValueType;
 use crate::store::blocked_clients::ReadyKey;
@@ -272,7 +272,7 @@ pub fn with_locked_slots<R>(
     let mut keyspace =
         CommandKeyspace::new(&worker.engine.keyspace, &worker.stats, 0, now_ms, access_clock, true, propagator);
     keyspace.notifications.enabled_events = worker.enabled_events();
-    keyspace.keeps_expired = worker.engine.is_replica();
+    keyspace.on_expired = OnExpired::for_role(worker.engine.is_replica(), worker.config().import_mode);
     let mut lock_timeout = LockTimeout::for_slots(worker.engine.scripting.busy.busy_flag());
     keyspace.slots.lock_several(slots, || lock_timeout.keep_waiting())?;
     let handle = Arc::new(ClientHandle::placeholder());
@@ -297,7 +297,7 @@ pub fn with_locked_slots<R>(
 /// Returns the next blocked client whose command must run again. The search starts after the ticket (queue position)
 /// `after`, and updates it.
 fn next_client(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option<Arc<BlockedClient>> {
-    if !cx.config().import_mode && cx.keyspace.expire_if_needed(ready_key.db, &ready_key.key) {
+    if cx.keyspace.expire_if_needed(ready_key.db, &ready_key.key) {
         // If this fails, the log has stopped and the later writes fail as well. So the error can be ignored here.
         let _ = cx.keyspace.propagate();
     }

@@ -9,7 +9,7 @@ use super::keys::KeyPositions;
 use super::registry::Command;
 use super::spec::{ADMIN, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::engine::session::CloseMode;
-use crate::engine::{Engine, Session, Worker};
+use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction, reaction_to};
 use crate::replication::link_to_primary::LinkFault;
 use crate::resp::ReplyError;
@@ -156,7 +156,7 @@ pub fn begin_local_write(cx: &mut Cx<'_>) {
     let engine = cx.engine();
     if engine.is_replica() && !cx.session.must_obey() && cx.keyspace.local_expiries.is_none() {
         engine.note_inexact_copy("a client writes to this replica");
-        cx.keyspace.keeps_expired = false;
+        cx.keyspace.on_expired = OnExpired::Remove;
         cx.keyspace.local_expiries = Some(&engine.replication.role.local_expiries);
     }
 }

@@ -36,7 +36,7 @@ use crate::engine::global_lock::SharedGuard;
 use crate::engine::hot_keys::Usage;
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{CloseMode, DependentReply, ReplyMode};
-use crate::engine::{Engine, Session, Worker};
+use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::blocked_clients::ReadyKey;
 
@@ -450,16 +450,6 @@ impl<'e> BatchRunner<'e> {
         Propagator::for_engine(self.engine, self.worker.effect_sink(), self.worker.index, is_write(session, command))
     }
 
-    /// Sets how a command treats expired keys with `import-mode`. The source may still extend their expiry.
-    #[cold]
-    fn set_import_expiry(self, cx: &mut Cx<'_>, request: Request<'_>) {
-        if cx.session.handle.has_flag(flag::IMPORT_SOURCE) {
-            cx.keyspace.show_expired_keys();
-        } else {
-            cx.keyspace.keeps_expired = self.access(cx.session, request) == Access::Reads;
-        }
-    }
-
     /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended. If a
     /// long command holds a needed slot, changes nothing and returns [`NotRun::Delayed`].
     #[inline]
@@ -506,11 +496,13 @@ impl<'e> BatchRunner<'e> {
             cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
             cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
             // A write that was admitted just before a pause began must run as usual.
-            cx.keyspace.keeps_expired = self.access_during_pause(cx.session, request) == Some(Access::Reads);
+            if self.access_during_pause(cx.session, request) == Some(Access::Reads) {
+                cx.keyspace.on_expired = OnExpired::Keep;
+            }
             if self.engine.is_replica() || cx.session.must_obey() {
                 set_replica_expiry(&mut cx);
             } else if self.worker.config().import_mode {
-                self.set_import_expiry(&mut cx, request);
+                set_import_expiry(&mut cx);
             }
             // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.
             if shared_guard.is_none() && !command.has(ALLOW_BUSY) {
@@ -595,9 +587,18 @@ fn set_replica_expiry(cx: &mut Cx<'_>) {
     if cx.session.must_obey() {
         cx.keyspace.disable_expiry();
     } else if cx.config().replica_read_only || !is_write(cx.session, cx.command) {
-        cx.keyspace.keeps_expired = true;
+        cx.keyspace.on_expired = OnExpired::Keep;
     } else {
         copy_check::begin_local_write(cx);
+    }
+}
+
+/// Sets how a command treats expired keys with `import-mode`.
+#[cold]
+fn set_import_expiry(cx: &mut Cx<'_>) {
+    cx.keyspace.on_expired = OnExpired::RemoveIfWritten;
+    if cx.session.handle.has_flag(flag::IMPORT_SOURCE) {
+        cx.keyspace.show_expired_keys();
     }
 }
 

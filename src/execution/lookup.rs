@@ -83,7 +83,7 @@ fn default_names() -> Names<'static> {
 fn configured_names(config: &Config) -> Result<Names<'_>, RenameError> {
     let mut names = default_names();
     for pair in &config.rename_command {
-        let (old, new) = (pair[0].as_bytes(), pair[1].as_bytes());
+        let (old, new) = (&pair[0][..], &pair[1][..]);
         let renamed = position(&names, old).ok_or(RenameError::NoSuchCommand)?;
         match position(&names, new) {
             _ if new.is_empty() => drop(names.remove(renamed)),
@@ -198,9 +198,8 @@ mod tests {
     use super::*;
 
     fn config_with(renames: &[(&[u8], &[u8])]) -> Config {
-        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
         Config {
-            rename_command: renames.iter().map(|(old, new)| vec![text(old), text(new)]).collect(),
+            rename_command: renames.iter().map(|(old, new)| vec![old.to_vec(), new.to_vec()]).collect(),
             ..Config::default()
         }
     }

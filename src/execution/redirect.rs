@@ -19,7 +19,7 @@ use crate::cluster::position::ShardData;
 use crate::cluster::topology::{SlotOwner, TopologyNode};
 use crate::config::Config;
 use crate::config::choices::EndpointType;
-use crate::engine::clients::ClientHandle;
+use crate::engine::clients::{ClientHandle, flag};
 use crate::engine::persistence_state::restriction;
 use crate::engine::{Engine, Session, Worker};
 use crate::resp::ReplyError;
@@ -273,7 +273,8 @@ fn check_health(engine: &Engine, config: &Config, routed: &RoutedKeys<'_>) -> Re
 pub fn check_unlocked(worker: &Worker, session: &Session, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
     let engine = &worker.engine;
     let exists = |db, key: &[u8]| {
-        let (hash, now_ms) = (engine.keyspace.hasher().hash(key), clock::unix_ms());
+        let sees_expired = worker.config().import_mode && session.handle.has_flag(flag::IMPORT_SOURCE);
+        let (hash, now_ms) = (engine.keyspace.hasher().hash(key), if sees_expired { 0 } else { clock::unix_ms() });
         let slot = engine.keyspace.lock(SlotId::of_key(key));
         slot.db(db).is_some_and(|db| db.find(hash, key).is_some_and(|at| !db.entry(at).is_expired(now_ms)))
     };

@@ -125,7 +125,8 @@ fn locate_keys(engine: &Engine, command: &Command, args: &[&[u8]]) -> RequiredSl
 /// Returns the slots of the queued commands and of the watched keys. Returns all slots if a queued command may use
 /// other keys than those in its arguments.
 fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
-    let mut slots: SmallVec<[SlotId; 16]> = session.watched_keys().map(|(_, key)| SlotId::of_key(key)).collect();
+    let mut slots: SmallVec<[SlotId; 16]> =
+        session.watched_keys().iter().map(|watched| SlotId::of_key(&watched.key)).collect();
     let mut needs_serial_lock = false;
     for queued in session.transaction.iter().flat_map(|transaction| &transaction.queue) {
         let command = registry::by_id(CommandId(queued.command));

@@ -13,11 +13,11 @@ use super::request::Request;
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
-use crate::engine::Engine;
 use crate::engine::global_lock::{ExclusiveGuard, SharedGuard};
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
+use crate::engine::{Engine, OnExpired};
 use crate::resp::ReplyError;
 
 /// Returns true for a command such as INFO or DBSIZE. It has all slots only if its first attempt found a slot busy.
@@ -123,7 +123,9 @@ impl<'e> BatchRunner<'e> {
         *exclusive_guard = global_lock.try_lock_exclusive(|| lock_timeout.keep_waiting());
         // A pause may have begun while this command held no global lock. That pause did not wait for this command.
         let paused_access = self.access_during_pause(cx.session, request);
-        cx.keyspace.keeps_expired |= paused_access == Some(Access::Reads);
+        if paused_access == Some(Access::Reads) {
+            cx.keyspace.on_expired = OnExpired::Keep;
+        }
         let is_outdated = conditions() != admitted_conditions || paused_access == Some(Access::MayWrite);
         if is_outdated && !cx.session.waits_for_locks {
             // The role or the receivers of effects have changed since the admission, or a pause has begun. The request

@@ -8,6 +8,7 @@ use super::registry::{self, CommandId};
 use super::spec::{ADMIN, WRITE};
 use super::{copy_check, effects, statistics};
 use crate::base::clock;
+use crate::engine::OnExpired;
 use crate::engine::effect::Effect;
 use crate::engine::feeds::Propagator;
 use crate::engine::session::Transaction;
@@ -50,20 +51,21 @@ fn delay_bus_if_needed(cx: &mut Cx<'_>) {
 /// Returns true if a watched key was changed or has expired.
 fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     let selected = cx.keyspace.db;
-    for (db, key) in cx.session.watched_keys() {
-        cx.keyspace.db = db;
-        // If the key has expired, `exists` removes the key and marks the watch as changed.
-        cx.keyspace.exists(key);
-    }
+    // An expired key that is kept does not mark the watch as changed.
+    let has_expired = cx.session.watched_keys().iter().filter(|watched| watched.existed).any(|watched| {
+        cx.keyspace.db = watched.db;
+        !cx.keyspace.exists(&watched.key)
+    });
     cx.keyspace.db = selected;
-    cx.session.watched_key_changed()
+    has_expired || cx.session.watched_key_changed()
 }
 
 /// Adapts `cx` to the new role of this server, after a queued command such as REPLICAOF has changed the role.
 #[cold]
 fn adopt_role(cx: &mut Cx<'_>) {
     let worker = cx.worker;
-    (cx.keyspace.keeps_expired, cx.keyspace.local_expiries) = (worker.engine.is_replica(), None);
+    cx.keyspace.on_expired = OnExpired::for_role(worker.engine.is_replica(), worker.config().import_mode);
+    cx.keyspace.local_expiries = None;
     // A replica without a log has no receivers of effects. After its promotion, it has the replication stream.
     let propagator = Propagator::for_engine(&worker.engine, worker.effect_sink(), worker.index, false);
     cx.keyspace.pending_effects.ensure_propagator(propagator);

@@ -206,7 +206,7 @@ pub fn bind_unix(config: &Config) -> io::Result<Option<(UnixListener, SocketFile
     socket.bind(&address)?;
     let file = SocketFile { identity: file_identity(&path)?, path };
     if !config.unixsocketgroup.is_empty() {
-        process::group_id(&config.unixsocketgroup)
+        process::group_id(config.unixsocketgroup.as_bytes())
             .and_then(|group| lchown(&file.path, None, Some(group)))
             .map_err(|error| io::Error::other(format!("unixsocketgroup: {error}")))?;
     }

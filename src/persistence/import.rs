@@ -88,7 +88,12 @@ const LOGGED_SKIPPED_MAX: u64 = 100;
 pub fn find_data_set(directory: &Path, config: &Config) -> Result<Option<ImportSource>, String> {
     let snapshot = directory.join(&config.dbfilename);
     if config.appendonly {
-        let files = AofFiles::find(directory, &config.appenddirname, &config.appendfilename, read_options(config));
+        let files = AofFiles::find(
+            directory,
+            config.appenddirname.as_path(),
+            config.appendfilename.as_path(),
+            read_options(config),
+        );
         let files = files.map_err(|error| error.to_string())?;
         if let Some(files) = files {
             // A snapshot of a Cairn log may lack the data of the append-only files. So prefer the files to it.
@@ -280,7 +285,8 @@ fn snapshot_field(snapshot: &Path, field: &[u8], config: &Config) -> Option<Vec<
 }
 
 fn first_aof_file(directory: &Path, config: &Config) -> Result<Option<PathBuf>, String> {
-    AofFiles::first_file(directory, &config.appenddirname, &config.appendfilename).map_err(|error| error.to_string())
+    AofFiles::first_file(directory, config.appenddirname.as_path(), config.appendfilename.as_path())
+        .map_err(|error| error.to_string())
 }
 
 /// Logs a warning if a file could not be marked. Returns true if it was marked.

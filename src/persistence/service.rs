@@ -682,7 +682,7 @@ mod tests {
         let directory = std::env::temp_dir().join(format!("cairn-service-{}", std::process::id()));
         fs::create_dir_all(&directory).unwrap();
         let file = directory.join("dump.rdb");
-        let config = Config { appendonly: false, dbfilename: file.to_str().unwrap().to_owned(), ..Config::default() };
+        let config = Config { appendonly: false, dbfilename: file.to_str().unwrap().into(), ..Config::default() };
         let engine =
             Arc::new(Engine::new(LiveConfig::new(config, None), 1, registry::count(), KeyHasher::from_seed(1, 2)));
         let service = PersistenceService::load(&engine, &directory).unwrap();
@@ -711,7 +711,7 @@ mod tests {
             let directory = std::env::temp_dir().join(format!("cairn-shutdown-{}", std::process::id()));
             // The save fails, because there is a directory with the name of the snapshot file.
             let file = directory.join("dump.rdb");
-            let config = Config { appendonly, dbfilename: file.to_str().unwrap().to_owned(), ..Config::default() };
+            let config = Config { appendonly, dbfilename: file.to_str().unwrap().into(), ..Config::default() };
             fs::create_dir_all(&directory).unwrap();
             let engine =
                 Arc::new(Engine::new(LiveConfig::new(config, None), 1, registry::count(), KeyHasher::from_seed(1, 2)));

@@ -219,7 +219,7 @@ fn temporary_path(path: &Path) -> PathBuf {
 
 /// Removes an incomplete snapshot, if there is one. Called when the process ends without waiting for the writer.
 pub fn remove_temporary(config: &Config) {
-    let temporary = temporary_path(Path::new(&config.dbfilename));
+    let temporary = temporary_path(config.dbfilename.as_path());
     if temporary.exists() {
         remove_or_warn(&temporary);
     }

@@ -23,7 +23,7 @@ use super::psync::{Exactness, PsyncReply};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
 use crate::base::slot_set::SlotSet;
-use crate::config::password::Password;
+use crate::config::byte_string::ByteString;
 use crate::resp::write_command;
 
 const LINE_END_BYTES: usize = 2;
@@ -36,8 +36,8 @@ const IGNORED_PING_ERRORS: [&[u8]; 3] = [b"-NOAUTH", b"-NOPERM", b"-ERR operatio
 /// The data that a replica sends in the handshake.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaInfo {
-    pub user: Option<String>,
-    pub password: Option<Password>,
+    pub user: ByteString,
+    pub password: Option<ByteString>,
     pub listening_port: u16,
     /// The address that INFO of the primary shows, if it is not the address of the connection.
     pub address: Option<String>,
@@ -58,12 +58,12 @@ pub struct ReplicaInfo {
 
 impl ReplicaInfo {
     pub(super) fn auth_words(&self) -> Option<Vec<&[u8]>> {
-        auth_words(self.user.as_deref().unwrap_or_default(), self.password.as_ref()?)
+        auth_words(&self.user, self.password.as_ref()?)
     }
 }
 
 /// Returns the command AUTH, or `None` if the password is empty. An empty user is the default user.
-pub fn auth_words<'a>(user: &'a str, password: &'a Password) -> Option<Vec<&'a [u8]>> {
+pub fn auth_words<'a>(user: &'a ByteString, password: &'a ByteString) -> Option<Vec<&'a [u8]>> {
     let words = [b"AUTH", user.as_bytes(), password.as_bytes()];
     (!password.is_empty()).then(|| words.into_iter().filter(|word| !word.is_empty()).collect())
 }
@@ -377,7 +377,7 @@ mod tests {
             ["PING", info_commands, "", "", &psync, "", &format!("full sync {ID} 7")]
         );
         let with_password = ReplicaInfo {
-            user: Some("u".into()),
+            user: "u".into(),
             password: Some("p".into()),
             address: Some("host".into()),
             node_id: Some("id".into()),

@@ -125,7 +125,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     let maxclients = adjust_maxclients(&config, reserve);
     let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
     if !config.hash_seed.is_empty() {
-        hash::set_seed(&config.hash_seed);
+        hash::set_seed(config.hash_seed.as_bytes());
     }
     let engine = Arc::new(Engine::new(live, workers, registry::count(), KeyHasher::for_process()));
     engine.tls.replace(load_tls(&config).inspect_err(|reason| tracing::error!("{reason}"))?);
@@ -194,7 +194,7 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     engine.memory.startup_bytes.store(used_bytes, Ordering::Relaxed);
     engine.memory.used_bytes.store(used_bytes, Ordering::Relaxed);
     let socket_file = unix.map(|(listener, file)| {
-        tokio::spawn(acceptor.clone().serve_unix(listener, config.unixsocket.clone()));
+        tokio::spawn(acceptor.clone().serve_unix(listener, config.unixsocket.to_string()));
         file
     });
     let service = match loaded {

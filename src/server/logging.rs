@@ -128,7 +128,7 @@ struct LogTarget {
 
 impl LogTarget {
     fn open(config: &Config) -> io::Result<LogTarget> {
-        let file = (!config.logfile.is_empty()).then(|| PathBuf::from(&config.logfile));
+        let file = (!config.logfile.is_empty()).then(|| PathBuf::from(config.logfile.as_path()));
         if let Some(path) = &file {
             OpenOptions::new().append(true).create(true).open(path)?;
         }
@@ -184,7 +184,7 @@ impl Syslog {
             "user" => 1,
             local => 16 + local.trim_start_matches("local").parse::<u8>().unwrap_or(0),
         };
-        Ok(Syslog { socket, facility, ident: one_line(&config.syslog_ident).into_owned() })
+        Ok(Syslog { socket, facility, ident: one_line(&config.syslog_ident.to_string()).into_owned() })
     }
 
     fn send(&self, line: &[u8]) {

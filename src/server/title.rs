@@ -20,7 +20,7 @@ impl Title {
     /// No other thread may run.
     #[allow(unsafe_code)]
     pub unsafe fn new(config: &Config, file: Option<&Path>) -> Title {
-        let program = std::env::args().next().unwrap_or_default();
+        let program = std::env::args_os().next().unwrap_or_default().to_string_lossy().into_owned();
         let file = file.map_or_else(|| "-".to_owned(), |file| file.to_string_lossy().into_owned());
         // SAFETY: the caller ensures that no other thread runs.
         let init = || unsafe { ProcessTitle::init() };
@@ -43,10 +43,11 @@ impl Title {
                 "config-file" => self.file.clone(),
                 "port" => config.port.to_string(),
                 "tls-port" => config.tls_port.to_string(),
-                "unixsocket" => config.unixsocket.clone(),
+                "unixsocket" => config.unixsocket.to_string(),
                 _ => return None,
             })
         };
-        expand_template(&config.proc_title_template, value).map_or(Ok(()), |title| process_title.set(&title))
+        expand_template(&config.proc_title_template.to_string(), value)
+            .map_or(Ok(()), |title| process_title.set(&title))
     }
 }

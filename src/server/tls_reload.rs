@@ -50,6 +50,6 @@ fn file_versions(config: &Config) -> Vec<Option<(u64, i64, i64)>> {
         &config.tls_ca_cert_file,
     ];
     let in_directory = fs::read_dir(&config.tls_ca_cert_dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let paths = names.into_iter().map(PathBuf::from).chain(in_directory);
+    let paths = names.into_iter().map(|name| PathBuf::from(name.as_path())).chain(in_directory);
     paths.map(|path| fs::metadata(path).ok().map(|file| (file.ino(), file.ctime(), file.ctime_nsec()))).collect()
 }

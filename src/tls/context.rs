@@ -17,8 +17,8 @@ use super::handshake::{TlsAcceptor, TlsConnector};
 use super::session_cache::SessionCache;
 use super::trust::{ClientTrust, Trust, TrustFiles};
 use crate::config::Config;
+use crate::config::byte_string::ByteString;
 use crate::config::choices::TlsAuthClients;
-use crate::config::password::Password;
 
 /// The allowed versions and cipher suites.
 struct Protocols {
@@ -129,7 +129,7 @@ impl TlsContext {
     }
 }
 
-fn path(config: &Config, name: &str) -> Option<PathBuf> {
+fn path(config: &Config, name: &ByteString) -> Option<PathBuf> {
     (!name.is_empty()).then(|| config.dir.join(name))
 }
 
@@ -137,8 +137,8 @@ fn path(config: &Config, name: &str) -> Option<PathBuf> {
 fn identity(
     config: &Config,
     prefix: &str,
-    [certificate, key]: [&String; 2],
-    passphrase: &Password,
+    [certificate, key]: [&ByteString; 2],
+    passphrase: &ByteString,
 ) -> Result<IdentityFiles, String> {
     Ok(IdentityFiles {
         certificate: path(config, certificate).ok_or_else(|| format!("{prefix}-cert-file is not set"))?,

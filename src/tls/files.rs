@@ -20,7 +20,7 @@ use x509_cert::der::{Any, Decode, Encode, TagNumber};
 use super::certificate::Certificate;
 use super::trust::Trust;
 use crate::base::clock;
-use crate::config::password::Password;
+use crate::config::byte_string::ByteString;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -69,7 +69,7 @@ pub struct IdentityFiles {
     pub certificate: PathBuf,
     pub key: PathBuf,
     /// Empty if the key is not encrypted.
-    pub passphrase: Password,
+    pub passphrase: ByteString,
 }
 
 impl IdentityFiles {

@@ -2,13 +2,16 @@
 //! `differential::newer_peers` compares their data commands.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
 
 use crate::differential::newer_command;
 use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
 use crate::support::{
-    Client, DataDirectory, Program, Random, Reply, Server, check, run_on_owner, run_to_exit, start_cluster, wait_until,
+    Client, DataDirectory, Program, Random, Reply, Server, check, free_port, run_on_owner, run_to_exit, start_cluster,
+    wait_until,
 };
 use crate::tool::{Directory, cairn};
 
@@ -395,6 +398,90 @@ fn import_mode_keeps_expired_keys_for_its_source_as_in_valkey() {
         );
         other.wait_for("DBSIZE", &Reply::Integer(2));
         check(&mut source, "MGET counter replaced old => [\"6\" \"1\" nil]");
+    }
+}
+
+#[test]
+fn import_mode_loses_no_key_that_another_client_only_reads() {
+    let server = Server::start_with(&["--import-mode", "yes", "--repl-diskless-sync-delay", "0"]);
+    let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
+    let (mut source, mut other, mut copy) = (server.client(), server.client(), replica.client());
+    wait_for_link(&mut copy);
+    check(&mut source, "CLIENT IMPORT-SOURCE ON\nPFADD {t}log a\nSADD {t}set 1\nSET {t}text a\nGEOADD {t}geo 1 1 a");
+    check(&mut source, "HSET hash f 1 g 1\nHPEXPIREAT hash 1000 FIELDS 2 f g\nSET deleted a PXAT 1000");
+    let keys = "{t}log {t}set {t}text {t}geo";
+    keys.split(' ').for_each(|key| check(&mut source, &format!("PEXPIREAT {key} 1000 => :1")));
+    check(&mut other, &format!("MIGRATE 127.0.0.1 {} {{t}}set 0 1000 => +NOKEY", replica.port()));
+    check(
+        &mut other,
+        r#"
+        PFCOUNT {t}log => :0
+        EVAL "return redis.call('GET', KEYS[1])" 1 {t}text => nil
+        WATCH {t}text
+        MULTI
+        MSET {t}a 1 {t}b 1 {t}c 1 {t}d 1 {t}e 1 {t}f 1
+        SCARD {t}set
+        HGET hash f
+        KEYS {t}s*
+        EXEC => [+OK :0 nil []]
+        SUNIONSTORE {t}a {t}set => :0
+        ZUNIONSTORE {t}b 2 {t}set {t}geo => :0
+        SORT {t}set STORE {t}c => :0
+        BITOP NOT {t}d {t}text => :0
+        ZRANGESTORE {t}e {t}geo 0 -1 => :0
+        GEOSEARCHSTORE {t}f {t}geo FROMLONLAT 1 1 BYRADIUS 1 km => :0
+        PFMERGE {t}merged {t}log
+        COPY {t}text {t}copy => :0
+        HINCRBY hash g 1 => :1
+        DEL deleted => :0
+        "#,
+    );
+    keys.split(' ').for_each(|key| check(&mut source, &format!("PERSIST {key} => :1")));
+    check(&mut source, "HPERSIST hash FIELDS 1 f => [:1]\nEXISTS deleted => :0");
+    wait_until_in_sync(&mut source, &mut copy);
+    assert_eq!(copy.run("DEBUG DIGEST"), other.run("DEBUG DIGEST"));
+}
+
+#[test]
+fn import_mode_aborts_a_transaction_whose_watched_key_has_expired() {
+    let server = Server::start_with(&["--import-mode", "yes"]);
+    let mut client = server.client();
+    wait_until("the key is watched before it expires", || {
+        check(&mut client, "UNWATCH\nSET key 1 PX 200\nWATCH key");
+        client.run("EXISTS key") == Reply::Integer(1)
+    });
+    client.wait_for("EXISTS key", &Reply::Integer(0));
+    check(&mut client, "MULTI\nSET key 2\nEXEC\nEXISTS key => :0\nDBSIZE => :1");
+}
+
+#[test]
+fn a_file_in_latin_1_gives_the_same_values_and_files_as_in_valkey() {
+    const NAMES: &str = "logfile pidfile dbfilename appenddirname appendfilename aclfile unixsocket syslog-ident masteruser \
+        masterauth availability-zone hash-seed cluster-config-file cluster-announce-human-nodename proc-title-template";
+    let value = |name: &str| [name.as_bytes(), b"\xe9"].concat();
+    let directory = DataDirectory::new();
+    let path = |name: &str| directory.path("").join(OsStr::from_bytes(&value(name)));
+    let lines: Vec<Vec<u8>> =
+        NAMES.split(' ').map(|name| [name.as_bytes(), b" ", &value(name), b"\n"].concat()).collect();
+    fs::write(path("included"), b"rename-command ECHO \xe9cho\n").unwrap();
+    fs::write(path("aclfile"), "").unwrap();
+    let include = [b"appendonly yes\ninclude ", path("included").as_os_str().as_bytes(), b"\n"].concat();
+    fs::write(directory.path("latin.conf"), [include, lines.concat()].concat()).unwrap();
+    // The last start reads the file that Cairn has rewritten.
+    for (starts, program) in (1..).zip([Program::Valkey, Program::Cairn, Program::Cairn]) {
+        let mut server = Server::start_at(free_port(), program, &directory, &directory.path("latin.conf"), &[]);
+        let mut client = server.client();
+        client.wait_for("INCR starts", &Reply::Integer(starts));
+        for name in NAMES.split(' ') {
+            assert_eq!(client.run(&format!("CONFIG GET {name}")).items()[1], Reply::Bulk(value(name)), "{name}");
+        }
+        assert_eq!(client.command(&[&b"\xe9cho"[..], b"a"]).text(), "a");
+        check(&mut client, "SAVE\nCONFIG REWRITE");
+        for name in ["logfile", "pidfile", "dbfilename", "unixsocket"] {
+            wait_until(name, || path(name).exists());
+        }
+        server.terminate();
+        ["logfile", "dbfilename"].into_iter().for_each(|name| fs::remove_file(path(name)).unwrap());
     }
 }
 

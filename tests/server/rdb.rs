@@ -305,7 +305,8 @@ fn payloads_of_every_type_can_be_exchanged() {
 /// and a truncated end. Supports only the commands of the test below.
 fn replay(directory: &Path) -> (DataSet, Vec<String>) {
     let (mut data, mut db, mut notes) = (DataSet::new(), 0, Vec::new());
-    let files = AofFiles::find(directory, "appendonlydir", "appendonly.aof", RdbReadOptions::default());
+    let files =
+        AofFiles::find(directory, "appendonlydir".as_ref(), "appendonly.aof".as_ref(), RdbReadOptions::default());
     let mut files = files.unwrap_or_else(|error| panic!("{error}")).expect("append-only files");
     let number = |bytes: &[u8]| std::str::from_utf8(bytes).unwrap().parse::<u64>().unwrap();
     loop {

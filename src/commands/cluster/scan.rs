@@ -55,8 +55,9 @@ impl Cursor {
 }
 
 fn own_fingerprint(cx: &Cx<'_>) -> u64 {
-    let seed = Some(&cx.config().hash_seed).filter(|seed| !seed.is_empty()).unwrap_or(&cx.engine().statistics.run_id);
-    u64::from(crc32fast::hash(&sha1::digest(seed.as_bytes()))) + 1
+    let seed = cx.config().hash_seed.as_bytes();
+    let seed = if seed.is_empty() { cx.engine().statistics.run_id.as_bytes() } else { seed };
+    u64::from(crc32fast::hash(&sha1::digest(seed))) + 1
 }
 
 /// CLUSTERSCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]

@@ -7,7 +7,7 @@
 //! scan locked the slot, it propagates the DEL at once. If the command holds the slot, the DEL is appended to the
 //! command's pending effects.
 
-use super::CommandKeyspace;
+use super::{CommandKeyspace, Lookup};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
@@ -148,9 +148,9 @@ impl CommandKeyspace<'_> {
         })
     }
 
-    /// Removes those of `keys` that have expired, unless `keeps_expired` is set. All keys must be in this slot.
+    /// Removes those of `keys` that have expired, if `on_expired` allows it. All keys must be in this slot.
     pub fn delete_expired_keys(&mut self, id: SlotId, keys: &[Vec<u8>]) {
-        if self.keeps_expired {
+        if !self.on_expired.removes(Lookup::Read) {
             return;
         }
         let bytes: usize = keys.iter().map(|key| del_effect_bytes(key)).sum();

@@ -29,7 +29,7 @@ impl PersistenceService {
 
     fn snapshot_path(&self, config: &Config) -> PathBuf {
         // Relative to the working directory, which CONFIG SET dir changes.
-        PathBuf::from(&config.dbfilename)
+        PathBuf::from(config.dbfilename.as_path())
     }
 
     /// Starts the requested save on a new thread. Without `log`, or if a slot is large, the save reads the memory.

@@ -46,8 +46,8 @@ impl AofFiles {
     /// is no manifest. `directory` is the value of `dir`.
     pub fn first_file(
         directory: &Path,
-        appenddirname: &str,
-        appendfilename: &str,
+        appenddirname: &Path,
+        appendfilename: &Path,
     ) -> Result<Option<PathBuf>, AofError> {
         for file in [manifest_path(directory, appenddirname, appendfilename), directory.join(appendfilename)] {
             if exists(&file)? {
@@ -61,8 +61,8 @@ impl AofFiles {
     /// them.
     pub fn find(
         directory: &Path,
-        appenddirname: &str,
-        appendfilename: &str,
+        appenddirname: &Path,
+        appendfilename: &Path,
         options: RdbReadOptions,
     ) -> Result<Option<AofFiles>, AofError> {
         let Some(first) = AofFiles::first_file(directory, appenddirname, appendfilename)? else {
@@ -141,8 +141,8 @@ impl AofFiles {
     }
 }
 
-fn manifest_path(directory: &Path, appenddirname: &str, appendfilename: &str) -> PathBuf {
-    directory.join(appenddirname).join(format!("{appendfilename}.manifest"))
+fn manifest_path(directory: &Path, appenddirname: &Path, appendfilename: &Path) -> PathBuf {
+    directory.join(appenddirname).join(import_state::with_suffix(appendfilename, ".manifest"))
 }
 
 fn exists(file: &Path) -> Result<bool, AofError> {
@@ -171,7 +171,7 @@ mod tests {
 
         fn events_as_text(&self) -> Vec<String> {
             let mut lines = Vec::new();
-            let mut files = match AofFiles::find(&self.0, "sub", "a.aof", RdbReadOptions::default()) {
+            let mut files = match AofFiles::find(&self.0, "sub".as_ref(), "a.aof".as_ref(), RdbReadOptions::default()) {
                 Ok(Some(files)) => files,
                 Ok(None) => return vec!["nothing".into()],
                 Err(error) => return vec![error.to_string().replace(self.0.to_str().unwrap(), "")],

@@ -8,7 +8,9 @@
 //! A line has pairs of a name and a value, in any order. Unknown names are ignored, and so are lines that start with
 //! `#`. Values may have quotes.
 
+use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::os::unix::ffi::OsStringExt;
 
 use crate::base::number::parse_u64;
 use crate::base::quoting::split_arguments;
@@ -16,10 +18,10 @@ use crate::base::quoting::split_arguments;
 /// The files of an append-only directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AofManifest {
-    pub base: Option<String>,
+    pub base: Option<OsString>,
     /// Names of the files with commands, in the order in which they were written.
-    pub increments: Vec<String>,
-    pub history: Vec<String>,
+    pub increments: Vec<OsString>,
+    pub history: Vec<OsString>,
     /// Highest sequence number of all files. Redis gives higher numbers to new files.
     pub last_sequence: u64,
 }
@@ -59,8 +61,8 @@ impl AofManifest {
     }
 
     /// Returns the names of all files of the data set, in their order.
-    pub fn files(&self) -> impl Iterator<Item = &str> {
-        self.base.iter().chain(&self.increments).map(String::as_str)
+    pub fn files(&self) -> impl Iterator<Item = &OsStr> {
+        self.base.iter().chain(&self.increments).map(OsString::as_os_str)
     }
 
     fn add_line(&mut self, line: &[u8], last_increment: &mut Option<u64>) -> Result<(), &'static str> {
@@ -79,11 +81,11 @@ impl AofManifest {
         let (Some(file), Some(sequence), Some(kind)) = (file, sequence, kind) else {
             return Err("file, seq or type is missing");
         };
-        let file = String::from_utf8(file.clone()).map_err(|_| "the file name is not UTF-8")?;
         // The name must not refer to another directory.
-        if file.is_empty() || file == "." || file == ".." || file.contains(['/', '\0']) {
+        if matches!(&file[..], b"" | b"." | b"..") || file.contains(&b'/') || file.contains(&0) {
             return Err("invalid file name");
         }
+        let file = OsString::from_vec(file.clone());
         match kind {
             b"b" if self.base.is_some() => return Err("second base file"),
             b"b" => self.base = Some(file),
@@ -113,7 +115,7 @@ mod tests {
             FILE a.10.incr.aof SEQ 10 TYPE i\r\n";
         let manifest = AofManifest::parse(text).unwrap();
         assert_eq!(manifest.files().collect::<Vec<_>>(), ["a.1.base.rdb", "a b.2", "a.10.incr.aof"]);
-        assert_eq!((manifest.history, manifest.last_sequence), (vec!["a.0.incr.aof".to_owned()], 10));
+        assert_eq!((manifest.history, manifest.last_sequence), (vec!["a.0.incr.aof".into()], 10));
     }
 
     #[test]

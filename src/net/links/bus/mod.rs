@@ -60,7 +60,7 @@ pub fn prepare(engine: &Arc<Engine>, config: &Config) -> Result<PreparedBus, Str
             main_port(config)
         ));
     }
-    let (file, text) = ClusterConfigFile::open(Path::new(&config.cluster_config_file))?;
+    let (file, text) = ClusterConfigFile::open(config.cluster_config_file.as_path())?;
     let (settings, seed) = (cluster_settings(config), random::entropy_u64());
     let state = match text.is_empty() {
         true => ClusterState::new(settings, seed),
