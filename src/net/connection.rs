@@ -11,6 +11,7 @@ mod ack_socket;
 mod blocked_client;
 mod busy_script;
 mod catch_up;
+mod deferred_replies;
 mod delay;
 mod held_replies;
 mod output_buffer;
@@ -72,6 +73,8 @@ pub struct Connection {
     argument_at: usize,
     /// State of the parser for the first request in `input`.
     partial_request: PartialRequest,
+    /// Replies that the next poll sends. If there are any, `unsent` is empty.
+    deferred: Vec<u8>,
     unsent: OutputBuffer,
     /// Output that waits for the replicas. It follows `unsent`.
     held: Option<HeldReplies>,
@@ -156,6 +159,7 @@ impl Connection {
             needed: 0,
             argument_at: 0,
             partial_request: PartialRequest::default(),
+            deferred: Vec::new(),
             unsent: OutputBuffer::default(),
             held: None,
             timed_out: None,
@@ -183,6 +187,7 @@ impl Connection {
             self.handle.set_waker(cx.waker().clone());
             self.is_waker_set = true;
         }
+        self.send_deferred(cx);
         let began = clock::raw_ticks();
         for round in 1.. {
             if self.receive_messages(cx, shared) {
@@ -223,6 +228,9 @@ impl Connection {
                 continue;
             }
             let read = self.read_and_run(cx, shared);
+            if !self.deferred.is_empty() {
+                return Poll::Pending;
+            }
             if read.is_pending() && self.input.is_empty() {
                 self.timed_out = None;
             }

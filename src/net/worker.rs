@@ -27,6 +27,9 @@ use crate::replication::link_to_primary::LinkEnd;
 /// requests.
 pub const READ_BUFFER_BYTES: usize = 16 * 1024;
 
+/// A busy runtime checks the sockets after this many polls. A connection with deferred replies needs two.
+const POLLS_PER_SOCKET_CHECK: u32 = 127;
+
 /// Stack size of a worker. It must be large enough for values of scripts with 1000 nested levels.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -111,8 +114,11 @@ pub fn start(
             {
                 tracing::warn!("Worker {index} cannot be pinned to CPU {cpu}: {error}");
             }
-            let built =
-                tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build_local(Default::default());
+            let built = tokio::runtime::Builder::new_current_thread()
+                .event_interval(POLLS_PER_SOCKET_CHECK)
+                .enable_io()
+                .enable_time()
+                .build_local(Default::default());
             let runtime = match built {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),

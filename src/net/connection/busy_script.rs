@@ -23,6 +23,7 @@ impl Connection {
     pub fn serve_during_script(&mut self, executor: &mut Executor) {
         // If another thread is writing to the socket, try again at the next interruption of the script.
         if self.try_unshare_socket() {
+            self.write_deferred();
             self.read_and_reply(executor);
             self.share_socket();
         }

@@ -222,7 +222,11 @@ impl Connection {
                 }
             }
         };
-        self.send(cx, output, executor);
+        if result.consumed == data.len() && result.delay_reason.is_none() {
+            self.send_or_defer(cx, output, executor);
+        } else {
+            self.send(cx, output, executor);
+        }
         *spare_arguments = reuse_allocation(arguments);
         result
     }

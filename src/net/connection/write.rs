@@ -26,11 +26,7 @@ impl Connection {
         if output.is_empty() {
             return;
         }
-        let has_changed = executor.worker.take_propagated();
-        if has_changed {
-            self.wait_for_fsync(&executor.worker);
-        }
-        self.hold_if_needed(&executor.worker, has_changed);
+        self.delay_until_safe(&executor.worker);
         match self.session.attachment.take() {
             None => self.send_bytes(cx, output, executor),
             Some(Attachment { at, bytes }) => self.send_parts(cx, [&output[..at], &bytes, &output[at..]], executor),
@@ -40,12 +36,30 @@ impl Connection {
         output.shrink_to(2 * SEND_BYTES);
     }
 
+    /// Makes new replies wait for the disk or for replicas, if the configuration asks for this.
+    #[inline]
+    pub(super) fn delay_until_safe(&mut self, worker: &Worker) {
+        let has_changed = worker.take_propagated();
+        if has_changed {
+            self.wait_for_fsync(worker);
+        }
+        self.hold_if_needed(worker, has_changed);
+    }
+
+    /// Returns true if new output may go straight to the socket.
+    #[inline]
+    pub(super) fn can_write(&self) -> bool {
+        self.deferred.is_empty() && self.unsent.len() == 0 && self.held.is_none() && self.awaited_ticket.is_none()
+    }
+
     /// Like [`Connection::send_bytes`] for each part, but with one system call if the socket accepts all parts.
     #[cold]
     fn send_parts(&mut self, cx: &mut Context<'_>, parts: [&[u8]; 3], executor: &Executor) {
-        let (can_write, mut sent) = (self.held.is_none() && self.unsent.len() == 0 && self.awaited_ticket.is_none(), 0);
+        let mut sent = 0;
         // After an error, `send_bytes` tries again and handles it.
-        if can_write && let Ok(count) = self.socket.try_write_vectored(&parts.map(IoSlice::new)) {
+        if self.can_write()
+            && let Ok(count) = self.socket.try_write_vectored(&parts.map(IoSlice::new))
+        {
             sent = count;
             self.count_output(sent, executor);
         }
@@ -59,7 +73,7 @@ impl Connection {
     }
 
     #[inline]
-    fn count_output(&self, bytes: usize, executor: &Executor) {
+    pub(super) fn count_output(&self, bytes: usize, executor: &Executor) {
         let (stats, total) = (&executor.worker.stats, &self.handle.output_bytes_total);
         stats.net_output_bytes.add(bytes as u64);
         stats.writes_processed.add(1);
@@ -71,8 +85,12 @@ impl Connection {
             return held.bytes.extend_from_slice(output);
         }
         self.count_output(output.len(), executor);
+        self.write_or_queue(cx, output);
+    }
+
+    pub(super) fn write_or_queue(&mut self, cx: &mut Context<'_>, output: &[u8]) {
         let mut sent = 0;
-        if self.unsent.len() == 0 && self.awaited_ticket.is_none() {
+        if self.can_write() {
             while sent < output.len() {
                 match self.socket.poll_write(cx, &output[sent..]) {
                     Poll::Ready(Ok(count)) if count > 0 => sent += count,
@@ -248,11 +266,8 @@ impl Connection {
     /// must be sent.
     pub(super) fn share_socket(&mut self) {
         let has_subscriptions = self.session.subscriptions().is_some() || self.session.tracking.is_some();
-        let is_free = self.unsent.len() == 0
-            && self.held.is_none()
-            && self.awaited_ticket.is_none()
-            && self.session.blocked_on.is_none()
-            && self.session.close_mode == CloseMode::KeepOpen;
+        let is_free =
+            self.can_write() && self.session.blocked_on.is_none() && self.session.close_mode == CloseMode::KeepOpen;
         if has_subscriptions && is_free {
             self.handle.share_socket(self.socket.writer());
             self.is_socket_shared = true;
