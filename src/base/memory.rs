@@ -97,8 +97,9 @@ impl Drop for CounterRelease {
     }
 }
 
+/// Returns a small number for this thread. Living threads have different numbers, unless there are very many.
 #[inline]
-fn counter_index() -> usize {
+pub fn thread_index() -> usize {
     match COUNTER_INDEX.get() {
         NO_COUNTER => take_counter(),
         index => index,
@@ -121,7 +122,7 @@ fn take_counter() -> usize {
 
 #[inline]
 fn add_to_counter(bytes: i64) {
-    let index = counter_index();
+    let index = thread_index();
     let counter = &THREAD_COUNTERS[index].bytes;
     if index == SHARED_COUNTER {
         counter.fetch_add(bytes, Ordering::Relaxed);
@@ -175,7 +176,7 @@ pub fn run_job<R>(job: impl FnOnce() -> R) -> R {
             self.0.job_start_bytes.store(NO_JOB, Ordering::Release);
         }
     }
-    let index = counter_index();
+    let index = thread_index();
     if index == SHARED_COUNTER || is_in_job() {
         return job();
     }
@@ -187,13 +188,13 @@ pub fn run_job<R>(job: impl FnOnce() -> R) -> R {
 
 /// Returns true if this thread is in [`run_job`].
 pub fn is_in_job() -> bool {
-    THREAD_COUNTERS[counter_index()].job_start_bytes.load(Ordering::Relaxed) != NO_JOB
+    THREAD_COUNTERS[thread_index()].job_start_bytes.load(Ordering::Relaxed) != NO_JOB
 }
 
 /// Returns the bytes that this thread has allocated minus those that it has freed. Only differences are meaningful.
 #[inline]
 pub fn thread_bytes() -> i64 {
-    THREAD_COUNTERS[counter_index()].bytes.load(Ordering::Relaxed) - MEASURED_BYTES.get()
+    THREAD_COUNTERS[thread_index()].bytes.load(Ordering::Relaxed) - MEASURED_BYTES.get()
 }
 
 /// Size of background memory that belongs to no single thread. [`used_bytes`] ignores this many bytes until the gauge
@@ -220,7 +221,7 @@ impl Gauge {
                 self.add(bytes);
                 MEASURED_BYTES.set(MEASURED_BYTES.get() + bytes);
                 if is_in_job() {
-                    THREAD_COUNTERS[counter_index()].job_start_bytes.fetch_add(bytes, Ordering::Release);
+                    THREAD_COUNTERS[thread_index()].job_start_bytes.fetch_add(bytes, Ordering::Release);
                 }
             }
             result
@@ -407,7 +408,7 @@ mod tests {
 
     /// Returns the memory of this thread's job.
     fn job_bytes() -> i64 {
-        let counter = &THREAD_COUNTERS[counter_index()];
+        let counter = &THREAD_COUNTERS[thread_index()];
         counter.bytes.load(Ordering::Relaxed).saturating_sub(counter.job_start_bytes.load(Ordering::Relaxed)).max(0)
     }
 
@@ -440,7 +441,7 @@ mod tests {
     #[test]
     fn the_counter_of_an_ended_thread_is_used_again() {
         for _ in 0..2 * COUNTER_COUNT {
-            assert_ne!(std::thread::spawn(counter_index).join().unwrap(), SHARED_COUNTER);
+            assert_ne!(std::thread::spawn(thread_index).join().unwrap(), SHARED_COUNTER);
         }
     }
 

@@ -146,7 +146,7 @@ fn add_string(cx: &mut Cx<'_>, index: DbIndex, key: &[u8], value: &[u8]) {
             return;
         }
         let entry = Entry::new_string(key, value, None, StringEncoding::Auto, access);
-        db.insert(location.hash, entry, keyspace);
+        db.insert(location.hash, entry);
         (added, has_blocked_clients) = (true, slot.touch_watched_key(index, key));
         keyspace.number_unlogged_change(slot);
         if let Some(propagator) = immediate_propagator {

@@ -24,7 +24,7 @@ use crate::metrics::rates::RateMetric;
 use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::access_clock::AccessClock;
-use crate::store::keyspace::DbStats;
+use crate::store::key_counts::DbCounts;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
 /// Maximum number of refused (damaged) slots that INFO lists with their reasons.
@@ -101,7 +101,7 @@ fn is_requested(section: &Section, requested: &[&[u8]]) -> bool {
 pub(super) struct InfoText {
     lines: String,
     /// Statistics of the databases, for several sections. Collected only once, because the collection visits all slots.
-    db_counts: Option<Vec<DbStats>>,
+    db_counts: Option<Vec<DbCounts>>,
     /// Used memory before the reply was allocated.
     used_bytes: u64,
 }
@@ -674,8 +674,9 @@ fn cluster(cx: &mut Cx<'_>, text: &mut InfoText) {
 fn keyspace(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Keyspace");
     let counts = text.db_counts.take().unwrap_or_else(|| cx.keyspace.db_counts());
+    let ttls_ms = cx.keyspace.average_ttls_ms(&counts);
     for (index, counts) in counts.iter().enumerate().filter(|(_, counts)| counts.keys > 0) {
-        let ttl_ms = counts.ttl_sample_sum_ms / counts.ttl_sample_count.max(1);
+        let ttl_ms = ttls_ms[index];
         text.field(
             &format!("db{index}"),
             format_args!("keys={},expires={},avg_ttl={ttl_ms}", counts.keys, counts.expiring_keys),

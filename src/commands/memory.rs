@@ -9,7 +9,7 @@ use crate::base::process;
 use crate::engine::clients::flag;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
-use crate::store::keyspace::DbStats;
+use crate::store::key_counts::DbCounts;
 
 /// Average hash table memory per key, in bytes: 8 for its own table cell, and 4 for its share of the empty cells.
 const TABLE_BYTES_PER_KEY: usize = 12;
@@ -38,13 +38,13 @@ pub struct MemoryStats {
     pub stream_bytes: u64,
     pub backlog_bytes: u64,
     /// Statistics of the databases that have keys, with the database number.
-    pub dbs: Vec<(usize, DbStats)>,
+    pub dbs: Vec<(usize, DbCounts)>,
 }
 
 impl MemoryStats {
     /// Collects the statistics. `counts` comes from [`crate::engine::CommandKeyspace::db_counts`]. `used_bytes` is the
     /// used memory before the command allocated its reply.
-    pub fn collect(cx: &Cx<'_>, counts: &[DbStats], used_bytes: u64) -> MemoryStats {
+    pub fn collect(cx: &Cx<'_>, counts: &[DbCounts], used_bytes: u64) -> MemoryStats {
         let engine = cx.engine();
         let allocator = memory::allocator_stats();
         engine.set_used_memory(used_bytes);

@@ -297,6 +297,14 @@ mod tests {
     }
 
     #[test]
+    fn randomkey_finds_a_large_slot_among_many_small_ones() {
+        let mut server = server_with_keys(1000);
+        (0..1000).for_each(|number| _ = server.run(&format!("SET {{big}}{number} v")));
+        let big = (0..400).filter(|_| server.run("RANDOMKEY").contains("{big}")).count();
+        assert!((140..260).contains(&big), "{big}");
+    }
+
+    #[test]
     fn keys_by_pattern() {
         let mut server = server_with_keys(30);
         server.insert_expired(0, "key:old");

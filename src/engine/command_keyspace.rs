@@ -13,6 +13,7 @@
 
 mod all_slots;
 mod collections;
+mod counts;
 mod field_expiry;
 mod known_keys;
 mod locked_slots;
@@ -231,7 +232,7 @@ impl<'a> CommandKeyspace<'a> {
         }
         let (index, keyspace) = (self.db, self.shared_keyspace);
         let slot = self.slots.slot_for_removal(location.slot, index, at);
-        lazyfree::free_entry(slot.db_mut(index).remove(at, keyspace.hasher()));
+        lazyfree::free_entry(slot.db_mut(index).remove(at));
         keyspace.number_unlogged_change(slot);
         if slot.touch_watched_key(index, key) {
             self.notifications.signal_key_as_ready(index, key);
@@ -259,14 +260,14 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Returns the database of a key that is about to be added, replaced or removed.
     #[inline(always)]
-    fn db_for_change(&mut self, location: KeyLocation) -> DbMut<'_> {
+    fn db_for_change(&mut self, location: KeyLocation) -> DbMut<'_, 'a> {
         let db = self.db;
         self.slot_for(location.slot, || Change::Key { db, hash: location.hash }).db_mut(db)
     }
 
     /// Returns the database of a key whose expiry or items are about to change.
     #[inline(always)]
-    fn db_for_item_change(&mut self, location: KeyLocation) -> DbMut<'_> {
+    fn db_for_item_change(&mut self, location: KeyLocation) -> DbMut<'_, 'a> {
         let db = self.db;
         self.slot_for(location.slot, || Change::Items { db, hash: location.hash }).db_mut(db)
     }
@@ -449,7 +450,7 @@ impl<'a> CommandKeyspace<'a> {
         replace: impl FnOnce(&mut Entry, V),
     ) -> Option<ValueType> {
         let (location, at) = self.find_for(Lookup::Write, key);
-        let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
+        let clock = self.access_clock;
         let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
@@ -465,7 +466,7 @@ impl<'a> CommandKeyspace<'a> {
             }),
             None => {
                 let expiry_ms = if let Expiry::At(expiry_ms) = expiry { Some(expiry_ms) } else { None };
-                db.insert(location.hash, create(value, expiry_ms, clock.for_new_key()), keyspace);
+                db.insert(location.hash, create(value, expiry_ms, clock.for_new_key()));
                 self.notify(notify::NEW, "new", key);
             }
         }
@@ -486,7 +487,7 @@ impl<'a> CommandKeyspace<'a> {
         rewrite: impl FnOnce(Option<&[u8]>) -> Result<T, ReplyError>,
     ) -> Result<T, ReplyError> {
         let (location, at) = self.find_for(Lookup::Write, key);
-        let (clock, keyspace) = (self.access_clock, self.shared_keyspace);
+        let clock = self.access_clock;
         let mut db = self.db_for_change(location);
         let old = at.map(|at| db.entry(at));
         if old.is_some_and(|entry| !entry.is_string()) {
@@ -499,11 +500,7 @@ impl<'a> CommandKeyspace<'a> {
                 entry.set_lru(clock.after_access(entry.view().lru(), random::below));
             }),
             None => {
-                db.insert(
-                    location.hash,
-                    Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()),
-                    keyspace,
-                );
+                db.insert(location.hash, Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()));
                 self.notify(notify::NEW, "new", key);
             }
         }
@@ -531,7 +528,7 @@ impl<'a> CommandKeyspace<'a> {
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
         let (location, at) = self.find_for(Lookup::Write, key);
-        let (clock, keyspace, index, mut len) = (self.access_clock, self.shared_keyspace, self.db, 0);
+        let (clock, index, mut len) = (self.access_clock, self.db, 0);
         for range in ranges {
             len = len.max(range.end);
             self.slot_for(location.slot, || Change::Bytes { db: index, hash: location.hash, range });
@@ -544,11 +541,7 @@ impl<'a> CommandKeyspace<'a> {
         let old_len = old.map_or(0, |entry| entry.value().len());
         let (is_new, grew) = (at.is_none(), at.is_none() || old_len < len);
         let at = at.unwrap_or_else(|| {
-            db.insert(
-                location.hash,
-                Entry::new_string(key, b"", None, StringEncoding::Raw, clock.for_new_key()),
-                keyspace,
-            )
+            db.insert(location.hash, Entry::new_string(key, b"", None, StringEncoding::Raw, clock.for_new_key()))
         });
         let (changes, result) = db.update(at, |entry| edit(entry.resize_value(len.max(old_len)), grew));
         if is_new {
@@ -564,8 +557,7 @@ impl<'a> CommandKeyspace<'a> {
     /// Removes a key and returns its entry.
     pub fn remove(&mut self, key: &[u8]) -> Option<Entry> {
         let (location, at) = self.find_for(Lookup::Write, key);
-        let hasher = self.shared_keyspace.hasher();
-        let entry = self.db_for_change(location).remove(at?, hasher);
+        let entry = self.db_for_change(location).remove(at?);
         self.signal_modified_key(location, key);
         Some(entry)
     }
@@ -575,10 +567,9 @@ impl<'a> CommandKeyspace<'a> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
         let (location, at) = self.find_for(Lookup::Write, &key);
-        let keyspace = self.shared_keyspace;
         let mut db = self.db_for_change(location);
-        let replaced = at.map(|at| db.remove(at, keyspace.hasher()));
-        db.insert(location.hash, entry, keyspace);
+        let replaced = at.map(|at| db.remove(at));
+        db.insert(location.hash, entry);
         for expiry_ms in expiries_ms.into_iter().flatten() {
             self.track_expiry(&key, expiry_ms);
         }

@@ -13,7 +13,7 @@ use crate::base::memory;
 use crate::base::relocator::Relocator;
 use crate::base::time_slice::TimeSlice;
 use crate::config::Config;
-use crate::store::{DbIndex, SlotData};
+use crate::store::{DbIndex, SlotGuard};
 
 const BUCKETS_PER_STEP: u32 = 16;
 /// Time between two readings of the allocator's statistics.
@@ -143,7 +143,7 @@ impl Pass {
 
 impl SlotCursor {
     /// Returns false at the end of the slot.
-    fn step(&mut self, slot: &mut SlotData, hasher: &KeyHasher, relocator: &mut Relocator) -> bool {
+    fn step(&mut self, slot: &mut SlotGuard<'_>, hasher: &KeyHasher, relocator: &mut Relocator) -> bool {
         let Some((index, _)) = slot.dbs().find(|(index, _)| *index >= self.db) else { return false };
         let mut db = slot.db_mut(index);
         let end = db.view().bucket_count().min(self.bucket + BUCKETS_PER_STEP);

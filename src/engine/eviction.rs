@@ -4,6 +4,7 @@
 //! Each worker evicts keys before it runs a command, while it holds no slot. The background thread evicts keys if the
 //! workers had too little time to evict enough keys. Workers and the background thread skip locked slots.
 
+mod draw;
 mod headroom;
 mod sampler;
 mod slot_weights;

@@ -293,7 +293,7 @@ impl DueKeys {
 }
 
 /// Frees the expired producers of a stream. No command shows them, so this has no effect to propagate.
-fn sweep_producers(engine: &Engine, mut db: DbMut<'_>, key: &[u8], now_ms: u64) {
+fn sweep_producers(engine: &Engine, mut db: DbMut<'_, '_>, key: &[u8], now_ms: u64) {
     let at = db.find(engine.keyspace.hasher().hash(key), key).expect("the slot was locked since the key was found");
     db.update(at, |entry| entry.downcast_large_mut::<Stream>().producers.iter_mut().for_each(|all| all.sweep(now_ms)));
 }
@@ -330,7 +330,7 @@ impl ExpiringHash<'_> {
         });
         if is_empty {
             self.engine.keyspace.notify_before_removal(self.id, slot, self.index, at);
-            lazyfree::free_entry(slot.db_mut(self.index).remove(at, hasher));
+            lazyfree::free_entry(slot.db_mut(self.index).remove(at));
         }
         if names.is_empty() {
             return left_ms.filter(|left_ms| *left_ms >= self.now_ms);
@@ -366,7 +366,7 @@ pub(super) fn delete_key(
     if engine.keyspace.has_observers() {
         engine.keyspace.notify_before_removal(id, slot, index, at);
     }
-    let background_bytes = lazyfree::free_entry(slot.db_mut(index).remove(at, hasher));
+    let background_bytes = lazyfree::free_entry(slot.db_mut(index).remove(at));
     if slot.touch_watched_key(index, key) {
         blocking::retry_on_deleted_key(slot, index, key);
     }

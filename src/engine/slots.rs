@@ -16,7 +16,7 @@ use super::clients::ClientHandle;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
 use crate::store::blocked_clients::ReadyKey;
-use crate::store::{Keyspace, SlotData, SlotState};
+use crate::store::{Keyspace, SlotGuard, SlotState};
 
 #[derive(Default)]
 pub struct Slots {
@@ -41,7 +41,7 @@ impl Slots {
     // ---- refused slots ------------------------------------------------------------------------------------------
 
     /// Refuses all commands on this slot until the server restarts. `slot` must be the locked slot `id`.
-    pub fn refuse(&self, id: SlotId, slot: &mut SlotData, reason: String) {
+    pub fn refuse(&self, id: SlotId, slot: &mut SlotGuard<'_>, reason: String) {
         slot.set_state(SlotState::REFUSED, true);
         let mut refused = self.refused.lock();
         if let Err(at) = refused.binary_search_by_key(&id, |(other, _)| *other) {

@@ -12,7 +12,7 @@ fn requests_wait_for_locked_slots() {
     let mut server = TestServer::new();
     server.run("SET held 0");
     let engine = server.engine.clone();
-    let other_thread = lock_order::simulate_other_thread(|| engine.keyspace.lock(SlotId::of_key(b"held")));
+    let mut other_thread = lock_order::simulate_other_thread(|| engine.keyspace.lock(SlotId::of_key(b"held")));
     let requests: [&[u8]; 10] = [b"SET", b"free", b"1", b"MSET", b"free", b"2", b"held", b"2", b"GET", b"free"];
     let (progress, out) = server.run_batch(0, &requests, &[3, 8, 10]);
     assert_eq!(out, b"+OK\r\n");
@@ -23,6 +23,9 @@ fn requests_wait_for_locked_slots() {
     // While the request waits, it holds no lock and has changed nothing.
     assert_eq!(server.run_as(1, "GET free"), "$1\r\n1\r\n");
     assert_eq!(summary(server.run_batch(1, &[b"GET", b"held"], &[2]).0), (0, true));
+    // DBSIZE waits only if the holder of the slot has added or removed keys.
+    assert_eq!(server.run_as(1, "DBSIZE"), ":2\r\n");
+    other_thread.take_db(0);
     let (progress, out) = server.run_batch(1, &[b"DBSIZE"], &[1]);
     assert_eq!((summary(progress), &out[..]), ((0, true), &b""[..]));
     drop(other_thread);

@@ -12,13 +12,13 @@ use super::keys::KeyPositions;
 use super::registry::Command;
 use super::spec::{BY_RANK, CommandGroup, RUNS_SCRIPT, TOUCHES_HEAD, TOUCHES_TAIL, WRITE};
 use crate::engine::command_keyspace::KeyLocation;
-use crate::store::Keyspace;
 use crate::store::collection::{PrefetchHint, PrefetchTarget};
+use crate::store::{Keyspace, SearchStep};
 
 /// Maximum number of prefetch steps to reach an element inside a large collection.
 const COLLECTION_STEPS_MAX: u32 = 4;
 /// Number of entries that are prefetched at once.
-const KEYS_PER_STEP: usize = 32;
+const KEYS_PER_STEP: usize = u32::BITS as usize;
 /// Index of the first key in a call of a script.
 const SCRIPT_FIRST_KEY: usize = 3;
 
@@ -85,16 +85,32 @@ impl<'b> Prefetcher<'b> {
         }
         // A lock instruction waits for earlier prefetches. So the loop reads all addresses, and then prefetches them.
         for keys in self.keys.chunks(KEYS_PER_STEP) {
-            let mut addresses = [None; KEYS_PER_STEP];
-            for (address, PrefetchKey { location, .. }) in addresses.iter_mut().zip(keys) {
-                *address =
-                    self.keyspace.slot(location.slot).try_lock().and_then(|slot| slot.entry_address(location.hash));
+            let mut steps = [SearchStep::End; KEYS_PER_STEP];
+            steps.iter_mut().zip(keys).for_each(|(step, key)| *step = self.search_step(key, 0));
+            let mut displaced = 0u32;
+            for (index, step) in steps[..keys.len()].iter().enumerate() {
+                if let SearchStep::Entry(address) | SearchStep::Bucket(address) = step {
+                    address.prefetch();
+                }
+                displaced |= u32::from(matches!(step, SearchStep::Bucket(_))) << index;
             }
-            addresses[..keys.len()].iter().flatten().for_each(|address| address.prefetch());
+            // A few keys are not in their home bucket.
+            while displaced != 0 {
+                if let SearchStep::Entry(address) = self.search_step(&keys[displaced.trailing_zeros() as usize], 1) {
+                    address.prefetch();
+                }
+                displaced &= displaced - 1;
+            }
         }
         if self.has_collections {
             self.prefetch_items();
         }
+    }
+
+    #[inline(always)]
+    fn search_step(&self, key: &PrefetchKey<'_>, distance: usize) -> SearchStep {
+        let slot = self.keyspace.slot(key.location.slot).try_lock();
+        slot.map_or(SearchStep::End, |slot| slot.search_step(key.location.hash, distance))
     }
 
     fn prefetch_items(&mut self) {

@@ -134,7 +134,7 @@ impl Replayer {
                 if first.max(second) >= keyspace.database_count() {
                     return Err(ReplayError::NoSuchDatabase(first.max(second)));
                 }
-                keyspace.lock(slot).swap_dbs(first, second, keyspace.hasher());
+                keyspace.lock(slot).swap_dbs(first, second);
                 return Ok(());
             }
             _ => {}

@@ -215,9 +215,9 @@ impl TestServer {
         let mut slot = keyspace.lock(SlotId::of_key(key));
         let mut db = slot.db_mut(db);
         if let Some(at) = db.find(hash, key) {
-            drop(db.remove(at, hasher));
+            drop(db.remove(at));
         }
-        db.insert(hash, Entry::new_string(key, b"v", Some(1), StringEncoding::Auto, 0), keyspace);
+        db.insert(hash, Entry::new_string(key, b"v", Some(1), StringEncoding::Auto, 0));
     }
 
     /// Returns all keys of all databases.

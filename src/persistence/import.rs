@@ -630,9 +630,9 @@ impl<'e> Importer<'e> {
         }
         let mut db = slot.db_mut(self.db);
         if let Some(at) = db.find(hash, saved.key) {
-            drop(db.remove(at, keyspace.hasher()));
+            drop(db.remove(at));
         }
-        db.insert(hash, entry, keyspace);
+        db.insert(hash, entry);
         drop(slot);
         for expiry_ms in expiries_ms.into_iter().flatten() {
             keyspace.update_earliest_expiry(expiry_ms);

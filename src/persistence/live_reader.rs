@@ -291,7 +291,7 @@ impl LiveReader {
     }
 
     /// Continues the scan of a slot for about `bytes`.
-    fn scan(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, bytes: usize) {
+    fn scan(&self, id: SlotId, slot: &mut SlotGuard<'_>, progress: &mut SlotProgress, bytes: usize) {
         let mut scanned_bytes = 0;
         while scanned_bytes < bytes && progress.next != SCAN_END {
             let (next_db, cursor) = progress.next;
@@ -344,7 +344,7 @@ impl LiveReader {
     }
 
     /// Begins to read the values of these keys.
-    fn add_large_keys(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, keys: Vec<LargeKey>) {
+    fn add_large_keys(&self, id: SlotId, slot: &mut SlotGuard<'_>, progress: &mut SlotProgress, keys: Vec<LargeKey>) {
         for key in keys {
             let (index, hash) = (key.db, self.hasher.hash(&key.key));
             let at = find(slot, &key, hash).expect("the slot was locked since the key was found");
@@ -365,7 +365,13 @@ impl LiveReader {
     }
 
     /// Reads about `bytes` of a large value. Returns true if the whole value is read.
-    fn advance(&self, slot: &mut SlotData, progress: &mut SlotProgress, value: &Arc<LargeValue>, bytes: usize) -> bool {
+    fn advance(
+        &self,
+        slot: &mut SlotGuard<'_>,
+        progress: &mut SlotProgress,
+        value: &Arc<LargeValue>,
+        bytes: usize,
+    ) -> bool {
         let key = &value.output.key;
         let Some(values) = progress.values.get_mut(&(key.db, value.hash)) else { return true };
         let Some(index) = values.iter().position(|other| Arc::ptr_eq(other, value)) else { return true };
@@ -384,7 +390,7 @@ impl LiveReader {
     }
 
     /// Reads the keys with this hash if the scan has not read them, and makes the scan skip them.
-    fn save_key(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, index: DbIndex, hash: u64) {
+    fn save_key(&self, id: SlotId, slot: &mut SlotGuard<'_>, progress: &mut SlotProgress, index: DbIndex, hash: u64) {
         if progress.has_scanned(index, hash) || !progress.saved.insert((index, hash)) {
             return;
         }
@@ -402,7 +408,7 @@ impl LiveReader {
         }
     }
 
-    fn save(&self, id: SlotId, slot: &mut SlotData, progress: &mut SlotProgress, change: &Change) {
+    fn save(&self, id: SlotId, slot: &mut SlotGuard<'_>, progress: &mut SlotProgress, change: &Change) {
         let values = match *change {
             Change::Slot => {
                 self.scan(id, slot, progress, usize::MAX);

@@ -133,13 +133,11 @@ impl<'e> NewDataSet<'e> {
             }
         }
         let indexes: BTreeSet<DbIndex> = old.dbs().chain(new.dbs()).map(|(index, _)| index).collect();
-        keyspace.occupied.insert(id);
-        self.content.keyspace.occupied.insert(id);
         for index in indexes {
             let (old_db, new_db) = (old.take_db(index), new.take_db(index));
             keyspace.update_earliest_expiry(new_db.earliest_expiry_ms());
-            old.put_db(index, new_db, keyspace.hasher());
-            new.put_db(index, old_db, keyspace.hasher());
+            old.put_db(index, new_db);
+            new.put_db(index, old_db);
         }
         old.set_sequence(sequence);
     }

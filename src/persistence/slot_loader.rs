@@ -145,7 +145,7 @@ pub fn reencode_values(engine: &Engine) -> Result<(), String> {
             // The old entries are removed only after all new ones were created, so an error changes nothing.
             drop(guard.take_db(index));
             for (hash, entry) in entries {
-                guard.db_mut(index).insert(hash, entry, &engine.keyspace);
+                guard.db_mut(index).insert(hash, entry);
             }
         }
     }

@@ -292,16 +292,15 @@ impl Buckets {
         prefetch(first.load(Ordering::Relaxed).wrapping_add(home).cast());
     }
 
-    /// Returns the address of [`Buckets::probable_entry`], or else of the bucket in which the search continues.
+    /// Returns what a search needs after the bucket that is `distance` buckets behind the home bucket.
     #[inline]
-    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
-        match self.probable_entry(hash) {
-            Some(entry) => Some(PrefetchAddress(entry.address())),
-            None if self.bucket_count() <= 1 => None,
-            None => {
-                let next = &self.slice()[self.next_bucket(self.home_bucket(hash_position(hash)))];
-                Some(PrefetchAddress(std::ptr::from_ref(next).addr()))
-            }
+    pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
+        let at = (0..distance).fold(self.home_bucket(hash_position(hash)), |at, _| self.next_bucket(at));
+        let Some(bucket) = self.slice().get(at) else { return SearchStep::End };
+        match bucket.probable_word(hash) {
+            Some(word) => SearchStep::Entry(PrefetchAddress(entry_of_word(word).address())),
+            None if bucket.0.contains(&EMPTY) => SearchStep::End,
+            None => SearchStep::Bucket(PrefetchAddress(std::ptr::from_ref(&self.slice()[self.next_bucket(at)]).addr())),
         }
     }
 
@@ -547,6 +546,15 @@ fn entry_of_word(word: &u64) -> EntryRef<'_> {
     unsafe { EntryRef::from_address((*word & ADDRESS_MASK) as usize) }
 }
 
+/// The memory that a search for a key reads next.
+#[derive(Clone, Copy)]
+pub enum SearchStep {
+    /// The entry that probably has the key.
+    Entry(PrefetchAddress),
+    Bucket(PrefetchAddress),
+    End,
+}
+
 /// An address that is used only for a prefetch. A prefetch of freed memory is harmless, so it needs no lock.
 #[derive(Clone, Copy)]
 pub struct PrefetchAddress(usize);
@@ -557,6 +565,13 @@ impl PrefetchAddress {
     pub fn prefetch(self) {
         prefetch_two_lines(self.0 as *const u8);
     }
+}
+
+/// Prefetches a slice, or its first kilobyte.
+#[inline]
+pub(super) fn prefetch_slice<T>(slice: &[T]) {
+    let offsets = (0..size_of_val(slice).min(1024)).step_by(CACHE_LINE_BYTES);
+    offsets.for_each(|at| prefetch(slice.as_ptr().cast::<u8>().wrapping_add(at)));
 }
 
 /// Prefetches the cache line at `address` and the next one.

@@ -42,7 +42,7 @@ impl Db {
     }
 
     /// Replaces this database by `new` and returns the old one. An assignment must not replace the table, because
-    /// `Slot::prefetch_home_bucket` reads the table without the lock.
+    /// `SlotRef::prefetch_home_bucket` reads the table without the lock.
     pub(super) fn replace(&mut self, new: Db) -> Db {
         Db {
             table: self.table.replace(new.table),

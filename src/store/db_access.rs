@@ -1,16 +1,14 @@
 //! Access to the keys of one database inside a locked slot. The keys are in a hash table (`db.rs`), or in a short list
 //! (`other_dbs.rs`). Such a list behaves like a table with one bucket.
 
-use super::Keyspace;
 use super::buckets::Word;
 use super::change_guard::ChangeGuard;
 use super::db::Db;
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{CURSOR_END, EntryPosition, WordIndex, scan_position};
 use super::other_dbs::ListedKey;
-use super::slot::{DbIndex, NO_EXPIRY_MS, SlotData};
+use super::slot::{DbIndex, NO_EXPIRY_MS, SlotGuard};
 use crate::base::hash::KeyHasher;
-use crate::base::key_slot::SlotId;
 use crate::base::relocator::Relocator;
 
 #[cfg(test)]
@@ -172,15 +170,27 @@ impl<'a> KeysMut<'a> {
             KeysMut::Listed(keys) => &mut keys[at.index].word,
         }
     }
+
+    #[inline]
+    fn update_expiry(self, at: EntryPosition, before: Option<u64>, after: Option<u64>) {
+        match self {
+            KeysMut::Table(db) => db.update_expiry_stats(at, before, after),
+            KeysMut::Listed(keys) => {
+                let key = &mut keys[at.index];
+                key.has_expiry = after.is_some();
+                key.earliest_expiry_ms = key.earliest_expiry_ms.min(after.unwrap_or(NO_EXPIRY_MS));
+            }
+        }
+    }
 }
 
 /// Write access to a database.
-pub struct DbMut<'a> {
-    pub(super) slot: &'a mut SlotData,
+pub struct DbMut<'a, 'k> {
+    pub(super) slot: &'a mut SlotGuard<'k>,
     pub(super) index: DbIndex,
 }
 
-impl<'a> DbMut<'a> {
+impl<'a> DbMut<'a, '_> {
     #[inline(always)]
     pub fn view(&self) -> DbRef<'_> {
         self.slot.db_or_empty(self.index)
@@ -201,21 +211,18 @@ impl<'a> DbMut<'a> {
         self.view().entry(at)
     }
 
-    /// Adds an entry. The database must not contain its key, and the slot must belong to `keyspace`.
+    /// Adds an entry. The database must not contain its key.
     #[inline]
-    pub fn insert(&mut self, hash: u64, entry: Entry, keyspace: &Keyspace) -> EntryPosition {
+    pub fn insert(&mut self, hash: u64, entry: Entry) -> EntryPosition {
         let change = ChangeGuard;
-        if self.view().is_empty() {
-            keyspace.occupied.insert(SlotId::of_key(entry.view().key()));
-        }
-        let at = self.slot.insert(self.index, hash, entry, keyspace.hasher());
+        let at = self.slot.change_db(self.index, |slot, hasher| slot.insert(self.index, hash, entry, hasher));
         change.complete();
         at
     }
 
-    pub fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
+    pub fn remove(&mut self, at: EntryPosition) -> Entry {
         let change = ChangeGuard;
-        let entry = self.slot.remove(self.index, at, hasher);
+        let entry = self.slot.change_db(self.index, |slot, hasher| slot.remove(self.index, at, hasher));
         change.complete();
         entry
     }
@@ -237,13 +244,10 @@ impl<'a> DbMut<'a> {
     }
 
     fn on_expiry_change(&mut self, at: EntryPosition, before: Option<u64>, after: Option<u64>) {
-        match self.keys() {
-            KeysMut::Table(db) => db.update_expiry_stats(at, before, after),
-            KeysMut::Listed(keys) => {
-                let key = &mut keys[at.index];
-                key.has_expiry = after.is_some();
-                key.earliest_expiry_ms = key.earliest_expiry_ms.min(after.unwrap_or(NO_EXPIRY_MS));
-            }
+        if before.is_some() == after.is_some() {
+            self.keys().update_expiry(at, before, after);
+        } else {
+            self.slot.change_db(self.index, |slot, _| slot.keys_mut(self.index).update_expiry(at, before, after));
         }
     }
 

@@ -203,6 +203,11 @@ impl<'a> EntryRef<'a> {
         unsafe { ptr::read_unaligned(self.address.as_ptr().add(self.value_offset()).cast()) }
     }
 
+    #[inline]
+    pub fn prefetch_header(self) {
+        prefetch(self.address.as_ptr());
+    }
+
     /// Prefetches the data of a collection: the heap object if it is large, else the packed bytes. Skips the entry's
     /// first two cache lines, which the caller must have prefetched.
     #[inline]

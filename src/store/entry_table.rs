@@ -17,7 +17,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::random::Rng;
 use crate::base::relocator::Relocator;
 
-use super::buckets::{BUCKET_WORDS, Buckets, PrefetchAddress, Word, hash_position};
+use super::buckets::{BUCKET_WORDS, Buckets, SearchStep, Word, hash_position};
 use super::entry::{Entry, EntryRef};
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
@@ -145,8 +145,8 @@ impl EntryTable {
     }
 
     #[inline]
-    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
-        self.current.entry_address(hash)
+    pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
+        self.current.search_step(hash, distance)
     }
 
     /// Returns the entry that probably belongs to a key with this hash. The key is not compared.

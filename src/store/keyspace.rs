@@ -8,14 +8,18 @@ use parking_lot::RwLock;
 
 use super::access_clock::{AccessClock, LfuConfig};
 use super::entry_table::EntryPosition;
+use super::key_counts::KeyCounts;
 use super::occupied_slots::OccupiedSlots;
-use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard};
+use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard, SlotRef};
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 
 pub struct Keyspace {
     slots: Box<[Slot]>,
     pub occupied: Box<OccupiedSlots>,
+    /// The slots that may have keys with an expiry.
+    pub with_expiries: Box<OccupiedSlots>,
+    pub counts: KeyCounts,
     hasher: KeyHasher,
     database_count: DbIndex,
     /// Lower bound of all expiry times: no key and no hash field expires before this Unix time in milliseconds.
@@ -84,23 +88,13 @@ pub trait SlotObserver: Send + Sync {
     fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change);
 }
 
-/// Statistics of one database, for the keyspace section of INFO.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DbStats {
-    pub keys: u64,
-    pub expiring_keys: u64,
-    /// Bytes of the hash tables, without the entries.
-    pub table_bytes: u64,
-    /// Sum of the TTLs of `ttl_sample_count` sampled keys, in milliseconds.
-    pub ttl_sample_sum_ms: u64,
-    pub ttl_sample_count: u64,
-}
-
 impl Keyspace {
     pub fn new(database_count: DbIndex, hasher: KeyHasher) -> Keyspace {
         Keyspace {
             slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
             occupied: Box::new(OccupiedSlots::new()),
+            with_expiries: Box::new(OccupiedSlots::new()),
+            counts: KeyCounts::new(),
             hasher,
             database_count,
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
@@ -245,8 +239,13 @@ impl Keyspace {
     }
 
     #[inline]
-    pub fn slot(&self, id: SlotId) -> &Slot {
-        &self.slots[id.index()]
+    pub fn slot(&self, id: SlotId) -> SlotRef<'_> {
+        SlotRef { slot: &self.slots[id.index()], keyspace: self }
+    }
+
+    pub(super) fn id_of(&self, slot: &Slot) -> SlotId {
+        let index = (std::ptr::from_ref(slot).addr() - self.slots.as_ptr().addr()) / size_of::<Slot>();
+        SlotId::new(index as u16).expect("the slot belongs to this keyspace")
     }
 
     #[inline]

@@ -1,12 +1,13 @@
 //! The slots that may have keys. Work on the whole keyspace visits only these, so it is fast if there are few keys.
 //!
-//! The bit of a slot changes only under the lock of this slot. It is set before the slot gets its first key. It stays
+//! The bit of a slot changes only under the lock of this slot. It is set when the slot gets its first key. It stays
 //! set until a visitor finds the slot empty. So adding and removing keys rarely writes to this shared memory.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::SlotData;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::random;
 
 pub struct OccupiedSlots([AtomicU64; SLOT_COUNT / 64]);
 
@@ -20,7 +21,7 @@ impl OccupiedSlots {
     }
 
     /// The caller must hold the lock of the slot.
-    pub fn insert(&self, id: SlotId) {
+    pub(super) fn insert(&self, id: SlotId) {
         let (word, bit) = self.word_and_bit(id);
         if word.load(Ordering::Relaxed) & bit == 0 {
             word.fetch_or(bit, Ordering::SeqCst);
@@ -29,10 +30,31 @@ impl OccupiedSlots {
 
     #[inline]
     pub fn remove_if_empty(&self, id: SlotId, slot: &SlotData) {
-        let (word, bit) = self.word_and_bit(id);
         if slot.dbs().all(|(_, db)| db.is_empty()) {
-            word.fetch_and(!bit, Ordering::SeqCst);
+            self.remove(id);
         }
+    }
+
+    /// The caller must hold the lock of the slot.
+    pub fn remove(&self, id: SlotId) {
+        let (word, bit) = self.word_and_bit(id);
+        word.fetch_and(!bit, Ordering::SeqCst);
+    }
+
+    fn word_counts(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|word| word.load(Ordering::Relaxed).count_ones().into())
+    }
+
+    pub fn count(&self) -> u64 {
+        self.word_counts().sum()
+    }
+
+    /// Like [`OccupiedSlots::iter_wrapping`], from a random slot of the set on.
+    pub fn iter_from_random(&self) -> impl Iterator<Item = SlotId> {
+        let mut rank = random::below(self.count().max(1));
+        let words_before =
+            self.word_counts().map_while(|count| rank.checked_sub(count).map(|rest| rank = rest)).count();
+        self.iter_wrapping(self.iter_from(words_before * 64).nth(rank as usize).map_or(0, SlotId::index))
     }
 
     /// Iterates in ascending order over the slots whose index is `first` or higher.

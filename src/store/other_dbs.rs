@@ -9,11 +9,11 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::buckets::Word;
+use super::buckets::{Word, prefetch_slice};
 use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
-use super::entry::Entry;
-use super::entry_table::{EntryPosition, EntryTable, scan_position};
+use super::entry::{Entry, EntryRef};
+use super::entry_table::{EntryPosition, EntryTable, WordIndex, scan_position};
 use super::slot::DbIndex;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
@@ -48,6 +48,29 @@ impl ListedKey {
     }
 }
 
+/// The listed keys of all databases of a slot, or only those with an expiry.
+#[derive(Clone, Copy)]
+pub struct ListedKeys<'a> {
+    pub(super) keys: &'a [ListedKey],
+    pub(super) only_expiring: bool,
+}
+
+impl<'a> ListedKeys<'a> {
+    #[inline]
+    pub fn count(self) -> usize {
+        if self.only_expiring { self.keys.iter().filter(|key| key.has_expiry).count() } else { self.keys.len() }
+    }
+
+    /// Returns the keys with these ranks, each with its place in its database.
+    pub fn get(self, ranks: Range<usize>) -> impl Iterator<Item = (DbIndex, WordIndex, EntryRef<'a>)> {
+        let wanted = self.keys.iter().enumerate().filter(move |(_, key)| !self.only_expiring || key.has_expiry);
+        wanted.skip(ranks.start).take(ranks.len()).map(move |(at, key)| {
+            let place = self.keys[..at].iter().rev().take_while(|earlier| earlier.db == key.db).count();
+            (key.db, WordIndex(place), key.word.entry())
+        })
+    }
+}
+
 #[derive(Default)]
 pub(super) struct OtherDbs {
     /// Sorted by number.
@@ -59,6 +82,19 @@ pub(super) struct OtherDbs {
 impl OtherDbs {
     pub fn is_unused(&self) -> bool {
         self.tables.is_empty() && self.listed.is_empty()
+    }
+
+    pub fn tables(&self) -> &[Db] {
+        &self.tables
+    }
+
+    pub fn listed(&self) -> &[ListedKey] {
+        &self.listed
+    }
+
+    pub fn prefetch_arrays(&self) {
+        prefetch_slice(&self.tables);
+        prefetch_slice(&self.listed);
     }
 
     /// Returns the place of a table, or the place at which it would be inserted.

@@ -20,13 +20,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use smallvec::SmallVec;
 
+use super::Keyspace;
 use super::blocked_clients::{BlockedClients, QueuedClient};
-use super::buckets::{Buckets, PrefetchAddress, prefetch};
+use super::buckets::{Buckets, SearchStep, prefetch, prefetch_two_lines};
 use super::db::Db;
-use super::db_access::{DbMut, DbRef, KeysMut};
+use super::db_access::{DbRef, KeysMut};
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{EntryPosition, EntryTable};
-use super::other_dbs::OtherDbs;
+use super::key_counts::OpenChange;
+use super::other_dbs::{ListedKeys, OtherDbs};
 use super::spin_lock::SpinLock;
 use crate::base::hash::KeyHasher;
 use crate::base::lock_order::{self, LockRank};
@@ -118,8 +120,7 @@ impl SlotData {
         self.db0.slot_state
     }
 
-    /// Sets or clears flags of the state.
-    pub fn set_state(&mut self, flags: SlotState, on: bool) {
+    pub(super) fn set_flags(&mut self, flags: SlotState, on: bool) {
         let before = self.db0.slot_state.0;
         self.db0.slot_state.0 = if on { before | flags.0 } else { before & !flags.0 };
     }
@@ -146,11 +147,6 @@ impl SlotData {
             Some(extra) => extra.other_dbs.get(index),
             None => DbRef::Listed(&[]),
         }
-    }
-
-    #[inline(always)]
-    pub fn db_mut(&mut self, index: DbIndex) -> DbMut<'_> {
-        DbMut { slot: self, index }
     }
 
     #[inline(always)]
@@ -196,15 +192,38 @@ impl SlotData {
         std::iter::once((0, DbRef::Table(&self.db0))).chain(std::iter::from_fn(move || others.as_mut()?.next()))
     }
 
+    /// Iterates over the databases that have a hash table. [`SlotData::listed_keys`] has the keys of the others.
+    #[inline]
+    pub fn tables(&self) -> impl Iterator<Item = (DbIndex, DbRef<'_>)> {
+        let others = self.extra.as_ref().map_or(&[][..], |extra| extra.other_dbs.tables());
+        std::iter::once(&self.db0).chain(others).map(|db| (db.index, DbRef::Table(db)))
+    }
+
+    #[inline]
+    pub fn listed_keys(&self, only_expiring: bool) -> ListedKeys<'_> {
+        ListedKeys { keys: self.extra.as_ref().map_or(&[], |extra| extra.other_dbs.listed()), only_expiring }
+    }
+
+    /// Prefetches what [`SlotData::prefetch_other_dbs`] reads.
+    #[inline]
+    pub fn prefetch_extra(&self) {
+        self.extra.iter().for_each(|extra| prefetch_two_lines(std::ptr::from_ref(&**extra).cast()));
+    }
+
+    #[inline]
+    pub fn prefetch_other_dbs(&self) {
+        self.extra.iter().for_each(|extra| extra.other_dbs.prefetch_arrays());
+    }
+
     /// Returns the highest database number in [`SlotData::dbs`], plus one.
     pub fn db_index_end(&self) -> DbIndex {
         self.dbs().map(|(index, _)| index + 1).last().unwrap_or_default()
     }
 
-    /// Returns the memory that a search for a key in database 0 needs after the home bucket.
+    /// Returns what a search in database 0 needs after the bucket at this distance from the home bucket.
     #[inline]
-    pub fn entry_address(&self, hash: u64) -> Option<PrefetchAddress> {
-        self.db0.table.entry_address(hash)
+    pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
+        self.db0.table.search_step(hash, distance)
     }
 
     /// Looks up `hash` in database 0 and returns the entry if it is a collection. The entry may belong to another key,
@@ -214,8 +233,7 @@ impl SlotData {
         self.db0.table.probable_entry(hash).filter(|entry| !entry.is_string())
     }
 
-    /// Removes the database with all its keys and returns it.
-    pub fn take_db(&mut self, index: DbIndex) -> Db {
+    pub(super) fn take_keys(&mut self, index: DbIndex) -> Db {
         let taken = match &mut self.extra {
             _ if index == 0 => self.db0.replace(Db::default()),
             Some(extra) => extra.other_dbs.take(index),
@@ -225,22 +243,12 @@ impl SlotData {
         taken
     }
 
-    /// Stores `db` in place of a database that was taken. If the keys come from another keyspace, the caller must add
-    /// this slot to [`super::Keyspace::occupied`].
-    pub fn put_db(&mut self, index: DbIndex, mut db: Db, hasher: &KeyHasher) {
+    pub(super) fn put_keys(&mut self, index: DbIndex, mut db: Db, hasher: &KeyHasher) {
         db.index = index;
         if index == 0 {
             drop(self.db0.replace(db));
         } else if !db.is_empty() {
             self.other_dbs_mut().put(db, hasher);
-        }
-    }
-
-    pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex, hasher: &KeyHasher) {
-        if first != second {
-            let (from_first, from_second) = (self.take_db(first), self.take_db(second));
-            self.put_db(first, from_second, hasher);
-            self.put_db(second, from_first, hasher);
         }
     }
 
@@ -353,67 +361,82 @@ const _: () = assert!(size_of::<Slot>() == 64);
 // SAFETY: `sequence` and `data` are only accessed through a guard, which holds the lock.
 unsafe impl Sync for Slot {}
 
-impl Slot {
+/// A slot of a keyspace.
+#[derive(Clone, Copy)]
+pub struct SlotRef<'a> {
+    pub(super) slot: &'a Slot,
+    pub(super) keyspace: &'a Keyspace,
+}
+
+impl<'a> SlotRef<'a> {
     #[inline]
-    pub fn lock(&self) -> SlotGuard<'_> {
+    pub fn lock(self) -> SlotGuard<'a> {
         lock_order::check(LockRank::Slot, self.address());
-        self.lock.lock();
+        self.slot.lock.lock();
         self.guard()
     }
 
     /// Returns the address of the slot. Slots are stored in the order of their numbers, so the addresses give the lock
     /// order.
     #[inline(always)]
-    fn address(&self) -> lock_order::SubRank {
-        std::ptr::from_ref(self) as usize
+    fn address(self) -> lock_order::SubRank {
+        std::ptr::from_ref(self.slot) as usize
     }
 
     /// Creates the guard. The caller must have just taken the lock.
     #[inline(always)]
-    fn guard(&self) -> SlotGuard<'_> {
-        SlotGuard { slot: self, _held: lock_order::mark_held(LockRank::Slot, self.address()) }
+    fn guard(self) -> SlotGuard<'a> {
+        SlotGuard {
+            slot: self.slot,
+            keyspace: self.keyspace,
+            open_change: None,
+            _held: lock_order::mark_held(LockRank::Slot, self.address()),
+        }
     }
 
     /// Prefetches the slot.
     #[inline]
-    pub fn prefetch(&self) {
-        prefetch(std::ptr::from_ref(self).cast());
+    pub fn prefetch(self) {
+        prefetch(std::ptr::from_ref(self.slot).cast());
     }
 
     /// Prefetches the home bucket of a key in database 0, without the lock.
     #[inline]
-    pub fn prefetch_home_bucket(&self, hash: u64) {
+    pub fn prefetch_home_bucket(self, hash: u64) {
         // SAFETY: the slot lives as long as `self`. The buckets are reached through raw pointers only, so no reference
         // to lock-guarded data is created. The lock's holder replaces the buckets only with `Db::replace` and
         // `Buckets::replace`.
         unsafe {
-            let table = addr_of!((*self.data.get()).db0.table);
+            let table = addr_of!((*self.slot.data.get()).db0.table);
             Buckets::prefetch_home_bucket(EntryTable::current_buckets(table), hash);
         }
     }
 
     /// Locks the slot. Returns `None` if another thread holds the lock.
     #[inline]
-    pub fn try_lock(&self) -> Option<SlotGuard<'_>> {
-        self.lock.try_lock().then(|| self.guard())
+    pub fn try_lock(self) -> Option<SlotGuard<'a>> {
+        self.slot.lock.try_lock().then(|| self.guard())
     }
 
     /// Returns true if any thread holds the lock now.
-    pub fn is_locked(&self) -> bool {
-        self.lock.is_locked()
+    pub fn is_locked(self) -> bool {
+        self.slot.lock.is_locked()
     }
 
     /// Locks the slot. While another thread holds the lock, calls `keep_waiting` repeatedly. If `keep_waiting` returns
     /// false, stops waiting and returns `None`.
     #[inline]
-    pub fn try_lock_while(&self, keep_waiting: impl FnMut() -> bool) -> Option<SlotGuard<'_>> {
-        self.lock.try_lock_while(keep_waiting).then(|| self.guard())
+    pub fn try_lock_while(self, keep_waiting: impl FnMut() -> bool) -> Option<SlotGuard<'a>> {
+        self.slot.lock.try_lock_while(keep_waiting).then(|| self.guard())
     }
 }
 
 /// A locked slot. Dropping the guard unlocks the slot.
 pub struct SlotGuard<'a> {
-    slot: &'a Slot,
+    pub(super) slot: &'a Slot,
+    pub(super) keyspace: &'a Keyspace,
+    /// Set by the first change of a count.
+    pub(super) open_change: Option<OpenChange<'a>>,
     _held: lock_order::HeldLock,
 }
 

@@ -8,13 +8,11 @@
 //! command's pending effects.
 
 use super::{CommandKeyspace, Lookup};
-use crate::base::hash::KeyHasher;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::engine::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::keyspace::DbStats;
 use crate::store::lazyfree;
 use crate::store::{Db, DbIndex, DbRef, EntryRef, SlotData};
 
@@ -25,47 +23,9 @@ const ENTRIES_PER_LOCK: usize = 500;
 
 /// Number of keys that are sampled for the memory of a database in a slot.
 const MEMORY_SAMPLES: u128 = 1024;
-/// Number of keys that are sampled for the average lifetime in a database.
-const TTL_SAMPLES: u64 = 256;
-/// Number of buckets of a slot that are sampled.
-const TTL_SAMPLE_STEPS: usize = 8;
-
-/// Adds the remaining lifetimes of a few keys to `counts`.
-fn sample_ttls(db: DbRef<'_>, now_ms: u64, hasher: &KeyHasher, counts: &mut DbStats) {
-    let mut cursor = 0;
-    for _ in 0..TTL_SAMPLE_STEPS {
-        cursor = db.scan(cursor as u32, hasher, |entry| {
-            if let Some(expiry_ms) = entry.expiry_ms() {
-                counts.ttl_sample_sum_ms += expiry_ms.saturating_sub(now_ms);
-                counts.ttl_sample_count += 1;
-            }
-        });
-        if cursor >= CURSOR_END {
-            break;
-        }
-    }
-}
 
 impl CommandKeyspace<'_> {
     // ---- the whole database ---------------------------------------------------------------------------------------
-
-    /// Visits each slot that has keys, and perhaps some empty slots.
-    fn visit_occupied_slots(&mut self, mut visit: impl FnMut(SlotId, &SlotData)) {
-        let occupied = &self.shared_keyspace.occupied;
-        for id in occupied.iter() {
-            self.slots.with_slot(id, |slot| {
-                occupied.remove_if_empty(id, slot);
-                visit(id, slot);
-            });
-        }
-    }
-
-    /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
-    pub fn key_count(&mut self) -> u64 {
-        let (index, mut count) = (self.db, 0);
-        self.visit_occupied_slots(|_, slot| count += slot.visible_db(index).map_or(0, DbRef::len));
-        count as u64
-    }
 
     /// Returns the number of keys in one slot, in all databases.
     pub fn slot_len_in_all_databases(&mut self, id: SlotId) -> usize {
@@ -93,24 +53,6 @@ impl CommandKeyspace<'_> {
     pub fn slot_len(&mut self, id: SlotId) -> usize {
         let index = self.db;
         self.slots.with_slot(id, |slot| slot.visible_db(index).map_or(0, DbRef::len))
-    }
-
-    /// Returns statistics of each database. If the command holds no slots, locks one slot after another.
-    pub fn db_counts(&mut self) -> Vec<DbStats> {
-        let mut counts = vec![DbStats::default(); usize::from(self.shared_keyspace.database_count())];
-        let (now_ms, hasher) = (self.wall_ms, self.shared_keyspace.hasher());
-        self.visit_occupied_slots(|_, slot| {
-            for (index, db) in slot.dbs() {
-                let counts = &mut counts[usize::from(index)];
-                counts.keys += db.len() as u64;
-                counts.expiring_keys += db.expiring_count() as u64;
-                counts.table_bytes += db.table_bytes() as u64;
-                if db.expiring_count() > 0 && counts.ttl_sample_count < TTL_SAMPLES {
-                    sample_ttls(db, now_ms, hasher, counts);
-                }
-            }
-        });
-        counts
     }
 
     /// Empties a locked slot whose entries may be damaged. Does not free the entries, and propagates nothing.
@@ -175,7 +117,7 @@ impl CommandKeyspace<'_> {
                     if keyspace.has_observers() {
                         keyspace.notify_before_removal(id, slot, index, at);
                     }
-                    lazyfree::free_entry(slot.db_mut(index).remove(at, hasher));
+                    lazyfree::free_entry(slot.db_mut(index).remove(at));
                     if slot.touch_watched_key(index, key) {
                         ready.push(key);
                     }
@@ -212,20 +154,6 @@ impl CommandKeyspace<'_> {
             }
         }
         self.first_live_key()
-    }
-
-    /// Returns a random slot. The probability is proportional to the number of its keys.
-    fn random_slot(&mut self) -> Option<SlotId> {
-        let index = self.db;
-        let (mut total, mut chosen) = (0, None);
-        self.visit_occupied_slots(|id, slot| {
-            let count = slot.visible_db(index).map_or(0, DbRef::len) as u64;
-            total += count;
-            if count > 0 && random::below(total) < count {
-                chosen = Some(id);
-            }
-        });
-        chosen
     }
 
     /// Returns the first key that has not expired. Starts at a random slot.
@@ -336,7 +264,7 @@ impl CommandKeyspace<'_> {
             }
             let slot = self.slots.slot_for_change(id);
             if !slot.db_or_empty(first).is_empty() || !slot.db_or_empty(second).is_empty() {
-                slot.swap_dbs(first, second, hasher);
+                slot.swap_dbs(first, second);
                 keyspace.number_unlogged_change(slot);
                 let (one, other) = (first.to_string(), second.to_string());
                 self.add_log_effect(id, before, &[b"SWAPDB", one.as_bytes(), other.as_bytes()]);

@@ -84,9 +84,9 @@ impl CommandKeyspace<'_> {
                 at
             }
             None => {
-                let (access, keyspace) = (self.new_key_lru(), self.shared_keyspace);
+                let access = self.new_key_lru();
                 let entry = make().into_entry(key, None, access);
-                let at = self.db_for_change(location).insert(location.hash, entry, keyspace);
+                let at = self.db_for_change(location).insert(location.hash, entry);
                 self.notify(notify::NEW, "new", key);
                 at
             }
@@ -135,8 +135,7 @@ impl CommandKeyspace<'_> {
         let ((changes, result), is_empty) =
             self.update_entry(location, at, |entry| (change(entry), entry.view().is_empty_collection()));
         if is_empty {
-            let hasher = self.shared_keyspace.hasher();
-            lazyfree::free_entry(self.db_for_change(location).remove(at, hasher));
+            lazyfree::free_entry(self.db_for_change(location).remove(at));
         }
         self.removed_empty_key = is_empty;
         if changes > 0 {

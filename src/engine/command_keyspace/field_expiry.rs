@@ -21,13 +21,13 @@ impl CommandKeyspace<'_> {
         {
             return;
         }
-        let (index, hasher) = (self.db, self.shared_keyspace.hasher());
+        let index = self.db;
         let is_empty = self.db_for_item_change(location).update(at, |entry| {
             HashMut::for_removal(entry).remove_all(names);
             entry.view().is_empty_collection()
         });
         if is_empty {
-            lazyfree::free_entry(self.db_for_change(location).remove(at, hasher));
+            lazyfree::free_entry(self.db_for_change(location).remove(at));
         }
         // The result only says if clients are blocked on the key. It is ignored, because no command blocks on a hash.
         let _ = self.slots.slot(location.slot).touch_watched_key(index, key);

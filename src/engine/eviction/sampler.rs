@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::slot_weights::{is_sparse, weight};
+use super::draw::Draw;
 use super::{EvictionResult, EvictionRun};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
@@ -13,7 +13,7 @@ use crate::config::choices::MaxmemoryPolicy;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, DbMut, SlotData};
+use crate::store::{DbIndex, DbMut, SlotGuard};
 
 const DRAWS_PER_BATCH: usize = 16;
 /// After this many batches without a key, the search counts the slots again. The second time, it gives up.
@@ -83,36 +83,52 @@ impl Sampler {
         let (keyspace, weights) = (&run.engine.keyspace, run.engine.memory.slot_weights.current());
         let slots = [(); DRAWS_PER_BATCH].map(|()| weights.random_slot().inspect(|id| keyspace.slot(*id).prefetch()));
         drop(weights);
-        let lock = |id| keyspace.slot(id).try_lock_while(|| false).filter(|slot| !slot.is_hidden());
-        let mut buckets = SmallVec::<[(SlotId, DbIndex, u32); DRAWS_PER_BATCH]>::new();
-        for id in slots.into_iter().flatten() {
-            let Some(mut slot) = lock(id) else { continue };
-            let Some((index, bucket)) = random_draw(&slot, run.is_volatile()) else { continue };
-            let db = slot.db_or_empty(index);
-            if is_sparse(db, run.is_volatile()) {
-                self.sample_range(run, id, index, slot.db_mut(index));
-            } else {
-                db.prefetch_bucket(bucket);
-                buckets.push((id, index, bucket));
+        // A lock instruction waits for earlier prefetches. So all slots are locked first, and stay locked.
+        let mut locked = SmallVec::<[(SlotId, SlotGuard<'_>); DRAWS_PER_BATCH]>::new();
+        let places = slots.map(|id| {
+            let id = id?;
+            locked.iter().position(|(other, _)| *other == id).or_else(|| {
+                locked.push((id, keyspace.slot(id).try_lock_while(|| false)?));
+                Some(locked.len() - 1)
+            })
+        });
+        let (locked, is_volatile) = (&mut locked[..], run.is_volatile());
+        locked.iter().for_each(|(_, slot)| slot.prefetch_extra());
+        locked.iter().for_each(|(_, slot)| slot.prefetch_other_dbs());
+        let draws = places.map(|at| Some((at?, Draw::random(&locked[at?].1, is_volatile)?)));
+        for (at, draw) in draws.iter().flatten() {
+            if let Draw::Bucket(db, bucket) = *draw {
+                locked[*at].1.db_or_empty(db).prefetch_bucket(bucket);
             }
         }
-        for &(id, index, bucket) in &buckets {
-            if let Some(db) = lock(id).as_ref().and_then(|slot| slot.db(index)) {
-                db.prefetch_bucket_entries(bucket);
+        for (at, draw) in draws.iter().flatten() {
+            let slot = &locked[*at].1;
+            match draw {
+                Draw::Bucket(db, bucket) => slot.db_or_empty(*db).prefetch_bucket_entries(*bucket),
+                Draw::Listed(ranks) => {
+                    slot.listed_keys(is_volatile).get(ranks.clone()).for_each(|(_, _, entry)| entry.prefetch_header());
+                }
+                Draw::ExpiringRange(_) => {}
             }
         }
-        for &(id, index, bucket) in &buckets {
-            let slot = lock(id);
-            let Some(db) = slot.as_ref().and_then(|slot| slot.db(index)) else { continue };
-            db.visit_bucket(bucket, |word, entry| {
-                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db: index, word }));
-            });
+        for (at, draw) in draws.into_iter().flatten() {
+            let (id, ref mut slot) = locked[at];
+            let mut add = |(db, word, entry)| {
+                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db, word }));
+            };
+            match draw {
+                Draw::Bucket(db, bucket) => {
+                    slot.db_or_empty(db).visit_bucket(bucket, |word, entry| add((db, word, entry)))
+                }
+                Draw::Listed(ranks) => slot.listed_keys(is_volatile).get(ranks).for_each(add),
+                Draw::ExpiringRange(db) => self.sample_range(run, id, db, slot.db_mut(db)),
+            }
         }
     }
 
     /// Samples a random range of the table that has expiry times.
     #[cold]
-    fn sample_range(&mut self, run: &EvictionRun<'_>, id: SlotId, index: DbIndex, mut db: DbMut<'_>) {
+    fn sample_range(&mut self, run: &EvictionRun<'_>, id: SlotId, index: DbIndex, mut db: DbMut<'_, '_>) {
         let (hasher, mut found) = (run.engine.keyspace.hasher(), Vec::new());
         [random::below(CURSOR_END), 0].into_iter().find_map(|cursor| {
             db.scan_expiring(cursor, NO_EXPIRY_MS, hasher, |entry| {
@@ -133,21 +149,6 @@ impl Sampler {
             self.unused_samples += 1;
         }
     }
-}
-
-/// Returns a random database of the slot by weight, and a random number below this weight. Sampling all its databases at
-/// once would be cheaper. But databases often have equal key names, and such keys have similar scores.
-#[inline]
-fn random_draw(slot: &SlotData, is_volatile: bool) -> Option<(DbIndex, u32)> {
-    let weights = || slot.dbs().map(|(index, db)| (index, u64::from(weight(db, is_volatile))));
-    let mut drawn = random::below(weights().map(|(_, weight)| weight).sum::<u64>().max(1));
-    for (index, weight) in weights() {
-        match drawn.checked_sub(weight) {
-            Some(rest) => drawn = rest,
-            None => return Some((index, drawn as u32)),
-        }
-    }
-    None
 }
 
 #[cfg(test)]

@@ -1,33 +1,15 @@
 //! Chooses random slots for eviction, so that each key has about the same chance to be sampled.
 //!
-//! One *draw* samples the keys of a bucket. If few keys of a table can be evicted, it samples a range with expiry times
-//! instead. The *weight* of a table is the number of different draws. The weights of all slots are added up once a
-//! second, so a choice needs only a binary search.
+//! The weights of all slots (`draw.rs`) are added up once a second, so a choice needs only a binary search.
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::EvictionRun;
+use super::draw::slot_weight;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
-use crate::store::DbRef;
-use crate::store::expiry_ranges::RANGE_ENTRIES;
 
 const AGE_MS_MAX: u64 = 1000;
-
-/// Returns true if a random bucket of this table would rarely have a key that can be evicted.
-#[inline]
-pub(super) fn is_sparse(db: DbRef<'_>, is_volatile: bool) -> bool {
-    is_volatile && db.expiring_count() * 16 < db.len()
-}
-
-#[inline]
-pub(super) fn weight(db: DbRef<'_>, is_volatile: bool) -> u32 {
-    match is_sparse(db, is_volatile) {
-        _ if db.is_empty() => 0,
-        true => db.expiring_count().min(db.len().div_ceil(RANGE_ENTRIES)) as u32,
-        false => db.bucket_count(),
-    }
-}
 
 pub(super) struct SlotWeights {
     /// The slots with a weight, in ascending order.
@@ -71,8 +53,7 @@ impl SlotWeights {
         self.sums.clear();
         for id in keyspace.occupied.iter() {
             let weight = match keyspace.slot(id).try_lock_while(|| false) {
-                Some(slot) if slot.is_hidden() => 0,
-                Some(slot) => slot.dbs().map(|(_, db)| weight(db, is_volatile)).fold(0, u32::saturating_add),
+                Some(slot) => slot_weight(&slot, is_volatile),
                 // A locked slot may have keys.
                 None => previous.of_slot(id).unwrap_or(1),
             };

@@ -1,0 +1,140 @@
+//! The numbers of keys in each database, so that DBSIZE and INFO need not visit the slots.
+//!
+//! Each thread adds its changes to its own *lane*, so writers share no memory. A change is *open* until its slot is
+//! unlocked. A reader adds up the lanes at a moment without open changes. So it sees each command as a whole or not at
+//! all. A lane is locked after any slots, and its holder waits for no slot.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
+
+use super::{DbIndex, DbRef};
+use crate::base::memory;
+
+/// With more threads, some share a lane.
+const LANE_COUNT: usize = 64;
+/// A reader waits for open changes for about 20 µs. Writers of other lanes may wait for the reader meanwhile.
+const SPINS_MAX: u32 = 500;
+
+/// The numbers of one database. In a lane they can wrap around, because one thread may remove what another has added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DbCounts {
+    pub keys: u64,
+    /// Keys that are not in hidden slots.
+    pub visible_keys: u64,
+    pub expiring_keys: u64,
+    /// Bytes of the hash tables, without the entries.
+    pub table_bytes: u64,
+}
+
+impl DbCounts {
+    /// Returns the numbers of a database inside one slot.
+    #[inline]
+    pub fn of(db: DbRef<'_>, is_hidden: bool) -> DbCounts {
+        let keys = db.len() as u64;
+        let visible_keys = if is_hidden { 0 } else { keys };
+        DbCounts { keys, visible_keys, expiring_keys: db.expiring_count() as u64, table_bytes: db.table_bytes() as u64 }
+    }
+
+    #[inline]
+    pub fn add(&mut self, other: DbCounts) {
+        self.combine(other, u64::wrapping_add);
+    }
+
+    #[inline(always)]
+    fn combine(&mut self, other: DbCounts, operation: fn(u64, u64) -> u64) {
+        self.keys = operation(self.keys, other.keys);
+        self.visible_keys = operation(self.visible_keys, other.visible_keys);
+        self.expiring_keys = operation(self.expiring_keys, other.expiring_keys);
+        self.table_bytes = operation(self.table_bytes, other.table_bytes);
+    }
+}
+
+#[derive(Default)]
+#[repr(align(128))]
+struct Lane {
+    sums: Mutex<LaneSums>,
+    /// Number of changes that have ended.
+    closed: AtomicU64,
+}
+
+#[derive(Default)]
+struct LaneSums {
+    /// Number of changes that have begun.
+    opened: u64,
+    by_db: SmallVec<[DbCounts; 1]>,
+}
+
+pub struct KeyCounts(Box<[Lane; LANE_COUNT]>);
+
+/// The changes of one locked slot. Dropping it ends them.
+pub(super) struct OpenChange<'a>(&'a Lane);
+
+impl Drop for OpenChange<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.closed.fetch_add(1, Ordering::Release);
+    }
+}
+
+impl KeyCounts {
+    pub(super) fn new() -> KeyCounts {
+        KeyCounts(Box::new(std::array::from_fn(|_| Lane::default())))
+    }
+
+    /// Records that the numbers of a database have changed in a locked slot. `open` belongs to the guard of this slot.
+    #[inline]
+    pub(super) fn record<'a>(
+        &'a self,
+        open: &mut Option<OpenChange<'a>>,
+        db: DbIndex,
+        before: DbCounts,
+        after: DbCounts,
+    ) {
+        let is_first = open.is_none();
+        let lane = open.get_or_insert_with(|| OpenChange(&self.0[memory::thread_index() % LANE_COUNT])).0;
+        let (sums, db) = (&mut *lane.sums.lock(), usize::from(db));
+        sums.opened += u64::from(is_first);
+        if sums.by_db.len() <= db {
+            sums.by_db.resize(db + 1, DbCounts::default());
+        }
+        let counts = &mut sums.by_db[db];
+        counts.add(after);
+        counts.combine(before, u64::wrapping_sub);
+    }
+
+    /// Adds the numbers of the databases from `first` on to `totals`. If a change stays open, adds nothing and returns
+    /// false.
+    #[must_use]
+    pub fn read(&self, first: DbIndex, totals: &mut [DbCounts]) -> bool {
+        let (mut locked, mut spins) = (SmallVec::<[MutexGuard<'_, LaneSums>; LANE_COUNT]>::new(), 0);
+        while let Some(lane) = self.0.get(locked.len()) {
+            let sums = lane.sums.lock();
+            if sums.opened == lane.closed.load(Ordering::Acquire) {
+                locked.push(sums);
+                continue;
+            }
+            // The open command may need its lane again.
+            drop(sums);
+            if spins == SPINS_MAX {
+                return false;
+            }
+            spins += 1;
+            std::hint::spin_loop();
+        }
+        locked.into_iter().for_each(|sums| sums.add_to(first, totals));
+        true
+    }
+
+    /// Like [`KeyCounts::read`], and includes open changes. The caller must hold all slots, so these are its own.
+    pub fn read_exclusive(&self, first: DbIndex, totals: &mut [DbCounts]) {
+        self.0.iter().for_each(|lane| lane.sums.lock().add_to(first, totals));
+    }
+}
+
+impl LaneSums {
+    fn add_to(&self, first: DbIndex, totals: &mut [DbCounts]) {
+        totals.iter_mut().zip(self.by_db.iter().skip(first.into())).for_each(|(total, counts)| total.add(*counts));
+    }
+}

@@ -1,0 +1,67 @@
+//! Changes of the databases of a locked slot. Each of them updates the counts and the sets of slots in the keyspace.
+
+use super::key_counts::DbCounts;
+use super::{Db, DbIndex, DbMut, SlotData, SlotGuard, SlotState};
+use crate::base::hash::KeyHasher;
+
+impl<'k> SlotGuard<'k> {
+    #[inline(always)]
+    pub fn db_mut(&mut self, index: DbIndex) -> DbMut<'_, 'k> {
+        DbMut { slot: self, index }
+    }
+
+    /// Sets or clears flags of the state.
+    pub fn set_state(&mut self, flags: SlotState, on: bool) {
+        let was_hidden = self.is_hidden();
+        self.set_flags(flags, on);
+        if self.is_hidden() != was_hidden {
+            let counts: Vec<_> = self.dbs().map(|(index, db)| (index, DbCounts::of(db, was_hidden))).collect();
+            counts.into_iter().for_each(|(index, before)| self.update_counts(index, before));
+        }
+    }
+
+    /// Removes the database with all its keys and returns it.
+    pub fn take_db(&mut self, index: DbIndex) -> Db {
+        self.change_db(index, |slot, _| slot.take_keys(index))
+    }
+
+    /// Stores `db` in place of a database that was taken.
+    pub fn put_db(&mut self, index: DbIndex, db: Db) {
+        self.change_db(index, |slot, hasher| slot.put_keys(index, db, hasher));
+    }
+
+    pub fn swap_dbs(&mut self, first: DbIndex, second: DbIndex) {
+        if first != second {
+            let (from_first, from_second) = (self.take_db(first), self.take_db(second));
+            self.put_db(first, from_second);
+            self.put_db(second, from_first);
+        }
+    }
+
+    /// Runs `change`, which may add or remove keys or expiries of one database.
+    #[inline(always)]
+    pub(super) fn change_db<R>(&mut self, index: DbIndex, change: impl FnOnce(&mut SlotData, &KeyHasher) -> R) -> R {
+        let (before, hasher) = (self.counts(index), self.keyspace.hasher());
+        let result = change(self, hasher);
+        self.update_counts(index, before);
+        result
+    }
+
+    #[inline(always)]
+    fn counts(&self, index: DbIndex) -> DbCounts {
+        DbCounts::of(self.db_or_empty(index), self.is_hidden())
+    }
+
+    fn update_counts(&mut self, index: DbIndex, before: DbCounts) {
+        let (keyspace, after) = (self.keyspace, self.counts(index));
+        if before.keys == 0 && after.keys > 0 {
+            keyspace.occupied.insert(keyspace.id_of(self.slot));
+        }
+        if before.expiring_keys == 0 && after.expiring_keys > 0 {
+            keyspace.with_expiries.insert(keyspace.id_of(self.slot));
+        }
+        if before != after {
+            keyspace.counts.record(&mut self.open_change, index, before, after);
+        }
+    }
+}
