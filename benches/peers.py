@@ -36,11 +36,16 @@ def measure(row: Row, programs: Sequence[Program], load: Load, round_count: int)
     with tempfile.TemporaryDirectory(dir=WORK) as folder, ExitStack() as stack:
 
         def start(
-            program: Program, has_log: bool = False, cpus: str = SERVER_CORE, after: Server | None = None
+            program: Program,
+            has_log: bool = False,
+            cpus: str = SERVER_CORE,
+            after: Server | None = None,
+            workers: int = 1,
         ) -> Server:
             port, policy = next(PORTS), "everysec" if has_log else None
             directory = after.directory if after else Path(folder) / str(port)
-            server = stack.enter_context(Server(program, port, cpus, directory, policy=policy, fresh=after is None))
+            server = Server(program, port, cpus, directory, workers, policy=policy, fresh=after is None)
+            stack.enter_context(server)
             stack.callback(server.process.kill)
             return server
 

@@ -24,7 +24,9 @@ SERVER_CORE = "0"
 
 
 class Start(Protocol):
-    def __call__(self, has_log: bool = False, cpus: str = SERVER_CORE, after: Server | None = None) -> Server:
+    def __call__(
+        self, has_log: bool = False, cpus: str = SERVER_CORE, after: Server | None = None, workers: int = 1
+    ) -> Server:
         """Starts the measured program. With `after`, it continues with the data of that stopped server."""
 
 
@@ -154,6 +156,19 @@ def _logged(has_replica: bool) -> Work:
     return work
 
 
+def _two_workers(name: str, options: LoadOptions) -> Row:
+    def work(start: Start, load: Load) -> Rounds:
+        rounds = []
+        for workers in (1, 2):
+            server = start(cpus=BOTH_CORES, workers=workers)
+            load.fill(server, LoadOptions(), KEYS)
+            server.command("CONFIG", "SET", "maxmemory", "4gb", "notify-keyspace-events", "KEA")
+            rounds.append(_cpu_rounds(load, server, options))
+        return ((two / one,) for (one,), (two,) in zip(*rounds, strict=True))
+
+    return Row((Figure(name, "x", 1.1, True),), work, turns=TURNS)
+
+
 def _fixed_rate(start: Start, load: Load) -> Rounds:
     server = start()
     load.fill(server, LoadOptions(), KEYS)
@@ -274,6 +289,8 @@ ROWS = (
     _command("SET of 100 KB", 0.85, _singles("set", 100_000, 12_000, 2000)),
     _command("GET of 1 MB", 0.85, _singles("get", 1_000_000, 1500, 200)),
     _command("SET of 1 MB", 0.85, _singles("set", 1_000_000, 1500, 200)),
+    _two_workers("CPU time with two workers, over one", _batches("get,set")),
+    _two_workers("the same at pipeline 1", _singles("get,set")),
     Row((Figure("p99 at 20,000 requests a second", "µs of latency", None),), _fixed_rate, turns=TURNS),
     Row((Figure("BGSAVE", "s", 1.0), Figure("start", "s", 0.27)), _save_and_restart),
     Row((Figure("BGSAVE under load", "s", None), Figure("its p99, over before", "x", 1.5, True)), _save_under_load),

@@ -12,7 +12,8 @@ use std::time::Duration;
 use crate::atomic_moves::{RANGE, last_move, wait_for_end};
 use crate::replication::wait_for_link;
 use crate::support::{
-    Client, DataDirectory, Random, Reply, Server, check, encode_command, free_port, start_cluster, wait_until,
+    Client, DataDirectory, Random, Reply, Server, check, encode_command, extra_workers, free_port, start_cluster,
+    wait_until,
 };
 
 const IMAGE_BYTES: u64 = 96 << 20;
@@ -86,7 +87,8 @@ fn small_disk(test: &str, image_bytes: u64) -> Option<SmallDisk> {
         let line = format!("NOT RUN: {test} needs a small disk to fill: {reason}\n");
         std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).expect("standard error");
     };
-    SmallDisk::mount(image_bytes).inspect_err(report).ok()
+    // docs/operations.md states this space for each further worker.
+    SmallDisk::mount(image_bytes + extra_workers() * (2 << 20)).inspect_err(report).ok()
 }
 
 fn run(program: &str, arguments: &[&OsStr]) -> Result<(), String> {

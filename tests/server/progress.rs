@@ -1,7 +1,7 @@
 //! Tests of progress with the default configuration: the server stops when it gets the command, its journal shrinks,
 //! and writers are not delayed after restarts.
 
-use crate::support::{Client, DataDirectory, Reply, Server, encode_command, wait_until};
+use crate::support::{Client, DataDirectory, Reply, Server, encode_command, extra_workers, wait_until};
 
 /// Writes `count` keys in one pipeline. The values are different in each round.
 fn write_keys(server: &Server, count: usize, round: usize) {
@@ -63,7 +63,8 @@ fn a_script_with_many_writes_needs_little_journal_space() {
         format!("for i = 1, {WRITES} do redis.call('RPUSH', KEYS[1], i) end return redis.call('LLEN', KEYS[1])");
     assert_eq!(server.client().command(&["EVAL", &script, "1", "list"]), Reply::Integer(WRITES));
     let segments = directory.log_files("journal-").len();
-    assert!(segments < 20, "{segments} segments");
+    // Each worker has a current and a next segment.
+    assert!(segments < 20 + 2 * extra_workers() as usize, "{segments} segments");
 }
 
 /// After a normal stop, the journal still has the last changes. So `cairn restore` can undo a FLUSHALL.

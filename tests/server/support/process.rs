@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::net::TcpSocket;
 
 use super::client::Client;
-use super::program::{Program, server_binary};
+use super::program::{Program, requested_workers, server_binary};
 use super::reply::Reply;
 use super::{Deadline, TIMEOUT, memory, wait_until};
 
@@ -209,8 +209,10 @@ impl Server {
     ) -> Server {
         let log = File::options().create(true).append(true).open(directory.path("log")).expect("open the log");
         let log_start = log.metadata().expect("the length of the log").len();
+        let workers = requested_workers().filter(|_| command.get_program() == server_binary());
         let child = command
             .args(file)
+            .args(workers.map(|count| format!("--io-threads {count}")))
             .args(["--port", &port.to_string(), "--enable-debug-command", "yes", "--dir"])
             .arg(directory.path(""))
             .args(arguments)

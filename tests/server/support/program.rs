@@ -57,6 +57,17 @@ pub fn server_binary() -> PathBuf {
 }
 
 /// Returns the path in an environment variable, unless the variable is missing or empty.
+/// Returns the value of CAIRN_TEST_WORKERS, which replaces the default of `io-threads`.
+pub(super) fn requested_workers() -> Option<u64> {
+    std::env::var("CAIRN_TEST_WORKERS").ok().map(|count| count.parse().expect("CAIRN_TEST_WORKERS is a number"))
+}
+
+/// Returns how many workers a server has beyond two. Each needs its own files and buffers.
+pub fn extra_workers() -> u64 {
+    let cores = || std::thread::available_parallelism().expect("the number of cores").get() as u64;
+    requested_workers().unwrap_or_else(cores).saturating_sub(2)
+}
+
 fn named_by(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
