@@ -2,12 +2,11 @@
 
 use super::arguments::parse_integer;
 use super::string::clip_range;
-use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
 use crate::engine::Expiry;
 use crate::engine::notify::{GENERIC, STRING};
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::reserve_log_space;
+use crate::execution::effects::{must_propagate_result, reserve_log_space};
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
 use crate::store::bits::{self, BitOperation};
@@ -211,9 +210,9 @@ pub fn bitop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => {}
     }
     let result = compute(cx, operation, sources)?;
-    let crosses_slots = sources.iter().any(|source| SlotId::of_key(source) != SlotId::of_key(target));
     // Replicas with Redis 7 know only four operations.
-    let needs_set_effect = crosses_slots || !matches!(operation, Bitop::All(_) | Bitop::Not);
+    let needs_set_effect =
+        must_propagate_result(cx, target, sources) || !matches!(operation, Bitop::All(_) | Bitop::Not);
     if needs_set_effect {
         reserve_log_space(cx, args, result.len())?;
     }

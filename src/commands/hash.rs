@@ -10,9 +10,8 @@ use smallvec::SmallVec;
 use super::arguments::parse_integer;
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
-use crate::engine::Lookup;
+use crate::engine::Intent;
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::spec::WRITE;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
 use crate::store::hash::{self, FieldExpiry, HashField, HashMut, HashRef};
@@ -32,7 +31,12 @@ pub(super) fn reply_element(reply: &mut ReplyWriter<'_>, element: Element<'_>) {
 }
 
 /// Removes the expired fields among `names`. Commands call this function before they change the fields `names`.
-pub(super) fn remove_expired_named(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<(), ReplyError> {
+pub(super) fn remove_expired_named(
+    cx: &mut Cx<'_>,
+    intent: Intent,
+    key: &[u8],
+    names: &[&[u8]],
+) -> Result<(), ReplyError> {
     let now_ms = cx.keyspace.now_ms;
     let Some(entry) = cx.keyspace.collection_for_change(key, ValueType::Hash)? else { return Ok(()) };
     let fields = HashRef::new(entry);
@@ -42,7 +46,7 @@ pub(super) fn remove_expired_named(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]])
     let is_expired = |name: &&&[u8]| fields.get(name).is_some_and(|field| field.is_expired(now_ms));
     let expired: Vec<&[u8]> = names.iter().filter(is_expired).copied().collect();
     if !expired.is_empty() {
-        cx.keyspace.expire_fields(Lookup::Write, key, &expired);
+        cx.keyspace.expire_fields(intent, key, &expired);
     }
     Ok(())
 }
@@ -63,7 +67,7 @@ fn read_field(
     let expired = field.is_some_and(|field| field.is_expired(now_ms));
     write(&mut cx.reply, field.filter(|_| !expired).map(|field| field.value));
     if expired {
-        cx.keyspace.expire_fields(Lookup::Read, args[1], &args[2..3]);
+        cx.keyspace.expire_fields(Intent::Read, args[1], &args[2..3]);
     }
     Ok(())
 }
@@ -110,8 +114,7 @@ pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Resu
     }
     let found = hash.is_some();
     if !expired.is_empty() {
-        let lookup = if cx.command.has(WRITE) { Lookup::Write } else { Lookup::Read };
-        cx.keyspace.expire_fields(lookup, key, &expired);
+        cx.keyspace.expire_fields(Intent::Read, key, &expired);
     }
     Ok(found)
 }
@@ -213,7 +216,7 @@ fn set_fields(cx: &mut Cx<'_>, args: &[&[u8]]) -> Result<u64, ReplyError> {
 /// HSETNX key field value
 pub fn hsetnx(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name, limits) = (args[1], args[2], limits(cx));
-    remove_expired_named(cx, key, &[name])?;
+    remove_expired_named(cx, Intent::Write, key, &[name])?;
     let entry = cx.keyspace.collection_for_change(key, ValueType::Hash)?;
     let absent = entry.is_none_or(|entry| HashRef::new(entry).get(name).is_none());
     if absent {
@@ -260,7 +263,7 @@ fn update_field<T: AsRef<[u8]>>(
     compute: impl FnOnce(Option<HashField<'_>>) -> Result<T, ReplyError>,
 ) -> Result<(T, Option<u64>), ReplyError> {
     let (key, name, limits) = (args[1], args[2], limits(cx));
-    remove_expired_named(cx, key, &[name])?;
+    remove_expired_named(cx, Intent::Write, key, &[name])?;
     cx.keyspace.edit_or_create(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::new(entry, limits);
         let field = hash.view().get(name);

@@ -9,6 +9,7 @@ use super::arguments::{ArgumentReader, parse_integer};
 use super::hash::{limits, remove_expired_named, remove_fields, reply_fields};
 use super::hash_options::FieldList;
 use crate::base::number::DecimalText;
+use crate::engine::Intent;
 use crate::execution::context::{CommandResult, Cx};
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;
@@ -193,8 +194,9 @@ fn set_field_expiry(
     expiry_ms: u64,
     condition: FieldExpireCondition,
 ) -> Result<Vec<i64>, ReplyError> {
-    remove_expired_named(cx, key, names)?;
-    let (limits, is_past) = (limits(cx), expiry_ms <= cx.keyspace.now_ms);
+    remove_expired_named(cx, Intent::Read, key, names)?;
+    let now_ms = cx.keyspace.now_ms;
+    let (limits, is_past) = (limits(cx), expiry_ms <= now_ms);
     if !is_past {
         cx.engine().check_newer_write(Feature::FieldExpiry, cx.session)?;
     }
@@ -203,7 +205,7 @@ fn set_field_expiry(
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::new(entry, limits);
         for name in names {
-            let code = match hash.view().get(name) {
+            let code = match hash.view().get(name).filter(|field| !field.is_expired(now_ms)) {
                 None => NO_FIELD,
                 Some(field) if !condition.allows(field.expiry_ms, expiry_ms) => UNCHANGED,
                 Some(_) if is_past => {
@@ -411,7 +413,7 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     let request = HsetexRequest::parse(cx, args)?;
     let names: SmallVec<[&[u8]; 8]> = request.pairs.iter().step_by(2).copied().collect();
-    remove_expired_named(cx, key, &names)?;
+    remove_expired_named(cx, Intent::Write, key, &names)?;
     let hash = cx.keyspace.collection_for_change(key, ValueType::Hash)?.map(HashRef::new);
     let is_present = |name: &&[u8]| hash.is_some_and(|hash| hash.get(name).is_some());
     let allowed = request.key_must_exist.is_none_or(|must_exist| hash.is_some() == must_exist)

@@ -6,7 +6,7 @@ use super::arguments::parse_signed_count;
 use super::hash::reply_element;
 use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
 use crate::base::random;
-use crate::engine::Lookup;
+use crate::engine::Intent;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
 use crate::store::ValueType;
@@ -93,7 +93,7 @@ fn remove_expired_fields(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let entry = cx.keyspace.collection_for_change(key, ValueType::Hash)?;
     let expired = entry.map_or(Vec::new(), |entry| HashRef::new(entry).expired_fields(now_ms, EXPIRED_FIELDS_MAX));
     if !expired.is_empty() {
-        cx.keyspace.expire_fields(Lookup::Read, key, &expired);
+        cx.keyspace.expire_fields(Intent::Read, key, &expired);
     }
     Ok(())
 }

@@ -1,11 +1,10 @@
 //! Handlers of the HyperLogLog commands. The values are strings; [`crate::store::hyperloglog`] describes their format.
 
-use crate::base::key_slot::SlotId;
 use crate::base::number::DecimalText;
 use crate::engine::effect::effect_bytes_for_request;
 use crate::engine::notify;
 use crate::execution::context::{CommandResult, Cx};
-use crate::execution::effects::reserve_log_space;
+use crate::execution::effects::{must_propagate_result, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
@@ -122,14 +121,14 @@ pub fn pfmerge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // If no register has changed, keep the sparse encoding even above its size limit. PFADD does the same.
     let sparse_bytes_max = if registers == target_registers { usize::MAX } else { sparse_bytes_max(cx) };
     let bytes = hll::pack_registers(&registers, dense, sparse_bytes_max);
-    let crosses_slots = args[2..].iter().any(|source| SlotId::of_key(source) != SlotId::of_key(target));
-    if crosses_slots {
+    let propagates_result = must_propagate_result(cx, target, &args[2..]);
+    if propagates_result {
         reserve_log_space(cx, args, effect_bytes_for_request(target.len() + bytes.len(), 5))?;
     }
     cx.keyspace.update_string(target, StringEncoding::Raw, |_| Ok(bytes))?;
     // Redis uses the event of PFADD here.
     cx.keyspace.notify(notify::STRING, "pfadd", target);
-    if crosses_slots {
+    if propagates_result {
         let db = cx.keyspace.db;
         let commands = cx.keyspace.peek(target).map_or(Vec::new(), |entry| rebuild_effect(entry, db, target));
         cx.keyspace.effect.extend(commands);

@@ -298,10 +298,18 @@ mod tests {
 
     #[test]
     fn randomkey_finds_a_large_slot_among_many_small_ones() {
-        let mut server = server_with_keys(1000);
-        (0..1000).for_each(|number| _ = server.run(&format!("SET {{big}}{number} v")));
-        let big = (0..400).filter(|_| server.run("RANDOMKEY").contains("{big}")).count();
-        assert!((140..260).contains(&big), "{big}");
+        let mut server = server_with_keys(9500);
+        (0..500).for_each(|number| _ = server.run(&format!("SET {{big}}{number} v")));
+        let big = (0..2000).filter(|_| server.run("RANDOMKEY").contains("{big}")).count();
+        assert!((50..160).contains(&big), "{big}");
+    }
+
+    #[test]
+    fn a_small_database_beside_a_large_one_has_a_random_key_and_an_average_lifetime() {
+        let mut server = TestServer::new();
+        (0..5000).for_each(|number| _ = server.run(&format!("SET {number} v EX 100")));
+        server.expect(&[("SELECT 1", "+OK\r\n"), ("SET a v EX 5500", "+OK\r\n"), ("RANDOMKEY", "$1\r\na\r\n")]);
+        assert!(server.run("INFO keyspace").contains("db1:keys=1,expires=1,avg_ttl=5"));
     }
 
     #[test]

@@ -6,10 +6,10 @@
 
 use super::arguments::ArgumentReader;
 use crate::base::double::parse_double;
-use crate::base::key_slot::SlotId;
 use crate::engine::notify;
 use crate::execution::acl_check::may_read_all_keys;
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::effects::must_propagate_result;
 use crate::execution::keys::{self, KeyRef, KeyRefs};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::resp::ReplyError;
@@ -326,7 +326,7 @@ fn store_list(cx: &mut Cx<'_>, args: &[&[u8]], target: &[u8], texts: Vec<Option<
     let mut entry = CollectionValue::empty(ValueType::List).into_entry(target, None, access);
     let mut list = ListMut::new(&mut entry, &limits);
     texts.iter().for_each(|text| list.push(Side::Tail, &[text.as_deref().unwrap_or_default()]));
-    let propagates_result = reads_other_keys(args) || SlotId::of_key(args[1]) != SlotId::of_key(target);
+    let propagates_result = reads_other_keys(args) || must_propagate_result(cx, target, &args[1..2]);
     let result_effect = match propagates_result {
         true => prepare_rebuild_effect(cx, args, entry.view(), db, target)?,
         false => Vec::new(),

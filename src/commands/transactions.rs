@@ -36,8 +36,7 @@ pub fn watch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // If a watched key has already changed, EXEC will fail anyway. So the new keys need no watch.
     if !cx.session.watched_key_changed() {
         for key in &args[1..] {
-            // Removes the key if it has expired. Otherwise the later removal of the expired key would count as a
-            // change.
+            // This usually removes an expired key, whose later removal would count as a change.
             let existed = cx.keyspace.exists(key);
             let session = &mut cx.session;
             cx.keyspace.slots.with_slot(SlotId::of_key(key), |slot| session.watch(slot, key, existed));

@@ -73,14 +73,15 @@ impl OnExpired {
         }
     }
 
-    fn removes(self, lookup: Lookup) -> bool {
-        matches!((self, lookup), (OnExpired::Remove, _) | (OnExpired::RemoveIfWritten, Lookup::Write))
+    fn removes(self, intent: Intent) -> bool {
+        matches!((self, intent), (OnExpired::Remove, _) | (OnExpired::RemoveIfWritten, Intent::Write))
     }
 }
 
 /// Why a command looks for a key or field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lookup {
+pub enum Intent {
+    /// The command reads it, or changes it only if it exists.
     Read,
     /// The command creates, replaces or deletes it.
     Write,
@@ -205,18 +206,18 @@ impl<'a> CommandKeyspace<'a> {
 
     #[inline(always)]
     fn find(&mut self, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
-        self.find_for(Lookup::Read, key)
+        self.find_for(Intent::Read, key)
     }
 
     /// Finds a key in its table. If the key has expired, applies `on_expired` and returns no position.
     #[inline(always)]
-    fn find_for(&mut self, lookup: Lookup, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
+    fn find_for(&mut self, intent: Intent, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
         let location = self.locate(key);
         let (index, now_ms) = (self.db, self.now_ms);
         let db = self.slots.slot(location.slot).db_or_empty(index);
         match db.find(location.hash, key) {
             Some(at) if db.entry(at).is_expired(now_ms) => {
-                if self.on_expired.removes(lookup) {
+                if self.on_expired.removes(intent) {
                     self.delete_expired(location, at, key);
                 }
                 (location, None)
@@ -449,20 +450,22 @@ impl<'a> CommandKeyspace<'a> {
         create: impl FnOnce(V, Option<u64>, u32) -> Entry,
         replace: impl FnOnce(&mut Entry, V),
     ) -> Option<ValueType> {
-        let (location, at) = self.find_for(Lookup::Write, key);
+        let (location, at) = self.find_for(Intent::Write, key);
         let clock = self.access_clock;
         let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
             Some(at) => db.update(at, |entry| {
                 old_type = Some(entry.view().value_type());
+                // A read after the change would wait for the writes to the header.
+                let lru = clock.after_access(entry.view().lru(), random::below);
                 replace(entry, value);
                 match expiry {
                     Expiry::Clear => entry.set_expiry(None),
                     Expiry::Keep => {}
                     Expiry::At(expiry_ms) => entry.set_expiry(Some(expiry_ms)),
                 }
-                entry.set_lru(clock.after_access(entry.view().lru(), random::below));
+                entry.set_lru(lru);
             }),
             None => {
                 let expiry_ms = if let Expiry::At(expiry_ms) = expiry { Some(expiry_ms) } else { None };
@@ -486,7 +489,7 @@ impl<'a> CommandKeyspace<'a> {
         encoding: StringEncoding,
         rewrite: impl FnOnce(Option<&[u8]>) -> Result<T, ReplyError>,
     ) -> Result<T, ReplyError> {
-        let (location, at) = self.find_for(Lookup::Write, key);
+        let (location, at) = self.find_for(Intent::Write, key);
         let clock = self.access_clock;
         let mut db = self.db_for_change(location);
         let old = at.map(|at| db.entry(at));
@@ -496,8 +499,9 @@ impl<'a> CommandKeyspace<'a> {
         let value = rewrite(old.map(|entry| entry.value()))?;
         match at {
             Some(at) => db.update(at, |entry| {
+                let lru = clock.after_access(entry.view().lru(), random::below);
                 entry.set_value(value.as_ref(), encoding);
-                entry.set_lru(clock.after_access(entry.view().lru(), random::below));
+                entry.set_lru(lru);
             }),
             None => {
                 db.insert(location.hash, Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()));
@@ -527,7 +531,7 @@ impl<'a> CommandKeyspace<'a> {
         ranges: impl IntoIterator<Item = Range<usize>>,
         edit: impl FnOnce(&mut [u8], bool) -> (u64, R),
     ) -> Result<R, ReplyError> {
-        let (location, at) = self.find_for(Lookup::Write, key);
+        let (location, at) = self.find_for(Intent::Write, key);
         let (clock, index, mut len) = (self.access_clock, self.db, 0);
         for range in ranges {
             len = len.max(range.end);
@@ -556,7 +560,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Removes a key and returns its entry.
     pub fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let (location, at) = self.find_for(Lookup::Write, key);
+        let (location, at) = self.find_for(Intent::Write, key);
         let entry = self.db_for_change(location).remove(at?);
         self.signal_modified_key(location, key);
         Some(entry)
@@ -566,7 +570,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn put(&mut self, entry: Entry) -> Option<Entry> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
-        let (location, at) = self.find_for(Lookup::Write, &key);
+        let (location, at) = self.find_for(Intent::Write, &key);
         let mut db = self.db_for_change(location);
         let replaced = at.map(|at| db.remove(at));
         db.insert(location.hash, entry);
@@ -602,8 +606,8 @@ impl<'a> CommandKeyspace<'a> {
         }
     }
 
-    /// Removes a key of a locked slot if it has expired. Returns true if this removal is the only pending effect. Then
-    /// the caller must call [`CommandKeyspace::propagate`].
+    /// Removes an expired key of a locked slot, if `on_expired` allows it. Returns true if this removal is the only pending
+    /// effect. Then the caller must call [`CommandKeyspace::propagate`].
     pub fn expire_if_needed(&mut self, db: DbIndex, key: &[u8]) -> bool {
         let index = std::mem::replace(&mut self.db, db);
         let had_effects = !self.pending_effects.is_empty();

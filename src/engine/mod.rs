@@ -45,7 +45,7 @@ pub mod tracked_keys;
 pub mod tracking;
 pub mod worker;
 
-pub use command_keyspace::{CommandKeyspace, Expiry, Lookup, OnExpired};
+pub use command_keyspace::{CommandKeyspace, Expiry, Intent, OnExpired};
 pub use effect::EffectSink;
 pub use session::Session;
 pub use state::Engine;

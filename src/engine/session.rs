@@ -483,8 +483,7 @@ impl Session {
 
     // ---- watched keys -----------------------------------------------------------------------------------------
 
-    /// Watches `key` of the selected database. `slot` must be the locked slot of the key. An expired key must be
-    /// removed first, because its later removal would count as a change.
+    /// Watches `key` of the selected database. `slot` must be the locked slot of the key.
     pub fn watch(&mut self, slot: &mut SlotData, key: &[u8], existed: bool) {
         if self.watched_keys.iter().any(|watched| watched.db == self.db && watched.key == key) {
             return;

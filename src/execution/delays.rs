@@ -69,12 +69,7 @@ impl BatchRunner<'_> {
     #[inline]
     pub(super) fn access_during_pause(self, session: &Session, request: Request<'_>) -> Option<Access> {
         self.engine.pause.current()?;
-        Some(self.access(session, request))
-    }
-
-    /// Returns whether the request may write.
-    pub(super) fn access(self, session: &Session, request: Request<'_>) -> Access {
-        if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads }
+        Some(if self.is_paused(PauseKind::Write, session, request) { Access::MayWrite } else { Access::Reads })
     }
 
     /// Returns true if a pause of this kind delays the request. A wrong number of arguments is reported at once.

@@ -9,6 +9,7 @@ use super::context::Cx;
 use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
+use crate::engine::OnExpired;
 use crate::engine::effect::{Effect, EffectCommand, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
 use crate::replication::features::Feature;
@@ -82,6 +83,13 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
     }
     cx.worker.mark_propagated();
     result.and_then(|()| cx.keyspace.propagate()).map_err(|_| log_stopped_error(cx))
+}
+
+/// Returns true if a command that computes `target` from `sources` must propagate its result instead of itself. The log
+/// of a slot cannot read other slots. And a replay would see an expired source that this command has kept.
+pub fn must_propagate_result(cx: &Cx<'_>, target: &[u8], sources: &[&[u8]]) -> bool {
+    let slot = SlotId::of_key(target);
+    cx.keyspace.on_expired != OnExpired::Remove || sources.iter().any(|source| SlotId::of_key(source) != slot)
 }
 
 /// Reserves log space for a command whose effects are larger than its request: `bytes` is the additional size. Must be

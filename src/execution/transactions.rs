@@ -51,7 +51,7 @@ fn delay_bus_if_needed(cx: &mut Cx<'_>) {
 /// Returns true if a watched key was changed or has expired.
 fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     let selected = cx.keyspace.db;
-    // An expired key that is kept does not mark the watch as changed.
+    // A kept key sets no flag when it expires, so check that it still exists.
     let has_expired = cx.session.watched_keys().iter().filter(|watched| watched.existed).any(|watched| {
         cx.keyspace.db = watched.db;
         !cx.keyspace.exists(&watched.key)

@@ -1,8 +1,8 @@
 //! The connection of a client: a task that reads requests, runs them and sends the replies.
 //!
 //! Each poll reads into a buffer that all connections of the worker share. It runs all complete requests and sends
-//! their replies with one write. The connection itself stores only an incomplete request, in `input`, and replies that
-//! the socket did not accept, in `unsent`. So most clients need no buffers of their own.
+//! their replies with one write, at once or in the next poll (`deferred_replies.rs`). The connection itself stores only an
+//! incomplete request and replies that wait. So an idle client needs no buffers of its own.
 //!
 //! As in Redis, a connection with unsent replies continues to run requests. If there are too many unsent replies, the
 //! output buffer limits close the connection.

@@ -135,8 +135,8 @@ impl<'e> NewDataSet<'e> {
         let indexes: BTreeSet<DbIndex> = old.dbs().chain(new.dbs()).map(|(index, _)| index).collect();
         for index in indexes {
             let (old_db, new_db) = (old.take_db(index), new.take_db(index));
-            keyspace.update_earliest_expiry(new_db.earliest_expiry_ms());
             old.put_db(index, new_db);
+            keyspace.update_earliest_expiry(old.db_or_empty(index).earliest_expiry_ms());
             new.put_db(index, old_db);
         }
         old.set_sequence(sequence);

@@ -1,8 +1,8 @@
 //! The numbers of keys in each database, so that DBSIZE and INFO need not visit the slots.
 //!
-//! Each thread adds its changes to its own *lane*, so writers share no memory. A change is *open* until its slot is
-//! unlocked. A reader adds up the lanes at a moment without open changes. So it sees each command as a whole or not at
-//! all. A lane is locked after any slots, and its holder waits for no slot.
+//! Each thread adds its changes to its own *stripe*, so writers share no memory. A change is *open* until its slot is
+//! unlocked. A reader adds up the stripes at a moment without open changes. So it sees each command as a whole or not at
+//! all. A stripe is locked after any slots, and its holder waits for no slot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,12 +12,12 @@ use smallvec::SmallVec;
 use super::{DbIndex, DbRef};
 use crate::base::memory;
 
-/// With more threads, some share a lane.
-const LANE_COUNT: usize = 64;
-/// A reader waits for open changes for about 20 µs. Writers of other lanes may wait for the reader meanwhile.
+/// With more threads, some share a stripe.
+const STRIPE_COUNT: usize = 64;
+/// A reader waits for open changes for about 20 µs. Writers of other stripes may wait for the reader meanwhile.
 const SPINS_MAX: u32 = 500;
 
-/// The numbers of one database. In a lane they can wrap around, because one thread may remove what another has added.
+/// The numbers of one database. In a stripe they can wrap around, because one thread may remove what another has added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DbCounts {
     pub keys: u64,
@@ -53,23 +53,23 @@ impl DbCounts {
 
 #[derive(Default)]
 #[repr(align(128))]
-struct Lane {
-    sums: Mutex<LaneSums>,
+struct Stripe {
+    sums: Mutex<StripeSums>,
     /// Number of changes that have ended.
     closed: AtomicU64,
 }
 
 #[derive(Default)]
-struct LaneSums {
+struct StripeSums {
     /// Number of changes that have begun.
     opened: u64,
     by_db: SmallVec<[DbCounts; 1]>,
 }
 
-pub struct KeyCounts(Box<[Lane; LANE_COUNT]>);
+pub struct KeyCounts(Box<[Stripe; STRIPE_COUNT]>);
 
 /// The changes of one locked slot. Dropping it ends them.
-pub(super) struct OpenChange<'a>(&'a Lane);
+pub(super) struct OpenChange<'a>(&'a Stripe);
 
 impl Drop for OpenChange<'_> {
     #[inline]
@@ -80,7 +80,7 @@ impl Drop for OpenChange<'_> {
 
 impl KeyCounts {
     pub(super) fn new() -> KeyCounts {
-        KeyCounts(Box::new(std::array::from_fn(|_| Lane::default())))
+        KeyCounts(Box::new(std::array::from_fn(|_| Stripe::default())))
     }
 
     /// Records that the numbers of a database have changed in a locked slot. `open` belongs to the guard of this slot.
@@ -93,8 +93,8 @@ impl KeyCounts {
         after: DbCounts,
     ) {
         let is_first = open.is_none();
-        let lane = open.get_or_insert_with(|| OpenChange(&self.0[memory::thread_index() % LANE_COUNT])).0;
-        let (sums, db) = (&mut *lane.sums.lock(), usize::from(db));
+        let stripe = open.get_or_insert_with(|| OpenChange(&self.0[memory::thread_index() % STRIPE_COUNT])).0;
+        let (sums, db) = (&mut *stripe.sums.lock(), usize::from(db));
         sums.opened += u64::from(is_first);
         if sums.by_db.len() <= db {
             sums.by_db.resize(db + 1, DbCounts::default());
@@ -108,14 +108,14 @@ impl KeyCounts {
     /// false.
     #[must_use]
     pub fn read(&self, first: DbIndex, totals: &mut [DbCounts]) -> bool {
-        let (mut locked, mut spins) = (SmallVec::<[MutexGuard<'_, LaneSums>; LANE_COUNT]>::new(), 0);
-        while let Some(lane) = self.0.get(locked.len()) {
-            let sums = lane.sums.lock();
-            if sums.opened == lane.closed.load(Ordering::Acquire) {
+        let (mut locked, mut spins) = (SmallVec::<[MutexGuard<'_, StripeSums>; STRIPE_COUNT]>::new(), 0);
+        while let Some(stripe) = self.0.get(locked.len()) {
+            let sums = stripe.sums.lock();
+            if sums.opened == stripe.closed.load(Ordering::Acquire) {
                 locked.push(sums);
                 continue;
             }
-            // The open command may need its lane again.
+            // The open command may need its stripe again.
             drop(sums);
             if spins == SPINS_MAX {
                 return false;
@@ -129,11 +129,11 @@ impl KeyCounts {
 
     /// Like [`KeyCounts::read`], and includes open changes. The caller must hold all slots, so these are its own.
     pub fn read_exclusive(&self, first: DbIndex, totals: &mut [DbCounts]) {
-        self.0.iter().for_each(|lane| lane.sums.lock().add_to(first, totals));
+        self.0.iter().for_each(|stripe| stripe.sums.lock().add_to(first, totals));
     }
 }
 
-impl LaneSums {
+impl StripeSums {
     fn add_to(&self, first: DbIndex, totals: &mut [DbCounts]) {
         totals.iter_mut().zip(self.by_db.iter().skip(first.into())).for_each(|(total, counts)| total.add(*counts));
     }

@@ -20,6 +20,8 @@ pub struct Keyspace {
     /// The slots that may have keys with an expiry.
     pub with_expiries: Box<OccupiedSlots>,
     pub counts: KeyCounts,
+    /// No database has more keys than this in one slot, except after a race. RANDOMKEY uses and lowers it.
+    pub slot_keys_bound: AtomicU64,
     hasher: KeyHasher,
     database_count: DbIndex,
     /// Lower bound of all expiry times: no key and no hash field expires before this Unix time in milliseconds.
@@ -95,6 +97,7 @@ impl Keyspace {
             occupied: Box::new(OccupiedSlots::new()),
             with_expiries: Box::new(OccupiedSlots::new()),
             counts: KeyCounts::new(),
+            slot_keys_bound: AtomicU64::new(0),
             hasher,
             database_count,
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
@@ -212,8 +215,8 @@ impl Keyspace {
         self.database_count
     }
 
-    /// Lowers `earliest_expiry_ms` to `expiry_ms`, if that is earlier. Call this for every new expiry, after locking
-    /// the key's slot.
+    /// Lowers `earliest_expiry_ms` to `expiry_ms`, if that is earlier. Call this for every new expiry, when the key is
+    /// in its locked slot.
     ///
     /// This order makes a concurrent expiry scan safe. The scan first resets `earliest_expiry_ms` and then visits the
     /// occupied slots. So either the scan sees the new expiry, or this call comes after the reset.

@@ -54,4 +54,5 @@ pub use db::Db;
 pub use db_access::{DbMut, DbRef};
 pub use entry::{Entry, EntryRef, StringEncoding};
 pub use keyspace::Keyspace;
+pub use other_dbs::ListedKeys;
 pub use slot::{DbIndex, SlotData, SlotGuard, SlotState, WatchFlag};

@@ -18,8 +18,6 @@ use super::slot::DbIndex;
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
 
-/// With more keys of one database, a table needs less memory than the list.
-const DB_KEYS_MAX: usize = 4;
 /// A longer list takes no more keys. This limits the bytes that a change moves.
 const LISTED_KEYS_MAX: usize = 512;
 
@@ -56,6 +54,9 @@ pub struct ListedKeys<'a> {
 }
 
 impl<'a> ListedKeys<'a> {
+    /// With more keys of one database, a table needs less memory than the list.
+    pub const DB_KEYS_MAX: usize = 4;
+
     #[inline]
     pub fn count(self) -> usize {
         if self.only_expiring { self.keys.iter().filter(|key| key.has_expiry).count() } else { self.keys.len() }
@@ -143,7 +144,7 @@ impl OtherDbs {
     }
 
     fn has_room_in_list(&self, db_keys: usize) -> bool {
-        db_keys <= DB_KEYS_MAX && self.listed.len() < LISTED_KEYS_MAX
+        db_keys <= ListedKeys::DB_KEYS_MAX && self.listed.len() < LISTED_KEYS_MAX
     }
 
     fn add_to_list(&mut self, index: DbIndex, hash: u64, entry: Entry) -> EntryPosition {

@@ -431,6 +431,12 @@ fn import_mode_loses_no_key_that_another_client_only_reads() {
         ZRANGESTORE {t}e {t}geo 0 -1 => :0
         GEOSEARCHSTORE {t}f {t}geo FROMLONLAT 1 1 BYRADIUS 1 km => :0
         PFMERGE {t}merged {t}log
+        SADD {t}live 2
+        SUNIONSTORE {t}union {t}set {t}text {t}live => :1
+        SET {t}bits b
+        BITOP OR {t}or {t}text {t}bits => :1
+        HEXPIRE hash 100 FIELDS 1 f => [:-2]
+        HGETEX hash EX 100 FIELDS 1 f => [nil]
         COPY {t}text {t}copy => :0
         HINCRBY hash g 1 => :1
         DEL deleted => :0

@@ -4,11 +4,11 @@
 use std::ops::ControlFlow;
 
 use super::reply_member;
-use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::{CommandKeyspace, notify};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::effects::must_propagate_result;
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;
@@ -135,7 +135,7 @@ fn store_result(cx: &mut Cx<'_>, args: &[&[u8]], operation: SetOperation, event:
         }
     } else {
         let entry = result.into_value().into_entry(target, None, access);
-        let result_effect = match keys.iter().any(|key| SlotId::of_key(key) != SlotId::of_key(target)) {
+        let result_effect = match must_propagate_result(cx, target, keys) {
             true => prepare_rebuild_effect(cx, args, entry.view(), db, target)?,
             false => Vec::new(),
         };

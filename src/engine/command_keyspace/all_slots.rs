@@ -7,7 +7,7 @@
 //! scan locked the slot, it propagates the DEL at once. If the command holds the slot, the DEL is appended to the
 //! command's pending effects.
 
-use super::{CommandKeyspace, Lookup};
+use super::{CommandKeyspace, Intent};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::engine::effect::del_effect_bytes;
@@ -92,7 +92,7 @@ impl CommandKeyspace<'_> {
 
     /// Removes those of `keys` that have expired, if `on_expired` allows it. All keys must be in this slot.
     pub fn delete_expired_keys(&mut self, id: SlotId, keys: &[Vec<u8>]) {
-        if !self.on_expired.removes(Lookup::Read) {
+        if !self.on_expired.removes(Intent::Read) {
             return;
         }
         let bytes: usize = keys.iter().map(|key| del_effect_bytes(key)).sum();

@@ -1,7 +1,7 @@
 //! Access to collections: checks the type of a key, changes the collection in place, and removes the key if the
 //! collection is empty.
 
-use super::{CommandKeyspace, KeyLocation, Lookup};
+use super::{CommandKeyspace, Intent, KeyLocation};
 use crate::base::random;
 use crate::engine::notify;
 use crate::resp::ReplyError;
@@ -77,7 +77,7 @@ impl CommandKeyspace<'_> {
         make: impl FnOnce() -> CollectionValue,
         change: impl FnOnce(&mut Entry) -> (u64, R),
     ) -> Result<R, ReplyError> {
-        let (location, at) = self.find_for(Lookup::Write, key);
+        let (location, at) = self.find_for(Intent::Write, key);
         let at = match at {
             Some(at) => {
                 of_type(self.entry(location, at), value_type)?;

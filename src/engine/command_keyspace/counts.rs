@@ -1,18 +1,41 @@
 //! Numbers about whole databases, and the choice of a random slot. Usually they need few slots or none.
 
+use std::sync::atomic::Ordering;
+
 use super::CommandKeyspace;
-use crate::base::key_slot::SlotId;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::store::key_counts::DbCounts;
-use crate::store::{DbIndex, DbRef};
+use crate::store::{DbIndex, DbRef, ListedKeys};
 
 /// Number of keys that are sampled for the average lifetime in a database.
-const TTL_SAMPLES: u64 = 64;
-/// Limits of the search for these samples: in total, and for each database in a slot.
-const TTL_SLOTS_MAX: usize = 128;
+const TTL_SAMPLES: u64 = 32;
+/// After this many slots, the search for samples continues only for databases that it has not met yet.
+const TTL_SLOTS: usize = 128;
+/// Number of buckets that are sampled in each table.
 const TTL_BUCKETS_MAX: u32 = 8;
-/// A random slot is chosen among at least this many slots that have keys of the database.
-const CANDIDATE_SLOTS_MIN: u64 = 32;
+
+#[derive(Clone, Copy, Default)]
+struct TtlSample {
+    sum_ms: u128,
+    count: u64,
+}
+
+impl TtlSample {
+    fn add_keys_of(&mut self, db: DbRef<'_>, now_ms: u64) {
+        for bucket in 0..TTL_BUCKETS_MAX {
+            if self.count >= TTL_SAMPLES {
+                return;
+            }
+            db.visit_bucket(bucket, |_, entry| {
+                if let Some(expiry_ms) = entry.expiry_ms() {
+                    self.sum_ms += u128::from(expiry_ms.saturating_sub(now_ms));
+                    self.count += 1;
+                }
+            });
+        }
+    }
+}
 
 impl CommandKeyspace<'_> {
     /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
@@ -53,54 +76,55 @@ impl CommandKeyspace<'_> {
     /// found. `counts` is the result of [`CommandKeyspace::db_counts`].
     pub fn average_ttls_ms(&mut self, counts: &[DbCounts]) -> Vec<u64> {
         let (with_expiries, now_ms) = (&self.shared_keyspace.with_expiries, self.wall_ms);
-        let mut sums_and_samples = vec![(0u128, 0u64); counts.len()];
-        let mut missing: u64 = counts.iter().map(|counts| counts.expiring_keys.min(TTL_SAMPLES)).sum();
-        let (mut slots, mut visits) = (with_expiries.iter_from_random(), 0);
-        while let Some(id) = slots.next().filter(|_| missing > 0 && visits < TTL_SLOTS_MAX) {
+        let mut samples = vec![None::<TtlSample>; counts.len()];
+        let mut unfinished: Vec<usize> = (0..counts.len()).filter(|index| counts[*index].expiring_keys > 0).collect();
+        for (visits, id) in with_expiries.iter_from_random().enumerate() {
+            let is_enough = |sample: TtlSample| sample.count >= TTL_SAMPLES || visits >= TTL_SLOTS;
+            while unfinished.pop_if(|index| samples[*index].is_some_and(is_enough)).is_some() {}
+            if unfinished.is_empty() {
+                break;
+            }
             self.slots.with_slot(id, |slot| {
                 let mut dbs = slot.dbs().filter(|(_, db)| db.expiring_count() > 0).peekable();
                 if dbs.peek().is_none() {
-                    return with_expiries.remove(id);
+                    with_expiries.remove(id);
                 }
-                visits += 1;
-                for (index, db) in dbs {
-                    let (sum_ms, samples) = &mut sums_and_samples[usize::from(index)];
-                    for bucket in 0..if *samples < TTL_SAMPLES { TTL_BUCKETS_MAX } else { 0 } {
-                        db.visit_bucket(bucket, |_, entry| {
-                            if let Some(expiry_ms) = entry.expiry_ms().filter(|_| *samples < TTL_SAMPLES) {
-                                *sum_ms += u128::from(expiry_ms.saturating_sub(now_ms));
-                                *samples += 1;
-                                missing = missing.saturating_sub(1);
-                            }
-                        });
-                    }
-                }
+                dbs.for_each(|(index, db)| samples[usize::from(index)].get_or_insert_default().add_keys_of(db, now_ms));
             });
         }
-        sums_and_samples.into_iter().map(|(sum_ms, samples)| (sum_ms / u128::from(samples.max(1))) as u64).collect()
+        let average_ms = |sample: TtlSample| (sample.sum_ms / u128::from(sample.count.max(1))) as u64;
+        samples.into_iter().map(|sample| sample.map_or(0, average_ms)).collect()
     }
 
-    /// Returns a random slot. The probability is about proportional to the number of its keys.
-    ///
-    /// It chooses among consecutive slots from a random one on. It continues until these have about their share of all
-    /// keys, so that a large slot gets neither too few nor too many draws.
+    /// Returns a random slot. The probability is proportional to the number of its keys.
     pub(super) fn random_slot(&mut self) -> Option<SlotId> {
-        let (index, occupied) = (self.db, &self.shared_keyspace.occupied);
-        let (total, slot_count) = (Some(self.key_count()).filter(|total| *total > 0)?, occupied.count());
-        let (mut keys, mut candidates, mut chosen) = (0, 0, None);
-        for (visits, id) in (1..).zip(occupied.iter_from_random()) {
+        let keyspace = self.shared_keyspace;
+        let total = Some(self.key_count()).filter(|total| *total > 0)?;
+        let (bound, tries_max) = (keyspace.slot_keys_bound.load(Ordering::Relaxed).max(1), keyspace.occupied.count());
+        // Rejection sampling, if it probably needs far fewer slots than a visit of all.
+        let expected_tries = bound * SLOT_COUNT as u64 / total;
+        let tries = 0..if expected_tries < tries_max / 4 { tries_max } else { 0 };
+        let mut drawn = tries.filter_map(|_| SlotId::new(random::below(SLOT_COUNT as u64) as u16));
+        drawn.find(|id| random::below(bound) < self.slot_len(*id) as u64).or_else(|| self.random_of_all_slots())
+    }
+
+    /// Like [`CommandKeyspace::random_slot`]. Visits each occupied slot, and renews the bound.
+    fn random_of_all_slots(&mut self) -> Option<SlotId> {
+        let (index, keyspace) = (self.db, self.shared_keyspace);
+        let (mut total, mut largest, mut chosen) = (0, 0, None);
+        for id in keyspace.occupied.iter() {
             let count = self.slots.with_slot(id, |slot| {
-                occupied.remove_if_empty(id, slot);
+                keyspace.occupied.remove_if_empty(id, slot);
+                largest = slot.tables().map(|(_, db)| db.len()).fold(largest, usize::max);
                 slot.visible_db(index).map_or(0, DbRef::len) as u64
             });
-            (keys, candidates) = (keys + count, candidates + u64::from(count > 0));
-            if count > 0 && random::below(keys) < count {
+            total += count;
+            if count > 0 && random::below(total) < count {
                 chosen = Some(id);
             }
-            let has_share = (keys * slot_count).abs_diff(total * visits) <= total * visits / 8;
-            if keys >= total || candidates >= CANDIDATE_SLOTS_MIN && has_share {
-                break;
-            }
+        }
+        if !self.slots.skipped_busy_slot {
+            keyspace.slot_keys_bound.store(largest.max(ListedKeys::DB_KEYS_MAX) as u64, Ordering::Relaxed);
         }
         chosen
     }

@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::{CommandKeyspace, Lookup};
+use super::{CommandKeyspace, Intent};
 use crate::engine::effect::hdel_effect_bytes;
 use crate::engine::notify;
 use crate::store::entry_table::scan_position;
@@ -13,10 +13,10 @@ impl CommandKeyspace<'_> {
     /// Removes expired fields of a hash. This is a separate change, before the changes of the command. Removes the key
     /// if the hash is empty afterwards. Does nothing if `on_expired` keeps the fields.
     #[cold]
-    pub fn expire_fields<N: AsRef<[u8]>>(&mut self, lookup: Lookup, key: &[u8], names: &[N]) {
+    pub fn expire_fields<N: AsRef<[u8]>>(&mut self, intent: Intent, key: &[u8], names: &[N]) {
         let (location, Some(at)) = self.find(key) else { return };
         if names.is_empty()
-            || !self.on_expired.removes(lookup)
+            || !self.on_expired.removes(intent)
             || !self.pending_effects.can_delete_expired(hdel_effect_bytes(key, names))
         {
             return;

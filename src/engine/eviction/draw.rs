@@ -5,33 +5,54 @@ use std::ops::Range;
 
 use crate::base::random;
 use crate::store::expiry_ranges::RANGE_ENTRIES;
-use crate::store::{DbIndex, DbRef, SlotData};
+use crate::store::{DbIndex, DbRef, ListedKeys, SlotData};
 
 /// More keys would be cheaper. But databases often have equal key names, and such keys have similar scores.
 const LISTED_KEYS_PER_DRAW: usize = 3;
 
-pub(super) enum Draw {
-    Bucket(DbIndex, u32),
+pub(super) enum Draw<'a> {
+    Bucket(DbIndex, DbRef<'a>, u32),
     /// A random range with expiry times, in a table in which few keys can be evicted.
     ExpiringRange(DbIndex),
-    /// Ranks in [`SlotData::listed_keys`].
-    Listed(Range<usize>),
+    /// The listed keys with these ranks.
+    Listed(ListedKeys<'a>, Range<usize>),
 }
 
-impl Draw {
+impl<'a> Draw<'a> {
+    /// Returns `count` random draws of a slot, or none if it has no weight.
     #[inline]
-    pub fn random(slot: &SlotData, is_volatile: bool) -> Option<Draw> {
-        let weight = Some(slot_weight(slot, is_volatile)).filter(|weight| *weight > 0)?;
-        let mut drawn = random::below(weight.into()) as u32;
+    pub fn random(slot: &'a SlotData, is_volatile: bool, count: usize) -> impl Iterator<Item = Draw<'a>> {
+        let weight = u64::from(slot_weight(slot, is_volatile));
+        (0..if weight > 0 { count } else { 0 }).map(move |_| Draw::nth(slot, is_volatile, random::below(weight) as u32))
+    }
+
+    #[inline]
+    fn nth(slot: &'a SlotData, is_volatile: bool, mut drawn: u32) -> Draw<'a> {
         for (index, db) in slot.tables() {
             match drawn.checked_sub(table_weight(db, is_volatile)) {
                 Some(rest) => drawn = rest,
-                None if is_sparse(db, is_volatile) => return Some(Draw::ExpiringRange(index)),
-                None => return Some(Draw::Bucket(index, drawn)),
+                None if is_sparse(db, is_volatile) => return Draw::ExpiringRange(index),
+                None => return Draw::Bucket(index, db, drawn),
             }
         }
         let first = drawn as usize * LISTED_KEYS_PER_DRAW;
-        Some(Draw::Listed(first..first + LISTED_KEYS_PER_DRAW))
+        Draw::Listed(slot.listed_keys(is_volatile), first..first + LISTED_KEYS_PER_DRAW)
+    }
+
+    #[inline]
+    pub fn prefetch_bucket(&self) {
+        if let Draw::Bucket(_, db, bucket) = self {
+            db.prefetch_bucket(*bucket);
+        }
+    }
+
+    #[inline]
+    pub fn prefetch_entries(&self) {
+        match self {
+            Draw::Bucket(_, db, bucket) => db.prefetch_bucket_entries(*bucket),
+            Draw::Listed(keys, ranks) => keys.get(ranks.clone()).for_each(|(_, _, entry)| entry.prefetch_header()),
+            Draw::ExpiringRange(_) => {}
+        }
     }
 }
 

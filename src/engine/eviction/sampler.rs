@@ -6,6 +6,7 @@
 use smallvec::SmallVec;
 
 use super::draw::Draw;
+use super::slot_weights::DRAWS_PER_SLOT_MAX;
 use super::{EvictionResult, EvictionRun};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
@@ -15,7 +16,7 @@ use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
 use crate::store::{DbIndex, DbMut, SlotGuard};
 
-const DRAWS_PER_BATCH: usize = 16;
+const SLOTS_PER_BATCH: usize = 16;
 /// After this many batches without a key, the search counts the slots again. The second time, it gives up.
 const EMPTY_BATCHES_MAX: u32 = 4;
 /// Unused samples count for this long. Then the next victim needs new samples, which can find newer keys.
@@ -81,12 +82,15 @@ impl Sampler {
 
     fn sample_batch(&mut self, run: &EvictionRun<'_>) {
         let (keyspace, weights) = (&run.engine.keyspace, run.engine.memory.slot_weights.current());
-        let slots = [(); DRAWS_PER_BATCH].map(|()| weights.random_slot().inspect(|id| keyspace.slot(*id).prefetch()));
+        let (Some(slots), draws_per_slot) = (weights.random_slots::<SLOTS_PER_BATCH>(), weights.draws_per_slot())
+        else {
+            return;
+        };
         drop(weights);
+        slots.iter().for_each(|id| keyspace.slot(*id).prefetch());
         // A lock instruction waits for earlier prefetches. So all slots are locked first, and stay locked.
-        let mut locked = SmallVec::<[(SlotId, SlotGuard<'_>); DRAWS_PER_BATCH]>::new();
+        let mut locked = SmallVec::<[(SlotId, SlotGuard<'_>); SLOTS_PER_BATCH]>::new();
         let places = slots.map(|id| {
-            let id = id?;
             locked.iter().position(|(other, _)| *other == id).or_else(|| {
                 locked.push((id, keyspace.slot(id).try_lock_while(|| false)?));
                 Some(locked.len() - 1)
@@ -95,34 +99,28 @@ impl Sampler {
         let (locked, is_volatile) = (&mut locked[..], run.is_volatile());
         locked.iter().for_each(|(_, slot)| slot.prefetch_extra());
         locked.iter().for_each(|(_, slot)| slot.prefetch_other_dbs());
-        let draws = places.map(|at| Some((at?, Draw::random(&locked[at?].1, is_volatile)?)));
-        for (at, draw) in draws.iter().flatten() {
-            if let Draw::Bucket(db, bucket) = *draw {
-                locked[*at].1.db_or_empty(db).prefetch_bucket(bucket);
+        let mut draws = SmallVec::<[(usize, Draw<'_>); SLOTS_PER_BATCH * DRAWS_PER_SLOT_MAX]>::new();
+        for at in places.into_iter().flatten() {
+            for draw in Draw::random(&locked[at].1, is_volatile, draws_per_slot) {
+                draw.prefetch_bucket();
+                draws.push((at, draw));
             }
         }
-        for (at, draw) in draws.iter().flatten() {
-            let slot = &locked[*at].1;
-            match draw {
-                Draw::Bucket(db, bucket) => slot.db_or_empty(*db).prefetch_bucket_entries(*bucket),
-                Draw::Listed(ranks) => {
-                    slot.listed_keys(is_volatile).get(ranks.clone()).for_each(|(_, _, entry)| entry.prefetch_header());
-                }
-                Draw::ExpiringRange(_) => {}
-            }
-        }
-        for (at, draw) in draws.into_iter().flatten() {
-            let (id, ref mut slot) = locked[at];
+        draws.iter().for_each(|(_, draw)| draw.prefetch_entries());
+        let mut sparse_tables = Vec::new();
+        for (at, draw) in draws {
             let mut add = |(db, word, entry)| {
-                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: id, db, word }));
+                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: locked[at].0, db, word }));
             };
             match draw {
-                Draw::Bucket(db, bucket) => {
-                    slot.db_or_empty(db).visit_bucket(bucket, |word, entry| add((db, word, entry)))
-                }
-                Draw::Listed(ranks) => slot.listed_keys(is_volatile).get(ranks).for_each(add),
-                Draw::ExpiringRange(db) => self.sample_range(run, id, db, slot.db_mut(db)),
+                Draw::Bucket(index, db, bucket) => db.visit_bucket(bucket, |word, entry| add((index, word, entry))),
+                Draw::Listed(keys, ranks) => keys.get(ranks).for_each(add),
+                Draw::ExpiringRange(index) => sparse_tables.push((at, index)),
             }
+        }
+        for (at, index) in sparse_tables {
+            let (id, slot) = &mut locked[at];
+            self.sample_range(run, *id, index, slot.db_mut(index));
         }
     }
 

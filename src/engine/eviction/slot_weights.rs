@@ -2,6 +2,8 @@
 //!
 //! The weights of all slots (`draw.rs`) are added up once a second, so a choice needs only a binary search.
 
+use std::hint::select_unpredictable;
+
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::EvictionRun;
@@ -10,12 +12,15 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 
 const AGE_MS_MAX: u64 = 1000;
+pub(super) const DRAWS_PER_SLOT_MAX: usize = 4;
 
 pub(super) struct SlotWeights {
     /// The slots with a weight, in ascending order.
     slots: Vec<SlotId>,
     /// For each of `slots`, the sum of its weight and all earlier weights.
     sums: Vec<u32>,
+    /// Number of hash tables in `slots`.
+    table_count: usize,
     is_volatile: bool,
     counted_ms: u64,
 }
@@ -23,7 +28,7 @@ pub(super) struct SlotWeights {
 impl Default for SlotWeights {
     fn default() -> SlotWeights {
         let (slots, sums) = (Vec::with_capacity(SLOT_COUNT), Vec::with_capacity(SLOT_COUNT));
-        SlotWeights { slots, sums, is_volatile: false, counted_ms: 0 }
+        SlotWeights { slots, sums, table_count: 0, is_volatile: false, counted_ms: 0 }
     }
 }
 
@@ -40,27 +45,45 @@ impl SlotWeights {
         self.slots.is_empty()
     }
 
-    /// Returns a random slot. The probability is proportional to its weight.
+    /// Returns random slots. The probability of a slot is proportional to its weight.
     #[inline]
-    pub fn random_slot(&self) -> Option<SlotId> {
-        let drawn = random::below(u64::from(*self.sums.last()?)) as u32;
-        Some(self.slots[self.sums.partition_point(|sum| *sum <= drawn)])
+    pub fn random_slots<const N: usize>(&self) -> Option<[SlotId; N]> {
+        let total = u64::from(*self.sums.last()?);
+        let drawn = [(); N].map(|()| random::below(total) as u32);
+        // The binary searches advance together, so that their cache misses overlap.
+        let (mut firsts, mut len) = ([0; N], self.sums.len());
+        while len > 1 {
+            let half = len / 2;
+            for (first, drawn) in firsts.iter_mut().zip(&drawn) {
+                *first = select_unpredictable(self.sums[*first + half - 1] <= *drawn, *first + half, *first);
+            }
+            len -= half;
+        }
+        Some(firsts.map(|at| self.slots[at]))
+    }
+
+    /// Returns the number of draws from each chosen slot. A slot with many tables is slow to weigh, and has enough
+    /// different keys for several draws.
+    pub fn draws_per_slot(&self) -> usize {
+        (self.table_count / self.slots.len().max(1) / 3).clamp(1, DRAWS_PER_SLOT_MAX)
     }
 
     fn count(&mut self, run: &EvictionRun<'_>, previous: &SlotWeights) {
         let (keyspace, is_volatile, mut sum) = (&run.engine.keyspace, run.is_volatile(), 0u32);
         self.slots.clear();
         self.sums.clear();
+        self.table_count = 0;
         for id in keyspace.occupied.iter() {
-            let weight = match keyspace.slot(id).try_lock_while(|| false) {
-                Some(slot) => slot_weight(&slot, is_volatile),
+            let (weight, table_count) = match keyspace.slot(id).try_lock_while(|| false) {
+                Some(slot) => (slot_weight(&slot, is_volatile), slot.tables().count()),
                 // A locked slot may have keys.
-                None => previous.of_slot(id).unwrap_or(1),
+                None => (previous.of_slot(id).unwrap_or(1), 1),
             };
             if weight > 0 {
                 sum = sum.saturating_add(weight);
                 self.slots.push(id);
                 self.sums.push(sum);
+                self.table_count += table_count;
             }
         }
         (self.is_volatile, self.counted_ms) = (is_volatile, run.now_ms);

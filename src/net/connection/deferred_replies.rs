@@ -8,6 +8,7 @@
 use std::task::Context;
 
 use super::Connection;
+use super::write::clear_output;
 use crate::engine::session::CloseMode;
 use crate::execution::Executor;
 
@@ -15,7 +16,7 @@ use crate::execution::Executor;
 const DEFERRED_BYTES_MAX: usize = 8 * 1024;
 
 impl Connection {
-    /// Like [`Connection::send`], for the replies that end a run of all input.
+    /// Like [`Connection::send`], for the last replies, after all input has run.
     pub(super) fn send_or_defer(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, executor: &Executor) {
         if !(1..=DEFERRED_BYTES_MAX).contains(&output.len()) || !self.can_defer(cx) {
             return self.send(cx, output, executor);
@@ -28,7 +29,7 @@ impl Connection {
         } else {
             self.send_bytes(cx, output, executor);
         }
-        output.clear();
+        clear_output(output);
     }
 
     fn can_defer(&self, cx: &mut Context<'_>) -> bool {

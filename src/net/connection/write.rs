@@ -20,6 +20,13 @@ pub(super) const SEND_BYTES: usize = 64 * 1024;
 /// Maximum size of the unsent replies of a client that is not authenticated.
 const UNAUTHENTICATED_UNSENT_BYTES_MAX: u64 = 1024;
 
+/// Empties the output of a worker. Frees the memory of a large reply, also of one that only a script has got.
+#[inline]
+pub(super) fn clear_output(output: &mut Vec<u8>) {
+    output.clear();
+    output.shrink_to(2 * SEND_BYTES);
+}
+
 impl Connection {
     /// Sends `output` after the unsent replies, and clears it.
     pub(super) fn send(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, executor: &Executor) {
@@ -31,9 +38,7 @@ impl Connection {
             None => self.send_bytes(cx, output, executor),
             Some(Attachment { at, bytes }) => self.send_parts(cx, [&output[..at], &bytes, &output[at..]], executor),
         }
-        output.clear();
-        // Free the memory of a large reply.
-        output.shrink_to(2 * SEND_BYTES);
+        clear_output(output);
     }
 
     /// Makes new replies wait for the disk or for replicas, if the configuration asks for this.
@@ -121,7 +126,7 @@ impl Connection {
         }
     }
 
-    /// Returns the length of the output that the socket has not got yet.
+    /// Returns the length of the unsent and the held output.
     pub(super) fn pending_bytes(&self) -> usize {
         self.unsent.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
     }

@@ -190,13 +190,21 @@ impl<'c> Primary<'c> {
         for db in &self.databases_with(slot)? {
             self.client.run(&["SELECT", db])?;
             to.client.run(&["SELECT", db])?;
+            let mut previous = Vec::new();
             while let OwnedFrame::Array(keys) =
                 self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?
                 && !keys.is_empty()
             {
+                if keys == previous {
+                    let address = &self.view.address;
+                    return Err(format!(
+                        "{address} keeps expired keys of slot {slot}. If it has import-mode on, end the import first."
+                    ));
+                }
                 keys.iter()
                     .filter_map(OwnedFrame::as_bytes)
                     .try_for_each(|key| self.move_key(db, key, to, is_owner))?;
+                previous = keys;
             }
         }
         Ok(())

@@ -179,7 +179,8 @@ fn large_keys_that_change_are_copied_with_little_memory() {
     const STRING_BYTES: u64 = 48 << 20;
     for diskless_sync in ["yes", "no"] {
         let primary = Server::start_with(&["--appendonly", "no", "--repl-diskless-sync", diskless_sync]);
-        let replica = Server::start();
+        // The peak includes the mapped pages of the new journal, which has a lane for each worker.
+        let replica = Server::start_with(&["--io-threads", "2"]);
         let (mut writer, mut reader) = (primary.client(), replica.client());
         check(&mut writer, "EVAL \"for i = 1, 30000 do redis.call('ZADD', KEYS[1], i, i) end\" 1 board");
         check(&mut writer, &format!("DEBUG POPULATE 1 text {STRING_BYTES} => +OK"));
