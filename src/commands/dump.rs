@@ -133,7 +133,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let base_ms = if options.absolute_ttl { 0 } else { cx.keyspace.wall_ms as i64 };
     let expiry_ms = (ttl_ms != 0).then(|| ttl_ms.wrapping_add(base_ms));
     match expiry_ms {
-        Some(expiry_ms) if expiry_ms <= cx.keyspace.now_ms as i64 => {
+        Some(expiry_ms) if expiry_ms <= cx.keyspace.deleting_expiry_ms() as i64 => {
             // The new key would already be expired, so it is not created. REPLACE still removes the old key.
             if options.replace
                 && let Some(replaced) = cx.keyspace.remove(key)

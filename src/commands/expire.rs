@@ -79,7 +79,7 @@ fn expire_generic(cx: &mut Cx<'_>, args: &[&[u8]], base_ms: u64, unit: TimeUnit)
         None => false,
     };
     if allowed {
-        if expiry_ms <= cx.keyspace.now_ms as i64 {
+        if expiry_ms <= cx.keyspace.deleting_expiry_ms() as i64 {
             lazyfree::free_entry(cx.keyspace.remove(key));
             let lazy = cx.config().lazyfree_lazy_expire;
             cx.keyspace.effect.set(cx.keyspace.db, &[if lazy { b"UNLINK" } else { b"DEL" }, key]);

@@ -8,9 +8,10 @@ use std::cell::Cell;
 use smallvec::SmallVec;
 
 use super::arguments::parse_integer;
+use super::hash_expiry::set_hdel_effect;
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
-use crate::engine::Intent;
+use crate::engine::{Intent, OnExpired};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
@@ -229,7 +230,7 @@ pub fn hsetnx(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Returns the names of the fields that existed.
+/// Returns the names of the fields that existed. With `import-mode`, expired fields stay, as in Valkey.
 #[inline]
 pub(super) fn remove_fields<'a>(
     cx: &mut Cx<'_>,
@@ -237,9 +238,13 @@ pub(super) fn remove_fields<'a>(
     names: &[&'a [u8]],
 ) -> Result<SmallVec<[&'a [u8]; 8]>, ReplyError> {
     let mut removed = SmallVec::new();
+    let (keeps_expired, now_ms) = (cx.keyspace.on_expired == OnExpired::RemoveIfWritten, cx.keyspace.now_ms);
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::for_removal(entry);
-        removed.extend(names.iter().filter(|name| hash.remove(name)).copied());
+        removed.extend(names.iter().copied().filter(|name| {
+            let is_kept = keeps_expired && hash.view().get(name).is_some_and(|field| field.is_expired(now_ms));
+            !is_kept && hash.remove(name)
+        }));
         (removed.len() as u64, ())
     })?;
     Ok(removed)
@@ -248,8 +253,11 @@ pub(super) fn remove_fields<'a>(
 /// HDEL key field [field ...]
 pub fn hdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let removed = remove_fields(cx, args[1], &args[2..])?;
-    if !removed.is_empty() {
-        cx.keyspace.notify_removed_fields(args[1], &removed);
+    match cx.keyspace.on_expired {
+        _ if removed.is_empty() => {}
+        // A replay of the request would also remove the expired fields.
+        OnExpired::RemoveIfWritten => set_hdel_effect(cx, args[1], &removed),
+        OnExpired::Remove | OnExpired::Keep => cx.keyspace.notify_removed_fields(args[1], &removed),
     }
     cx.reply.integer(removed.len() as i64);
     Ok(())

@@ -9,7 +9,7 @@ use super::arguments::{ArgumentReader, parse_integer};
 use super::hash::{limits, remove_expired_named, remove_fields, reply_fields};
 use super::hash_options::FieldList;
 use crate::base::number::DecimalText;
-use crate::engine::Intent;
+use crate::engine::{Intent, OnExpired};
 use crate::execution::context::{CommandResult, Cx};
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;
@@ -196,7 +196,7 @@ fn set_field_expiry(
 ) -> Result<Vec<i64>, ReplyError> {
     remove_expired_named(cx, Intent::Read, key, names)?;
     let now_ms = cx.keyspace.now_ms;
-    let (limits, is_past) = (limits(cx), expiry_ms <= now_ms);
+    let (limits, is_past) = (limits(cx), expiry_ms <= cx.keyspace.deleting_expiry_ms());
     if !is_past {
         cx.engine().check_newer_write(Feature::FieldExpiry, cx.session)?;
     }
@@ -241,7 +241,7 @@ fn set_field_expiry(
 }
 
 /// Sets the effect of the command to an HDEL of `names`.
-fn set_hdel_effect(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) {
+pub(super) fn set_hdel_effect(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) {
     let effect: SmallVec<[&[u8]; 8]> = [b"HDEL", key].into_iter().chain(names.iter().copied()).collect();
     cx.keyspace.effect.set(cx.keyspace.db, &effect);
     cx.keyspace.notify_removed_fields(key, names);
@@ -413,19 +413,24 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     let request = HsetexRequest::parse(cx, args)?;
     let names: SmallVec<[&[u8]; 8]> = request.pairs.iter().step_by(2).copied().collect();
-    remove_expired_named(cx, Intent::Write, key, &names)?;
+    remove_expired_named(cx, Intent::Read, key, &names)?;
+    let now_ms = cx.keyspace.now_ms;
     let hash = cx.keyspace.collection_for_change(key, ValueType::Hash)?.map(HashRef::new);
-    let is_present = |name: &&[u8]| hash.is_some_and(|hash| hash.get(name).is_some());
+    let field = |name: &[u8]| hash?.get(name).filter(|field| !field.is_expired(now_ms));
     let allowed = request.key_must_exist.is_none_or(|must_exist| hash.is_some() == must_exist)
-        && request.must_exist.is_none_or(|present| names.iter().all(|name| is_present(name) == present));
-    let expires = |name: &&[u8]| hash.and_then(|hash| hash.get(name)).is_some_and(|field| field.expiry_ms.is_some());
+        && request.must_exist.is_none_or(|present| names.iter().all(|name| field(name).is_some() == present));
+    let keeps_expiry = matches!(request.expiry, FieldExpiry::Keep)
+        && names.iter().filter_map(|name| field(name)).any(|field| field.expiry_ms.is_some());
     if allowed {
+        if cx.keyspace.on_expired == OnExpired::RemoveIfWritten {
+            remove_expired_named(cx, Intent::Write, key, &names)?;
+        }
         match request.expiry {
             // Then the effect is an HSET, which Redis 7 knows.
-            FieldExpiry::Keep if !names.iter().any(expires) => {
-                set_with_expiry(cx, key, request.pairs, FieldExpiry::Clear)?
+            FieldExpiry::Keep if !keeps_expiry => set_with_expiry(cx, key, request.pairs, FieldExpiry::Clear)?,
+            FieldExpiry::At(expiry_ms) if expiry_ms <= cx.keyspace.deleting_expiry_ms() => {
+                remove_instead_of_set(cx, key, &names)?
             }
-            FieldExpiry::At(expiry_ms) if expiry_ms <= cx.keyspace.now_ms => remove_instead_of_set(cx, key, &names)?,
             expiry => set_with_expiry(cx, key, request.pairs, expiry)?,
         }
     }

@@ -219,7 +219,7 @@ fn store<N: Number>(cx: &mut Cx<'_>, key: &[u8], value: N, expiry: Expiry, keeps
     let had_expiry = (keeps_expiry || expiry == Expiry::Clear)
         && cx.keyspace.peek(key).is_some_and(|entry| entry.expiry_ms().is_some());
     let expiry = if keeps_expiry && had_expiry { Expiry::Keep } else { expiry };
-    if matches!(expiry, Expiry::At(expiry_ms) if expiry_ms <= cx.keyspace.now_ms) {
+    if matches!(expiry, Expiry::At(expiry_ms) if expiry_ms <= cx.keyspace.deleting_expiry_ms()) {
         delete_key(cx, key);
         return;
     }

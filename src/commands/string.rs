@@ -298,7 +298,7 @@ pub fn getex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     match option {
         ExpiryOption::Time(unit, text) => {
             let expiry_ms = unit.parse(cx, text)?;
-            if unit.is_absolute() && expiry_ms <= cx.keyspace.now_ms {
+            if unit.is_absolute() && expiry_ms <= cx.keyspace.deleting_expiry_ms() {
                 delete_key(cx, key);
             } else {
                 cx.keyspace.set_expiry(key, Some(expiry_ms));

@@ -175,6 +175,11 @@ impl<'a> CommandKeyspace<'a> {
         self.now_ms = 1;
     }
 
+    /// Returns the latest time that deletes a key or field at once if it becomes its expiry.
+    pub fn deleting_expiry_ms(&self) -> u64 {
+        if self.on_expired == OnExpired::RemoveIfWritten { 0 } else { self.now_ms }
+    }
+
     /// Sets the time to now, between two commands that use the same locks. Does nothing if `now_ms` is 0.
     pub fn refresh_time(&mut self) {
         if self.now_ms != 0 {

@@ -23,7 +23,7 @@ pub enum DbRef<'a> {
 
 #[inline(never)]
 fn find_listed(keys: &[ListedKey], hash: u64, key: &[u8]) -> Option<EntryPosition> {
-    let is_match = |listed: &ListedKey| listed.scan_position == scan_position(hash) && listed.word.entry().has_key(key);
+    let is_match = |listed: &ListedKey| listed.word.tag() == hash as u16 && listed.word.entry().has_key(key);
     keys.iter().position(is_match).map(|index| EntryPosition::new(index, hash))
 }
 
@@ -46,7 +46,7 @@ impl<'a> DbRef<'a> {
     pub fn expiring_count(self) -> usize {
         match self {
             DbRef::Table(db) => db.expiring_count(),
-            DbRef::Listed(keys) => keys.iter().filter(|key| key.has_expiry).count(),
+            DbRef::Listed(keys) => keys.iter().filter(|key| key.has_expiry()).count(),
         }
     }
 
@@ -54,7 +54,7 @@ impl<'a> DbRef<'a> {
     pub fn earliest_expiry_ms(self) -> u64 {
         match self {
             DbRef::Table(db) => db.earliest_expiry_ms(),
-            DbRef::Listed(keys) => keys.iter().map(|key| key.earliest_expiry_ms).min().unwrap_or(NO_EXPIRY_MS),
+            DbRef::Listed(keys) => keys.iter().map(ListedKey::earliest_expiry_ms).min().unwrap_or(NO_EXPIRY_MS),
         }
     }
 
@@ -91,7 +91,8 @@ impl<'a> DbRef<'a> {
         match self {
             DbRef::Table(db) => db.table.scan(cursor, hasher, visit),
             DbRef::Listed(keys) => {
-                keys.iter().filter(|key| key.scan_position >= cursor).map(|key| key.word.entry()).for_each(visit);
+                let is_ahead = |entry: &EntryRef<'_>| cursor == 0 || scan_position(hasher.hash(entry.key())) >= cursor;
+                keys.iter().map(|key| key.word.entry()).filter(is_ahead).for_each(visit);
                 CURSOR_END
             }
         }
@@ -177,8 +178,7 @@ impl<'a> KeysMut<'a> {
             KeysMut::Table(db) => db.update_expiry_stats(at, before, after),
             KeysMut::Listed(keys) => {
                 let key = &mut keys[at.index];
-                key.has_expiry = after.is_some();
-                key.earliest_expiry_ms = key.earliest_expiry_ms.min(after.unwrap_or(NO_EXPIRY_MS));
+                key.set_expiry(key.earliest_expiry_ms().min(after.unwrap_or(NO_EXPIRY_MS)), after.is_some());
             }
         }
     }
@@ -263,8 +263,9 @@ impl<'a> DbMut<'a, '_> {
         match self.keys() {
             KeysMut::Table(db) => db.update_earliest_expiry(scan_position, expiry_ms),
             KeysMut::Listed(keys) => {
-                for key in keys.iter_mut().filter(|key| key.scan_position == scan_position) {
-                    key.earliest_expiry_ms = key.earliest_expiry_ms.min(expiry_ms);
+                // The list stores no positions. The next scan raises the bounds of the other keys again.
+                for key in keys {
+                    key.set_expiry(key.earliest_expiry_ms().min(expiry_ms), key.has_expiry());
                 }
             }
         }
@@ -286,8 +287,8 @@ impl<'a> DbMut<'a, '_> {
             KeysMut::Table(db) => db.scan_expiring(cursor, before_ms, hasher, visit),
             KeysMut::Listed(_) if cursor >= CURSOR_END => None,
             KeysMut::Listed(keys) => {
-                for key in keys.iter_mut().filter(|key| key.earliest_expiry_ms < before_ms) {
-                    key.earliest_expiry_ms = visit(key.word.entry());
+                for key in keys.iter_mut().filter(|key| key.earliest_expiry_ms() < before_ms) {
+                    key.set_expiry(visit(key.word.entry()), key.has_expiry());
                 }
                 Some(CURSOR_END)
             }

@@ -40,8 +40,8 @@ const DISTANCE_MAX: usize = 384;
 const BUCKETS_PER_ENTRY_MAX: usize = 64;
 /// A table shrinks if less than 1/6 of its words are live.
 const SHRINK_DIVISOR: u32 = 6;
-/// Number of random buckets that a sample tries. If all are empty, it searches from the start.
-const SAMPLE_TRIES: u32 = 1000;
+/// Number of random words that a sample tries. If all are empty, it searches from the start.
+const SAMPLE_TRIES: u32 = 8000;
 /// Cursor that [`EntryTable::scan`] returns when the scan is complete. All other cursors are 32-bit hash positions.
 pub const CURSOR_END: u64 = 1 << 32;
 /// Number of significant bits in the scan cursor of a table with at most 2^17 buckets. These are the highest of the
@@ -89,11 +89,11 @@ struct Rehash {
 }
 
 impl EntryTable {
-    /// Creates a table of one bucket. Each entry comes with its hash.
-    pub(super) fn of_few(entries: impl ExactSizeIterator<Item = (u64, Entry)>) -> EntryTable {
+    /// Creates a table of one bucket. Each entry comes with its tag, because one bucket needs no other part of the hash.
+    pub(super) fn of_few(entries: impl ExactSizeIterator<Item = (u16, Entry)>) -> EntryTable {
         assert!(entries.len() <= USED_WORDS_MAX as usize);
         let mut current = Buckets::with_count(1);
-        entries.for_each(|(hash, entry)| _ = current.insert(hash, entry));
+        entries.for_each(|(tag, entry)| _ = current.insert(tag.into(), entry));
         EntryTable { current, extra: None }
     }
 
@@ -443,14 +443,9 @@ impl EntryTable {
             _ => &self.current,
         };
         let mut rng = Rng::from_seed(random);
-        let mut tries = (0..SAMPLE_TRIES).map(|_| rng.below(buckets.bucket_count().into()) as u32);
-        let bucket = tries.find(|bucket| buckets.live_indexes(*bucket).next().is_some()).unwrap_or(0);
-        let live: smallvec::SmallVec<[usize; BUCKET_WORDS]> = buckets.live_indexes(bucket).collect();
-        let index = match live.len() {
-            0 => buckets.next_live_index(bucket)?,
-            count => live[(random >> 16) as usize % count],
-        };
-        Some(buckets.entry(index))
+        let word_count = u64::from(buckets.bucket_count()) * BUCKET_WORDS as u64;
+        let found = (0..SAMPLE_TRIES).find_map(|_| buckets.try_entry(rng.below(word_count) as usize));
+        found.or_else(|| Some(buckets.entry(buckets.next_live_index(0)?)))
     }
 }
 

@@ -13,8 +13,8 @@ use super::buckets::{Word, prefetch_slice};
 use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
 use super::entry::{Entry, EntryRef};
-use super::entry_table::{EntryPosition, EntryTable, WordIndex, scan_position};
-use super::slot::DbIndex;
+use super::entry_table::{EntryPosition, EntryTable, WordIndex};
+use super::slot::{DbIndex, NO_EXPIRY_MS};
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
 
@@ -24,25 +24,40 @@ const LISTED_KEYS_MAX: usize = 512;
 /// A key of a database that has no table in this slot.
 pub struct ListedKey {
     pub(super) word: Word,
-    /// Lower bound of the expiry times of the key and its parts, in Unix milliseconds.
-    pub(super) earliest_expiry_ms: u64,
-    pub(super) scan_position: u32,
+    /// Little-endian. Bit 0 is [`ListedKey::has_expiry`], and the other bits are [`ListedKey::earliest_expiry_ms`].
+    expiry: [u8; 6],
     db: DbIndex,
-    pub(super) has_expiry: bool,
 }
 
-const _: () = assert!(size_of::<ListedKey>() == 24);
+const _: () = assert!(size_of::<ListedKey>() == 16);
 
 impl ListedKey {
+    /// The stored form of [`NO_EXPIRY_MS`]. As a time, it is after the year 6000.
+    const NEVER: u64 = (1 << 47) - 1;
+
     fn new(db: DbIndex, hash: u64, entry: Entry) -> ListedKey {
-        let (earliest_expiry_ms, has_expiry) = (entry.view().next_expiry_ms(), entry.view().expiry_ms().is_some());
-        let (word, scan_position) = (Word::new(hash, entry), scan_position(hash));
-        ListedKey { word, earliest_expiry_ms, scan_position, db, has_expiry }
+        let (earliest_ms, has_expiry) = (entry.view().next_expiry_ms(), entry.view().expiry_ms().is_some());
+        let mut key = ListedKey { word: Word::new(hash, entry), expiry: [0; 6], db };
+        key.set_expiry(earliest_ms, has_expiry);
+        key
     }
 
-    /// Returns the bits of the hash that a table uses. The other bits are zero.
-    fn table_hash(&self) -> u64 {
-        u64::from(self.scan_position) << u32::BITS | u64::from(self.word.tag())
+    pub(super) fn has_expiry(&self) -> bool {
+        self.expiry[0] & 1 == 1
+    }
+
+    /// Returns a lower bound of the expiry times of the key and its parts, in Unix milliseconds.
+    pub(super) fn earliest_expiry_ms(&self) -> u64 {
+        let [a, b, c, d, e, f] = self.expiry;
+        match u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) >> 1 {
+            Self::NEVER => NO_EXPIRY_MS,
+            earliest_ms => earliest_ms,
+        }
+    }
+
+    pub(super) fn set_expiry(&mut self, earliest_ms: u64, has_expiry: bool) {
+        let stored = if earliest_ms == NO_EXPIRY_MS { Self::NEVER } else { earliest_ms.min(Self::NEVER - 1) };
+        self.expiry.copy_from_slice(&(stored << 1 | u64::from(has_expiry)).to_le_bytes()[..6]);
     }
 }
 
@@ -54,17 +69,17 @@ pub struct ListedKeys<'a> {
 }
 
 impl<'a> ListedKeys<'a> {
-    /// With more keys of one database, a table needs less memory than the list.
+    /// With more keys of one database, a table is faster than the list, and needs about as much memory.
     pub const DB_KEYS_MAX: usize = 4;
 
     #[inline]
     pub fn count(self) -> usize {
-        if self.only_expiring { self.keys.iter().filter(|key| key.has_expiry).count() } else { self.keys.len() }
+        if self.only_expiring { self.keys.iter().filter(|key| key.has_expiry()).count() } else { self.keys.len() }
     }
 
     /// Returns the keys with these ranks, each with its place in its database.
     pub fn get(self, ranks: Range<usize>) -> impl Iterator<Item = (DbIndex, WordIndex, EntryRef<'a>)> {
-        let wanted = self.keys.iter().enumerate().filter(move |(_, key)| !self.only_expiring || key.has_expiry);
+        let wanted = self.keys.iter().enumerate().filter(move |(_, key)| !self.only_expiring || key.has_expiry());
         wanted.skip(ranks.start).take(ranks.len()).map(move |(at, key)| {
             let place = self.keys[..at].iter().rev().take_while(|earlier| earlier.db == key.db).count();
             (key.db, WordIndex(place), key.word.entry())
@@ -192,7 +207,7 @@ impl OtherDbs {
         let listed = DbRef::Listed(&self.listed[range.clone()]);
         let (earliest_expiry_ms, expiring_keys) = (listed.earliest_expiry_ms(), listed.expiring_count() as u32);
         let table = self
-            .edit_list(|keys| EntryTable::of_few(keys.drain(range).map(|mut key| (key.table_hash(), key.word.take()))));
+            .edit_list(|keys| EntryTable::of_few(keys.drain(range).map(|mut key| (key.word.tag(), key.word.take()))));
         Db::from_table(index, table, earliest_expiry_ms, expiring_keys)
     }
 

@@ -437,13 +437,18 @@ fn import_mode_loses_no_key_that_another_client_only_reads() {
         BITOP OR {t}or {t}text {t}bits => :1
         HEXPIRE hash 100 FIELDS 1 f => [:-2]
         HGETEX hash EX 100 FIELDS 1 f => [nil]
+        HSETEX hash FXX FIELDS 1 f 2 => :0
+        HGETDEL hash FIELDS 1 f => [nil]
+        HSET hash live 1
+        HDEL hash f live => :1
+        PEXPIREAT {t}live 5 => :1
         COPY {t}text {t}copy => :0
         HINCRBY hash g 1 => :1
         DEL deleted => :0
         "#,
     );
     keys.split(' ').for_each(|key| check(&mut source, &format!("PERSIST {key} => :1")));
-    check(&mut source, "HPERSIST hash FIELDS 1 f => [:1]\nEXISTS deleted => :0");
+    check(&mut source, "HPERSIST hash FIELDS 1 f => [:1]\nEXISTS deleted => :0\nPERSIST {t}live => :1");
     wait_until_in_sync(&mut source, &mut copy);
     assert_eq!(copy.run("DEBUG DIGEST"), other.run("DEBUG DIGEST"));
 }
