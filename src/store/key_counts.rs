@@ -14,7 +14,7 @@ use crate::base::memory;
 
 /// With more threads, some share a stripe.
 const STRIPE_COUNT: usize = 64;
-/// A reader waits for open changes for about 20 µs. Writers of other stripes may wait for the reader meanwhile.
+/// A reader spins this often for an open change, which takes about 20 µs. Meanwhile, it holds the earlier stripes.
 const SPINS_MAX: u32 = 500;
 
 /// The numbers of one database. In a stripe they can wrap around, because one thread may remove what another has added.
@@ -31,14 +31,14 @@ pub struct DbCounts {
 impl DbCounts {
     /// Returns the numbers of a database inside one slot.
     #[inline]
-    pub fn of(db: DbRef<'_>, is_hidden: bool) -> DbCounts {
+    pub(super) fn of(db: DbRef<'_>, is_hidden: bool) -> DbCounts {
         let keys = db.len() as u64;
         let visible_keys = if is_hidden { 0 } else { keys };
         DbCounts { keys, visible_keys, expiring_keys: db.expiring_count() as u64, table_bytes: db.table_bytes() as u64 }
     }
 
     #[inline]
-    pub fn add(&mut self, other: DbCounts) {
+    fn add(&mut self, other: DbCounts) {
         self.combine(other, u64::wrapping_add);
     }
 
@@ -104,32 +104,46 @@ impl KeyCounts {
         counts.combine(before, u64::wrapping_sub);
     }
 
-    /// Adds the numbers of the databases from `first` on to `totals`. If a change stays open, adds nothing and returns
-    /// false.
+    /// Adds the numbers of the databases from `first` on to `totals`. Waits for open changes while `keep_waiting` returns
+    /// true. If it gives up, it adds nothing and returns false.
     #[must_use]
-    pub fn read(&self, first: DbIndex, totals: &mut [DbCounts]) -> bool {
-        let (mut locked, mut spins) = (SmallVec::<[MutexGuard<'_, StripeSums>; STRIPE_COUNT]>::new(), 0);
-        while let Some(stripe) = self.0.get(locked.len()) {
-            let sums = stripe.sums.lock();
-            if sums.opened == stripe.closed.load(Ordering::Acquire) {
-                locked.push(sums);
-                continue;
+    pub fn read(&self, first: DbIndex, totals: &mut [DbCounts], mut keep_waiting: impl FnMut() -> bool) -> bool {
+        while let Err(open) = self.try_read(first, totals) {
+            // Its thread may need this core.
+            loop {
+                if !keep_waiting() {
+                    return false;
+                }
+                std::thread::yield_now();
+                if open.lock_if_closed().is_some() {
+                    break;
+                }
             }
-            // The open command may need its stripe again.
-            drop(sums);
-            if spins == SPINS_MAX {
-                return false;
-            }
-            spins += 1;
-            std::hint::spin_loop();
+        }
+        true
+    }
+
+    /// The error is a stripe whose change has stayed open.
+    fn try_read(&self, first: DbIndex, totals: &mut [DbCounts]) -> Result<(), &Stripe> {
+        let mut locked = SmallVec::<[MutexGuard<'_, StripeSums>; STRIPE_COUNT]>::new();
+        for stripe in self.0.iter() {
+            let spin = || (0..SPINS_MAX).inspect(|_| std::hint::spin_loop()).find_map(|_| stripe.lock_if_closed());
+            locked.push(stripe.lock_if_closed().or_else(spin).ok_or(stripe)?);
         }
         locked.into_iter().for_each(|sums| sums.add_to(first, totals));
-        true
+        Ok(())
     }
 
     /// Like [`KeyCounts::read`], and includes open changes. The caller must hold all slots, so these are its own.
     pub fn read_exclusive(&self, first: DbIndex, totals: &mut [DbCounts]) {
         self.0.iter().for_each(|stripe| stripe.sums.lock().add_to(first, totals));
+    }
+}
+
+impl Stripe {
+    /// A stripe with an open change must stay unlocked, because the command may need it again.
+    fn lock_if_closed(&self) -> Option<MutexGuard<'_, StripeSums>> {
+        Some(self.sums.lock()).filter(|sums| sums.opened == self.closed.load(Ordering::Acquire))
     }
 }
 

@@ -570,3 +570,26 @@ fn flushall_during_writes() {
     client.run("SET after v");
     assert_eq!(client.run("DBSIZE"), Reply::Integer(1));
 }
+
+#[test]
+fn dbsize_sees_each_rename_as_a_whole() {
+    let server = Server::start();
+    let mut counter = server.client();
+    check(&mut counter, "MSET a0 v a1 v a2 v");
+    std::thread::scope(|scope| {
+        let renamers = [0, 1, 2].map(|number| {
+            let mut client = server.client();
+            scope.spawn(move || {
+                for _ in 0..50 {
+                    client.send(
+                        format!("RENAME a{number} b{number}\nRENAME b{number} a{number}\n").repeat(50).as_bytes(),
+                    );
+                    (0..100).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
+                }
+            })
+        });
+        while !renamers.iter().all(|renamer| renamer.is_finished()) {
+            check(&mut counter, "DBSIZE => :3");
+        }
+    });
+}

@@ -226,16 +226,19 @@ fn a_command_in_a_script_fails_if_its_reply_is_too_large() {
 
 #[test]
 fn a_reply_does_not_wait_for_the_end_of_a_later_busy_script() {
-    // Both clients need the same worker.
-    let server = Server::start_with(&["--io-threads", "1", "--busy-reply-threshold", "10"]);
-    let [mut sleeper, mut writer, mut runner] = [(); 3].map(|()| server.client());
-    [&mut sleeper, &mut writer, &mut runner].into_iter().for_each(|client| _ = client.id());
-    // After the sleep, the worker finds both requests at once.
-    sleeper.send_line("DEBUG SLEEP 0.1");
-    writer.send_line("INCR counter");
-    runner.send_line("EVAL \"while true do end\" 0");
-    assert_eq!((sleeper.reply(), writer.reply()), (Reply::ok(), Reply::Integer(1)));
-    writer.wait_for("SCRIPT KILL", &Reply::ok());
-    assert!(runner.reply().is_error());
-    assert_eq!(writer.run("INCR counter"), Reply::Integer(2));
+    for policy in ["everysec", "always"] {
+        // Both clients need the same worker.
+        let server =
+            Server::start_with(&["--io-threads", "1", "--busy-reply-threshold", "10", "--appendfsync", policy]);
+        let [mut sleeper, mut writer, mut runner] = [(); 3].map(|()| server.client());
+        [&mut sleeper, &mut writer, &mut runner].into_iter().for_each(|client| _ = client.id());
+        // After the sleep, the worker finds both requests at once.
+        sleeper.send_line("DEBUG SLEEP 0.1");
+        writer.send_line("INCR counter");
+        runner.send_line("EVAL \"while true do end\" 0");
+        assert_eq!((sleeper.reply(), writer.reply()), (Reply::ok(), Reply::Integer(1)));
+        writer.wait_for("SCRIPT KILL", &Reply::ok());
+        assert!(runner.reply().is_error());
+        assert_eq!(writer.run("INCR counter"), Reply::Integer(2));
+    }
 }

@@ -6,7 +6,7 @@ use super::CommandKeyspace;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::store::key_counts::DbCounts;
-use crate::store::{DbIndex, DbRef, ListedKeys};
+use crate::store::{DbRef, ListedKeys};
 
 /// Number of keys that are sampled for the average lifetime in a database.
 const TTL_SAMPLES: u64 = 32;
@@ -41,35 +41,15 @@ impl CommandKeyspace<'_> {
     /// Returns the number of keys in the database. Includes expired keys that are not yet removed.
     pub fn key_count(&mut self) -> u64 {
         let mut totals = [DbCounts::default()];
-        self.read_counts(self.db, &mut totals);
+        self.slots.read_counts(self.db, &mut totals);
         totals[0].visible_keys
     }
 
     /// Returns the numbers of each database.
     pub fn db_counts(&mut self) -> Vec<DbCounts> {
         let mut totals = vec![DbCounts::default(); usize::from(self.shared_keyspace.database_count())];
-        self.read_counts(0, &mut totals);
+        self.slots.read_counts(0, &mut totals);
         totals
-    }
-
-    /// Adds the numbers of the databases from `first` on to `totals`.
-    fn read_counts(&mut self, first: DbIndex, totals: &mut [DbCounts]) {
-        let keyspace = self.shared_keyspace;
-        if self.slots.has_all_locked() {
-            return keyspace.counts.read_exclusive(first, totals);
-        }
-        if keyspace.counts.read(first, totals) {
-            return;
-        }
-        // A long command adds or removes keys. A visit of each slot waits for it, and delays no other command.
-        for id in keyspace.occupied.iter() {
-            self.slots.with_slot(id, |slot| {
-                for (index, db) in slot.dbs().skip_while(|(index, _)| *index < first) {
-                    let Some(total) = totals.get_mut(usize::from(index - first)) else { break };
-                    total.add(DbCounts::of(db, slot.is_hidden()));
-                }
-            });
-        }
     }
 
     /// Estimates the average lifetime of the expiring keys in each database, in milliseconds. It is 0 if no such key is

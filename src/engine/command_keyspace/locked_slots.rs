@@ -14,6 +14,7 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::script::{SerialGuard, SerialLock};
 use crate::store::entry_table::EntryPosition;
+use crate::store::key_counts::DbCounts;
 use crate::store::{DbIndex, Keyspace, SlotData, SlotGuard, SlotState};
 
 /// The `script_busy` argument for lock timeouts in this file. It can stay false, because other commands are rejected
@@ -286,6 +287,18 @@ impl<'a> LockedSlots<'a> {
                 R::default()
             }
         }
+    }
+
+    /// Adds the numbers of the databases from `first` on to `totals`. If another command is adding or removing keys, it
+    /// waits or gives up as [`LockedSlots::with_slot`] does.
+    pub(super) fn read_counts(&mut self, first: DbIndex, totals: &mut [DbCounts]) {
+        if self.has_all_locked() {
+            return self.keyspace.counts.read_exclusive(first, totals);
+        }
+        assert!(!self.has_any_locked(), "a command that counts keys holds all slots or none");
+        let mut timeout = LockTimeout::for_slots(&NOT_BUSY);
+        let keep_waiting = || self.waits_for_locks || timeout.keep_waiting();
+        self.skipped_busy_slot = self.skipped_busy_slot || !self.keyspace.counts.read(first, totals, keep_waiting);
     }
 
     /// Like [`LockedSlots::with_slot`], for changes of keys. Calls the observers first.

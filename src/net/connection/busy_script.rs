@@ -30,9 +30,13 @@ impl Connection {
     }
 
     fn read_and_reply(&mut self, executor: &mut Executor) {
-        if self.held.is_some() {
-            let Ok(replies) = self.release_replies(&executor.worker) else { return };
-            self.unsent.push(&replies);
+        let is_durable = |ticket: &mut u64| executor.worker.effect_sink().is_some_and(|sink| sink.is_durable(*ticket));
+        let has_become_durable = self.awaited_ticket.take_if(is_durable).is_some();
+        if has_become_durable || self.held.is_some() {
+            if self.held.is_some() {
+                let Ok(replies) = self.release_replies(&executor.worker) else { return };
+                self.unsent.push(&replies);
+            }
             // After an error, the next poll closes the connection.
             if self.awaited_ticket.is_none() && self.write_unsent().is_err() {
                 self.session.close_mode = CloseMode::CloseAfterReply;

@@ -160,7 +160,7 @@ fn the_counts_show_a_change_of_two_slots_as_a_whole() {
     let keyspace = new_keyspace();
     let read = || {
         let mut counts = [DbCounts::default()];
-        keyspace.counts.read(2, &mut counts).then_some(counts[0].keys)
+        keyspace.counts.read(2, &mut counts, || false).then_some(counts[0].keys)
     };
     let lock = |number| keyspace.lock(SlotId::new(number).unwrap());
     let (mut first, mut second) = (lock(1), lock(2));
