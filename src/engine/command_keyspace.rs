@@ -64,7 +64,7 @@ pub enum OnExpired {
 }
 
 impl OnExpired {
-    /// Returns the rule for a client that does not write to a replica.
+    /// Returns the default rule of a server. A write to a replica must use [`OnExpired::Remove`] instead.
     pub fn for_role(is_replica: bool, import_mode: bool) -> OnExpired {
         match (is_replica, import_mode) {
             (true, _) => OnExpired::Keep,
@@ -175,7 +175,7 @@ impl<'a> CommandKeyspace<'a> {
         self.now_ms = 1;
     }
 
-    /// Returns the latest time that deletes a key or field at once if it becomes its expiry.
+    /// Returns a limit for new expiries. An expiry at or before this time deletes the key or field at once.
     pub fn deleting_expiry_ms(&self) -> u64 {
         if self.on_expired == OnExpired::RemoveIfWritten { 0 } else { self.now_ms }
     }
@@ -462,7 +462,7 @@ impl<'a> CommandKeyspace<'a> {
         match at {
             Some(at) => db.update(at, |entry| {
                 old_type = Some(entry.view().value_type());
-                // A read after the change would wait for the writes to the header.
+                // Read the access clock first. Later, the CPU would have to wait for the writes to the header.
                 let lru = clock.after_access(entry.view().lru(), random::below);
                 replace(entry, value);
                 match expiry {

@@ -292,7 +292,7 @@ impl Buckets {
         prefetch(first.load(Ordering::Relaxed).wrapping_add(home).cast());
     }
 
-    /// Returns what a search needs after the bucket that is `distance` buckets behind the home bucket.
+    /// Searches one bucket: the home bucket plus `distance`. Returns the memory that the search reads next.
     #[inline]
     pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
         let at = (0..distance).fold(self.home_bucket(hash_position(hash)), |at, _| self.next_bucket(at));

@@ -89,7 +89,7 @@ struct Rehash {
 }
 
 impl EntryTable {
-    /// Creates a table of one bucket. Each entry comes with its tag, because one bucket needs no other part of the hash.
+    /// Creates a table of one bucket. Such a table needs only the tag of each entry: the low 16 bits of its hash.
     pub(super) fn of_few(entries: impl ExactSizeIterator<Item = (u16, Entry)>) -> EntryTable {
         assert!(entries.len() <= USED_WORDS_MAX as usize);
         let mut current = Buckets::with_count(1);

@@ -1,8 +1,8 @@
-//! The numbers of keys in each database, so that DBSIZE and INFO need not visit the slots.
+//! Counts the keys of each database. DBSIZE and INFO read these counts instead of all slots.
 //!
 //! Each thread adds its changes to its own *stripe*, so writers share no memory. A change is *open* until its slot is
 //! unlocked. A reader adds up the stripes at a moment without open changes. So it sees each command as a whole or not at
-//! all. A stripe is locked after any slots, and its holder waits for no slot.
+//! all. A thread that holds the lock of a stripe never waits for a slot.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,12 +12,12 @@ use smallvec::SmallVec;
 use super::{DbIndex, DbRef};
 use crate::base::memory;
 
-/// With more threads, some share a stripe.
+/// If there are more threads than stripes, some threads share a stripe.
 const STRIPE_COUNT: usize = 64;
-/// A reader spins this often for an open change, which takes about 20 µs. Meanwhile, it holds the earlier stripes.
+/// Number of attempts (about 20 µs) to find a stripe without an open change. Earlier stripes stay locked meanwhile.
 const SPINS_MAX: u32 = 500;
 
-/// The numbers of one database. In a stripe they can wrap around, because one thread may remove what another has added.
+/// The counts of one database. In a stripe they can wrap around, because one thread may remove what another has added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DbCounts {
     pub keys: u64,
@@ -29,7 +29,7 @@ pub struct DbCounts {
 }
 
 impl DbCounts {
-    /// Returns the numbers of a database inside one slot.
+    /// Returns the counts of a database inside one slot.
     #[inline]
     pub(super) fn of(db: DbRef<'_>, is_hidden: bool) -> DbCounts {
         let keys = db.len() as u64;
@@ -68,7 +68,7 @@ struct StripeSums {
 
 pub struct KeyCounts(Box<[Stripe; STRIPE_COUNT]>);
 
-/// The changes of one locked slot. Dropping it ends them.
+/// Guard that keeps the changes of one locked slot open.
 pub(super) struct OpenChange<'a>(&'a Stripe);
 
 impl Drop for OpenChange<'_> {
@@ -83,7 +83,7 @@ impl KeyCounts {
         KeyCounts(Box::new(std::array::from_fn(|_| Stripe::default())))
     }
 
-    /// Records that the numbers of a database have changed in a locked slot. `open` belongs to the guard of this slot.
+    /// Records that the counts of a database have changed in a locked slot. `open` belongs to the guard of this slot.
     #[inline]
     pub(super) fn record<'a>(
         &'a self,
@@ -104,12 +104,12 @@ impl KeyCounts {
         counts.combine(before, u64::wrapping_sub);
     }
 
-    /// Adds the numbers of the databases from `first` on to `totals`. Waits for open changes while `keep_waiting` returns
+    /// Adds the counts of database `first + i` to `totals[i]`. Waits for open changes while `keep_waiting` returns
     /// true. If it gives up, it adds nothing and returns false.
     #[must_use]
     pub fn read(&self, first: DbIndex, totals: &mut [DbCounts], mut keep_waiting: impl FnMut() -> bool) -> bool {
         while let Err(open) = self.try_read(first, totals) {
-            // Its thread may need this core.
+            // Yield, because the thread with the open change may be waiting for this core.
             loop {
                 if !keep_waiting() {
                     return false;
@@ -123,7 +123,7 @@ impl KeyCounts {
         true
     }
 
-    /// The error is a stripe whose change has stayed open.
+    /// Tries to read once. If a change stays open, returns its stripe as the error.
     fn try_read(&self, first: DbIndex, totals: &mut [DbCounts]) -> Result<(), &Stripe> {
         let mut locked = SmallVec::<[MutexGuard<'_, StripeSums>; STRIPE_COUNT]>::new();
         for stripe in self.0.iter() {
@@ -134,14 +134,14 @@ impl KeyCounts {
         Ok(())
     }
 
-    /// Like [`KeyCounts::read`], and includes open changes. The caller must hold all slots, so these are its own.
+    /// Like [`KeyCounts::read`], but includes the caller's open changes. The caller must hold all slots.
     pub fn read_exclusive(&self, first: DbIndex, totals: &mut [DbCounts]) {
         self.0.iter().for_each(|stripe| stripe.sums.lock().add_to(first, totals));
     }
 }
 
 impl Stripe {
-    /// A stripe with an open change must stay unlocked, because the command may need it again.
+    /// Locks the stripe. Returns `None` if a change is open, because its command may need the lock again.
     fn lock_if_closed(&self) -> Option<MutexGuard<'_, StripeSums>> {
         Some(self.sums.lock()).filter(|sums| sums.opened == self.closed.load(Ordering::Acquire))
     }

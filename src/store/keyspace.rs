@@ -20,7 +20,7 @@ pub struct Keyspace {
     /// The slots that may have keys with an expiry.
     pub with_expiries: Box<OccupiedSlots>,
     pub counts: KeyCounts,
-    /// No database has more keys than this in one slot, except after a race. RANDOMKEY uses and lowers it.
+    /// Upper bound of the keys of one database in one slot. RANDOMKEY lowers it, and may miss a concurrent insert.
     pub slot_keys_bound: AtomicU64,
     hasher: KeyHasher,
     database_count: DbIndex,

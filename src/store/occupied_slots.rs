@@ -49,7 +49,7 @@ impl OccupiedSlots {
         self.word_counts().sum()
     }
 
-    /// Like [`OccupiedSlots::iter_wrapping`], from a random slot of the set on.
+    /// Like [`OccupiedSlots::iter_wrapping`], but starts at a random slot of the set.
     pub fn iter_from_random(&self) -> impl Iterator<Item = SlotId> {
         let mut rank = random::below(self.count().max(1));
         let words_before =

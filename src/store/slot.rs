@@ -220,7 +220,7 @@ impl SlotData {
         self.dbs().map(|(index, _)| index + 1).last().unwrap_or_default()
     }
 
-    /// Returns what a search in database 0 needs after the bucket at this distance from the home bucket.
+    /// Runs one step of a search in database 0. `distance` is 0 for the home bucket, and 1 for the next bucket.
     #[inline]
     pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
         self.db0.table.search_step(hash, distance)

@@ -1,4 +1,4 @@
-//! Numbers about whole databases, and the choice of a random slot. Usually they need few slots or none.
+//! Reads the statistics of databases, and chooses random slots. These functions usually lock few slots or none.
 
 use std::sync::atomic::Ordering;
 
@@ -45,7 +45,7 @@ impl CommandKeyspace<'_> {
         totals[0].visible_keys
     }
 
-    /// Returns the numbers of each database.
+    /// Returns the counts of each database.
     pub fn db_counts(&mut self) -> Vec<DbCounts> {
         let mut totals = vec![DbCounts::default(); usize::from(self.shared_keyspace.database_count())];
         self.slots.read_counts(0, &mut totals);
@@ -81,7 +81,7 @@ impl CommandKeyspace<'_> {
         let keyspace = self.shared_keyspace;
         let total = Some(self.key_count()).filter(|total| *total > 0)?;
         let (bound, tries_max) = (keyspace.slot_keys_bound.load(Ordering::Relaxed).max(1), keyspace.occupied.count());
-        // Rejection sampling, if it probably needs far fewer slots than a visit of all.
+        // Use rejection sampling if it is probably much faster than visiting all slots.
         let expected_tries = bound * SLOT_COUNT as u64 / total;
         let tries = 0..if expected_tries < tries_max / 4 { tries_max } else { 0 };
         let mut drawn = tries.filter_map(|_| SlotId::new(random::below(SLOT_COUNT as u64) as u16));

@@ -289,7 +289,7 @@ impl<'a> LockedSlots<'a> {
         }
     }
 
-    /// Adds the numbers of the databases from `first` on to `totals`. If another command is adding or removing keys, it
+    /// Adds the counts of database `first + i` to `totals[i]`. If another command is adding or removing keys, it
     /// waits or gives up as [`LockedSlots::with_slot`] does.
     pub(super) fn read_counts(&mut self, first: DbIndex, totals: &mut [DbCounts]) {
         if self.has_all_locked() {

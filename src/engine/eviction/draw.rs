@@ -7,7 +7,7 @@ use crate::base::random;
 use crate::store::expiry_ranges::RANGE_ENTRIES;
 use crate::store::{DbIndex, DbRef, ListedKeys, SlotData};
 
-/// More keys would be cheaper. But databases often have equal key names, and such keys have similar scores.
+/// Larger draws would be faster. But databases often have equal key names, and such keys have similar scores.
 const LISTED_KEYS_PER_DRAW: usize = 3;
 
 pub(super) enum Draw<'a> {

@@ -88,7 +88,7 @@ impl Sampler {
         };
         drop(weights);
         slots.iter().for_each(|id| keyspace.slot(*id).prefetch());
-        // A lock instruction waits for earlier prefetches. So all slots are locked first, and stay locked.
+        // A lock instruction waits for earlier prefetches. So lock all chosen slots first, and prefetch afterwards.
         let mut locked = SmallVec::<[(SlotId, SlotGuard<'_>); SLOTS_PER_BATCH]>::new();
         let places = slots.map(|id| {
             locked.iter().position(|(other, _)| *other == id).or_else(|| {

@@ -62,8 +62,8 @@ impl SlotWeights {
         Some(firsts.map(|at| self.slots[at]))
     }
 
-    /// Returns the number of draws from each chosen slot. A slot with many tables is slow to weigh, and has enough
-    /// different keys for several draws.
+    /// Returns the number of draws from each chosen slot. If a slot has many tables, computing its weight is slow.
+    /// Several draws share this cost.
     pub fn draws_per_slot(&self) -> usize {
         (self.table_count / self.slots.len().max(1) / 3).clamp(1, DRAWS_PER_SLOT_MAX)
     }

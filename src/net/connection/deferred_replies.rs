@@ -1,6 +1,6 @@
 //! Lets the other ready connections of the worker run their requests before this one sends its replies.
 //!
-//! The writes of all these connections then follow each other. So a client with several connections is woken once, and
+//! The worker then writes to all these sockets in a row. So a client with several connections wakes up only once, and
 //! the code of the kernel stays in the CPU cache. Nothing waits for a timer or for new input.
 //!
 //! Deferred replies come before all other output of the connection. Its next poll sends them first.

@@ -20,7 +20,7 @@ pub(super) const SEND_BYTES: usize = 64 * 1024;
 /// Maximum size of the unsent replies of a client that is not authenticated.
 const UNAUTHENTICATED_UNSENT_BYTES_MAX: u64 = 1024;
 
-/// Empties the output of a worker. Frees the memory of a large reply, also of one that only a script has got.
+/// Empties the output of a worker. Shrinks the buffer if a large reply to a client or script has enlarged it.
 #[inline]
 pub(super) fn clear_output(output: &mut Vec<u8>) {
     output.clear();
@@ -126,7 +126,7 @@ impl Connection {
         }
     }
 
-    /// Returns the length of the unsent and the held output.
+    /// Returns the number of bytes in `unsent` and `held`.
     pub(super) fn pending_bytes(&self) -> usize {
         self.unsent.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
     }
