@@ -68,6 +68,9 @@ struct LoadArguments {
     /// Number of different keys; each has 16 bytes
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
+    /// The connections select these databases in turn, for example 0,1,2
+    #[arg(long, value_delimiter = ',', default_value = "0")]
+    databases: Vec<u16>,
     /// The first four bytes of every key, for example {s}: for one slot
     #[arg(long, default_value = "key:")]
     prefix: String,
@@ -253,8 +256,13 @@ fn run_load(arguments: &LoadArguments) -> io::Result<()> {
     let mut connections = Vec::new();
     let (mut probe, mut subscribers) = (None, Vec::new());
     runtime.block_on(async {
-        for _ in 0..arguments.clients {
-            connections.push(LoadConnection::open(&arguments.host, arguments.port).await?);
+        for database in arguments.databases.iter().cycle().take(arguments.clients) {
+            let mut connection = LoadConnection::open(&arguments.host, arguments.port).await?;
+            if *database != 0 {
+                connection.request = format!("SELECT {database}\r\n").into_bytes();
+                connection.exchange(1, &buffer).await?;
+            }
+            connections.push(connection);
         }
         for _ in 0..arguments.subscribers {
             let mut subscriber = LoadConnection::open(&arguments.host, arguments.port).await?;

@@ -38,11 +38,12 @@ class LoadOptions:
     phases: int = 1
     series_ms: int = 0
     rate: int = 0
+    databases: str = "0"
 
     def arguments(self) -> list[str]:
         words = ["--mix", self.mix, "--prefix", self.prefix, "--order", self.order, "--value-kind", self.value_kind]
         for name in ("pipeline", "value_bytes", "clients", "keys", "operations", "seconds", "warmup_operations", "phases", "series_ms",
-                     "subscribers", "rate"):
+                     "subscribers", "rate", "databases"):
             words += ["--" + name.replace("_", "-"), str(getattr(self, name))]
         return words + (["--probe"] if self.probe else [])
 

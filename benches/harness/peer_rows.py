@@ -16,7 +16,9 @@ from .server import HarnessError, Server
 KEYS = LoadOptions().keys
 DEFRAG_S = 25
 # The speed of a virtual machine changes within seconds. With short turns, all servers meet the same changes.
-TURNS = 4
+TURNS = 8
+# Without a pipeline, the servers differ by only a few percent.
+UNPIPELINED_TURNS = 24
 LUA_STEP = 100_000
 BOTH_CORES = "0-1"
 LOAD_CORE = "1"
@@ -73,22 +75,22 @@ def _add_replica(start: Start, primary: Server, has_log: bool) -> Server:
 
 
 def _cpu_rounds(load: Load, server: Server, options: LoadOptions) -> Rounds:
-    """Each step measures one of the TURNS parts of a round."""
+    """Each step measures one turn, with a quarter of the operations of the warm-up."""
     server.wait_until_quiet()
     load.run(server, options)
-    options = replace(options, operations=options.operations // TURNS, warmup_operations=options.operations // 16)
+    options = replace(options, operations=options.operations // 4, warmup_operations=options.operations // 16)
     while True:
         yield (load.run(server, options).cpu_us,)
 
 
-def _command(name: str, target: float, options: LoadOptions, fill: str = "set") -> Row:
+def _command(name: str, target: float | None, options: LoadOptions, fill: str = "set") -> Row:
     def work(start: Start, load: Load) -> Rounds:
         server = start()
         if fill:
             _fill(load, server, options, fill)
         return _cpu_rounds(load, server, options)
 
-    return Row((Figure(name, "µs", target),), work, turns=TURNS)
+    return Row((Figure(name, "µs", target),), work, turns=TURNS if options.pipeline > 1 else UNPIPELINED_TURNS)
 
 
 def _batches(mix: str, operations: int = 1_000_000, keys: int = KEYS) -> LoadOptions:
@@ -99,12 +101,16 @@ def _singles(mix: str, value_bytes: int = 64, operations: int = 80_000, keys: in
     return LoadOptions(mix, 1, value_bytes, operations=operations, keys=keys)
 
 
-def _full_cache(start: Start, load: Load) -> Rounds:
-    server = start()
-    load.fill(server, LoadOptions(), KEYS)
-    limit = server.info("memory")["used_memory"]
-    server.command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", limit)
-    return _cpu_rounds(load, server, _batches("set", 500_000, 1000 * KEYS))
+def _full_cache(name: str, target: float | None, database_count: int = 1, prefix: str = "key:") -> Row:
+    def work(start: Start, load: Load) -> Rounds:
+        server, databases = start(), ",".join(map(str, range(database_count)))
+        options = replace(_batches("set", 500_000), databases=databases, prefix=prefix)
+        _fill(load, server, options, "set")
+        limit = server.info("memory")["used_memory"]
+        server.command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", limit)
+        return _cpu_rounds(load, server, replace(options, keys=1000 * KEYS))
+
+    return Row((Figure(name, "µs", target),), work, turns=TURNS)
 
 
 def _miss_rate(start: Start, _load: Load) -> Rounds:
@@ -140,6 +146,8 @@ def _logged(has_replica: bool) -> Work:
 
         def settled_cpu_ns() -> int:
             if "log_restorable_from_ms" in server.info("persistence"):
+                # The delay before the last checkpoint begins when the running one has ended.
+                server.wait_until_quiet()
                 time.sleep(replication.CHECKPOINT_DELAY_S)
             for one in servers:
                 one.wait_until_quiet()
@@ -173,7 +181,7 @@ def _fixed_rate(start: Start, load: Load) -> Rounds:
     server = start()
     load.fill(server, LoadOptions(), KEYS)
     server.wait_until_quiet()
-    options = replace(_singles("get,set", operations=40_000 // TURNS), rate=20_000, warmup_operations=2000)
+    options = replace(_singles("get,set", operations=10_000), rate=20_000, warmup_operations=2000)
     while True:
         yield (load.run(server, options).latency_us["p99"],)
 
@@ -209,7 +217,8 @@ def _save_under_load(start: Start, load: Load) -> Rounds:
     while True:
         job = background.one_job(load, server, "BGSAVE", 2 * KEYS)
         server.wait_until_quiet()
-        yield (job["to_s"] - job["from_s"], job["during"]["p99_us"] / job["before"]["p99_us"])
+        p99_us = job["during"]["p99_us"]
+        yield (job["to_s"] - job["from_s"], p99_us, p99_us / job["before"]["p99_us"])
 
 
 def _after_deletions(start: Start, load: Load) -> Rounds:
@@ -268,6 +277,7 @@ _COLLECTIONS = {
 }
 ROWS = (
     _command("GET", 0.5, _batches("get")),
+    _command("GET in database 1", None, replace(_batches("get"), databases="1")),
     _command("SET", 0.5, _batches("set")),
     _command("SET with expiry", 0.5, _batches("setex"), "setex"),
     _command("INCR", 0.5, _batches("incr"), "incr"),
@@ -276,7 +286,9 @@ ROWS = (
     _command("LPUSH", 0.5, _batches("lpush", keys=1000), "lpush"),
     _command("ZADD", 0.5, _batches("zadd", 300_000), "zfill"),
     _command("EVAL with two calls", 0.6, _batches("eval", 200_000)),
-    Row((Figure("SET in a full cache", "µs", 0.5),), _full_cache, turns=TURNS),
+    _full_cache("SET in a full cache", 0.5),
+    _full_cache("full cache with 16 databases", None, database_count=16),
+    _full_cache("full cache with one hash tag", None, prefix="{s}:"),
     Row((Figure("misses of a full cache", "%", None),), _miss_rate, has_one_round=True),
     Row((Figure("GET with maxmemory and a replica", "µs", 0.5),), _limit_and_replica, turns=TURNS),
     Row((Figure("SET with log", "µs", 0.4),), _logged(False)),
@@ -293,7 +305,14 @@ ROWS = (
     _two_workers("the same at pipeline 1", _singles("get,set")),
     Row((Figure("p99 at 20,000 requests a second", "µs of latency", None),), _fixed_rate, turns=TURNS),
     Row((Figure("BGSAVE", "s", 1.0), Figure("start", "s", 0.27)), _save_and_restart),
-    Row((Figure("BGSAVE under load", "s", None), Figure("its p99, over before", "x", 1.5, True)), _save_under_load),
+    Row(
+        (
+            Figure("BGSAVE under load", "s", None),
+            Figure("its p99", "µs of latency", None),
+            Figure("its p99, over before", "x", 1.5, True),
+        ),
+        _save_under_load,
+    ),
     Row((Figure("RENAME of a hash with 1 million fields", "ms", 20, True),), _rename),
     Row((Figure("resident memory after deletions", "MB", 1.0),), _after_deletions, has_one_round=True),
     _bytes("string key", 0.82, "'set', k, string.rep(m, 4)", 1),
