@@ -15,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::Waker;
 
+use crate::base::key_slot::SlotId;
 use crate::log::journal::Journal;
 use crate::log::journal_health::{JournalError, JournalState};
 use crate::log::record::{self, EffectArguments, OwnedEffect};
@@ -223,7 +224,7 @@ pub struct EffectCommand {
     /// Index of the key in the arguments.
     pub key_index: usize,
     /// The arguments in encoded form, because the effect of a large value has very many arguments.
-    encoded: OwnedEffect,
+    pub(super) encoded: OwnedEffect,
 }
 
 impl EffectCommand {
@@ -234,6 +235,10 @@ impl EffectCommand {
 
     pub fn arguments(&self) -> EffectArguments<'_> {
         self.encoded.view().arguments()
+    }
+
+    pub fn slot(&self) -> SlotId {
+        SlotId::of_key(self.arguments().nth(self.key_index).expect("the command has its key"))
     }
 
     /// Returns the log space that the command needs.

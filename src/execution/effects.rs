@@ -48,32 +48,24 @@ fn take_and_propagate(cx: &mut Cx<'_>, db: DbIndex, args: &[&[u8]], changes: u64
             propagate_verbatim(cx, db, &args)
         }
         Effect::LogCommands(commands) => {
-            for command in commands {
-                let args: SmallVec<[&[u8]; 8]> = command.arguments().collect();
-                cx.keyspace.add_log_effect(SlotId::of_key(args[command.key_index]), command.db, &args);
-            }
+            cx.keyspace.add_log_commands(commands);
             cx.keyspace.pending_effects.add_replica_command(db, args);
             Ok(())
         }
-        Effect::Commands(commands) if commands.iter().any(has_new_name) => {
-            for command in commands {
-                let mut effect: SmallVec<[&[u8]; 8]> = command.arguments().collect();
-                cx.keyspace.add_log_effect(SlotId::of_key(effect[command.key_index]), command.db, &effect);
-                effect[0] = lookup.new_name(effect[0]).unwrap_or(effect[0]);
-                cx.keyspace.pending_effects.add_replica_command(command.db, &effect);
-            }
-            Ok(())
-        }
         Effect::Commands(commands) => match &commands[..] {
-            [only] => {
+            [only] if !has_new_name(only) => {
                 let args: SmallVec<[&[u8]; 8]> = only.arguments().collect();
                 propagate_one(cx, SlotId::of_key(args[only.key_index]), only.db, &args)
             }
-            commands => {
-                for effect_command in commands {
-                    let args: SmallVec<[&[u8]; 8]> = effect_command.arguments().collect();
-                    cx.keyspace.add_effect(SlotId::of_key(args[effect_command.key_index]), effect_command.db, &args);
+            _ => {
+                if cx.keyspace.pending_effects.are_replicated() {
+                    for command in &commands {
+                        let mut effect: SmallVec<[&[u8]; 8]> = command.arguments().collect();
+                        effect[0] = lookup.new_name(effect[0]).unwrap_or(effect[0]);
+                        cx.keyspace.pending_effects.add_replica_command(command.db, &effect);
+                    }
                 }
+                cx.keyspace.add_log_commands(commands);
                 Ok(())
             }
         },

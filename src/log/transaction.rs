@@ -49,6 +49,13 @@ impl TransactionBuffer {
         self.record_bytes += record::record_bytes(effect_bytes);
     }
 
+    /// Like [`TransactionBuffer::push`], with `effect` in place of the arguments of `change`.
+    pub fn push_encoded(&mut self, change: &SlotChange<'_>, effect: EncodedEffect<'_>) {
+        self.effects.extend_from_slice(effect.bytes());
+        self.parts.push((change.header(0), self.effects.len()));
+        self.record_bytes += record::record_bytes(effect.bytes().len());
+    }
+
     /// Appends the changes of `other`.
     pub fn extend(&mut self, other: &TransactionBuffer) {
         let start = self.effects.len();

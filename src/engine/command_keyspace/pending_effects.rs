@@ -6,6 +6,7 @@
 use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::engine::effect::EffectCommand;
 use crate::engine::feeds::Propagator;
 use crate::engine::replicas::replication_stream::ReplicationCommands;
 use crate::log::journal_health::JournalError;
@@ -152,6 +153,21 @@ impl CommandKeyspace<'_> {
         if self.pending_effects.are_logged() {
             let change = self.number_change(id, database, arguments);
             self.pending_effects.collected.get_or_insert_default().for_log.push(&change);
+        }
+    }
+
+    /// Like [`CommandKeyspace::add_log_effect`] for each command, but without encoding it again.
+    pub fn add_log_commands(&mut self, commands: Vec<EffectCommand>) {
+        if !self.pending_effects.are_logged() {
+            return;
+        }
+        for command in commands {
+            let change = self.number_change(command.slot(), command.db, &[]);
+            self.pending_effects
+                .collected
+                .get_or_insert_default()
+                .for_log
+                .push_encoded(&change, command.encoded.view());
         }
     }
 
