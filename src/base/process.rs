@@ -8,6 +8,7 @@
 use std::ffi::CString;
 use std::fs;
 use std::io;
+use std::sync::OnceLock;
 
 /// Returns the size of a memory page. It is 4 KiB on x86-64, and up to 64 KiB on ARM and POWER.
 pub fn page_bytes() -> usize {
@@ -120,9 +121,10 @@ pub fn resident_memory() -> ResidentMemory {
     ResidentMemory { anonymous_bytes: all_bytes.saturating_sub(file_bytes), file_bytes }
 }
 
-/// Returns the total memory of the machine.
+/// Returns the total memory of the machine at the first call.
 pub fn system_memory_bytes() -> u64 {
-    read_proc_bytes("/proc/meminfo", "MemTotal:")
+    static BYTES: OnceLock<u64> = OnceLock::new();
+    *BYTES.get_or_init(|| read_proc_bytes("/proc/meminfo", "MemTotal:"))
 }
 
 fn read_proc_bytes(path: &str, name: &str) -> u64 {
@@ -167,10 +169,11 @@ pub fn cpu_time(scope: CpuTimeScope) -> CpuTime {
 }
 
 /// Returns the system, release and machine, like `uname`.
-pub fn system_name() -> String {
+pub fn system_name() -> &'static str {
+    static NAME: OnceLock<String> = OnceLock::new();
     let kernel =
         |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default().trim().to_owned();
-    format!("{} {} {}", kernel("ostype"), kernel("osrelease"), std::env::consts::ARCH)
+    NAME.get_or_init(|| format!("{} {} {}", kernel("ostype"), kernel("osrelease"), std::env::consts::ARCH))
 }
 
 #[cfg(test)]

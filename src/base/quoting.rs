@@ -84,7 +84,7 @@ pub fn escape<'t>(bytes: &'t [u8], separators: &[char]) -> Cow<'t, str> {
 
 /// Returns `text` as one line: [`escape`] for a format without separators.
 pub fn one_line(text: &str) -> Cow<'_, str> {
-    escape(text.as_bytes(), &[])
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) { text.into() } else { escape(text.as_bytes(), &[]) }
 }
 
 /// A writer for log messages, which arrive as one whole message in each call. Writes each message as exactly one line.
