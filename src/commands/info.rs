@@ -23,6 +23,7 @@ use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
 use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
+use crate::store::DbIndex;
 use crate::store::access_clock::AccessClock;
 use crate::store::key_counts::DbCounts;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
@@ -674,9 +675,8 @@ fn cluster(cx: &mut Cx<'_>, text: &mut InfoText) {
 fn keyspace(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Keyspace");
     let counts = text.db_counts.take().unwrap_or_else(|| cx.keyspace.db_counts());
-    let ttls_ms = cx.keyspace.average_ttls_ms(&counts);
     for (index, counts) in counts.iter().enumerate().filter(|(_, counts)| counts.keys > 0) {
-        let ttl_ms = ttls_ms[index];
+        let ttl_ms = if counts.expiring_keys > 0 { cx.keyspace.average_ttl_ms(index as DbIndex) } else { 0 };
         text.field(
             &format!("db{index}"),
             format_args!("keys={},expires={},avg_ttl={ttl_ms}", counts.keys, counts.expiring_keys),

@@ -94,7 +94,7 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let Some(from) = position.filter(|_| only.is_none_or(|only| only == id)) else {
             let next = match only {
                 Some(only) => Some(only).filter(|only| *only > id),
-                None => cx.engine().keyspace.occupied.iter_from(id.index() + 1).next(),
+                None => cx.engine().keyspace.slots_of(cx.keyspace.db).with_keys.iter_from(id.index() + 1).next(),
             };
             (number, position) = (next.map_or(SLOT_COUNT as u16, SlotId::number), Some(0));
             continue;
@@ -116,7 +116,7 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let wanted = ScanOptions::with_pattern(args[1]);
     let only = wanted.pattern.and_then(slot_of_pattern);
-    let (now_ms, keyspace) = (cx.keyspace.now_ms, cx.keyspace.shared_keyspace());
+    let (now_ms, db_slots) = (cx.keyspace.now_ms, cx.keyspace.shared_keyspace().slots_of(cx.keyspace.db));
     let (mut found, mut keys) = (0, Vec::new());
     let mut bulks = ReplyWriter::new(&mut keys, cx.reply.protocol);
     let mut walk = |id| {
@@ -132,7 +132,7 @@ pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     match only {
         Some(id) => walk(id),
-        None => keyspace.occupied.iter().for_each(walk),
+        None => db_slots.with_keys.iter().for_each(walk),
     }
     cx.reply.array(found);
     cx.reply.raw(&keys);

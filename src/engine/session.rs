@@ -110,6 +110,13 @@ pub struct Attachment {
     pub bytes: SharedString,
 }
 
+impl Attachment {
+    /// Returns the bytes of `output` and of the string, in the order of sending.
+    pub fn parts<'a>(&'a self, output: &'a [u8]) -> [&'a [u8]; 3] {
+        [&output[..self.at], &self.bytes, &output[self.at..]]
+    }
+}
+
 /// A command that waits for EXEC.
 #[derive(Clone, Debug)]
 pub struct QueuedCommand {

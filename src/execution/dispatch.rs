@@ -17,6 +17,7 @@ use super::context::{BlockMode, Cx};
 use super::copy_check;
 use super::delays::{Access, DelayReason, SLOTS_BUSY};
 use super::key_events;
+use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
 use super::redirect;
@@ -38,6 +39,7 @@ use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{CloseMode, DependentReply, ReplyMode};
 use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
+use crate::store::DbIndex;
 use crate::store::blocked_clients::ReadyKey;
 
 /// Maximum number of requests in a batch.
@@ -62,6 +64,8 @@ pub struct Executor {
     lookup: Arc<CommandLookup>,
     /// The requests of the current batch. Stored here to reuse the allocation.
     requests: Vec<ResolvedRequest>,
+    /// The keys of requests that other clients will run soon.
+    announced_keys: Vec<(DbIndex, KeyLocation)>,
     /// True for the executor that serves other clients while a busy script blocks the thread. The script already holds
     /// the global lock of the worker.
     during_busy_script: bool,
@@ -90,7 +94,13 @@ pub(super) enum NotRun {
 
 impl Executor {
     pub fn new(worker: Worker, lookup: Arc<CommandLookup>) -> Executor {
-        Executor { worker, lookup, requests: Vec::with_capacity(BATCH_REQUESTS_MAX), during_busy_script: false }
+        Executor {
+            worker,
+            lookup,
+            requests: Vec::with_capacity(BATCH_REQUESTS_MAX),
+            announced_keys: Vec::new(),
+            during_busy_script: false,
+        }
     }
 
     /// Creates an executor for other clients while a busy script blocks the worker. It only runs commands that do not
@@ -107,9 +117,30 @@ impl Executor {
         self.lookup.clone()
     }
 
+    /// Announces a request that will run soon. The next batch prefetches the keys of all such requests together.
+    pub fn announce_request(&mut self, db: DbIndex, args: &[&[u8]]) {
+        if !args.is_empty()
+            && let Ok(command) = self.lookup.resolve(args)
+            && let KeyPositions::One(at) = command.key_positions
+            && let Some(key) = args.get(usize::from(at))
+        {
+            self.announced_keys.push((db, KeyLocation::new(&self.worker.engine.keyspace, key)));
+        }
+    }
+
+    #[inline(never)]
+    fn prefetch_announced_keys(&mut self) {
+        let mut prefetcher = Prefetcher::new(&self.worker.engine.keyspace);
+        self.announced_keys.drain(..).for_each(|(db, location)| prefetcher.add_location(db, location));
+        prefetcher.prefetch_entries();
+    }
+
     /// Runs the requests of a batch in order. Stops early if a request must wait, if the client must be closed, or if
     /// the output is large enough to be sent.
     pub fn run(&mut self, session: &mut Session, batch: &RequestBatch<'_>, out: &mut Vec<u8>) -> BatchProgress {
+        if !self.announced_keys.is_empty() {
+            self.prefetch_announced_keys();
+        }
         self.worker.refresh();
         let mut resolved = std::mem::take(&mut self.requests);
         self.runner(&self.worker).resolve_requests(session, batch, &mut resolved);
@@ -297,7 +328,7 @@ impl<'e> BatchRunner<'e> {
             let command = if args.is_empty() { Err(UnknownCommand::Command) } else { self.lookup.resolve(args) };
             let command = command
                 .or_else(|unknown| self.lookup.resolve_renamed(args).filter(|_| session.must_obey()).ok_or(unknown));
-            let key_location = command.ok().and_then(|command| prefetcher.add_call(command, args));
+            let key_location = command.ok().and_then(|command| prefetcher.add_call(session.db, command, args));
             resolved.push(ResolvedRequest { command, key_location, bytes: batch.raw_bytes(index).len() });
         }
         if resolved.len() > 1 {

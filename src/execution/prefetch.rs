@@ -5,6 +5,7 @@
 //! Prefetching never changes a result. It skips slots that another thread has locked.
 //!
 //! A prefetch needs no lock. But reading the address of an entry needs it, because another thread can free the bucket.
+//! A lock instruction waits for earlier prefetches. So a step reads all addresses, and then prefetches them.
 
 use smallvec::SmallVec;
 
@@ -13,7 +14,7 @@ use super::registry::Command;
 use super::spec::{BY_RANK, CommandGroup, RUNS_SCRIPT, TOUCHES_HEAD, TOUCHES_TAIL, WRITE};
 use crate::engine::command_keyspace::KeyLocation;
 use crate::store::collection::{PrefetchHint, PrefetchTarget};
-use crate::store::{Keyspace, SearchStep};
+use crate::store::{DbIndex, Keyspace, PrefetchRange, SearchStep, SlotData};
 
 /// Maximum number of prefetch steps to reach an element inside a large collection.
 const COLLECTION_STEPS_MAX: u32 = 4;
@@ -24,6 +25,7 @@ const SCRIPT_FIRST_KEY: usize = 3;
 
 /// A key to prefetch, and what the command needs from its collection.
 struct PrefetchKey<'b> {
+    db: DbIndex,
     location: KeyLocation,
     hint: PrefetchHint<'b>,
     /// True if more steps are needed to reach the element.
@@ -35,21 +37,22 @@ pub struct Prefetcher<'b> {
     keyspace: &'b Keyspace,
     keys: SmallVec<[PrefetchKey<'b>; KEYS_PER_STEP]>,
     has_collections: bool,
+    has_other_dbs: bool,
 }
 
 impl<'b> Prefetcher<'b> {
     pub fn new(keyspace: &'b Keyspace) -> Prefetcher<'b> {
-        Prefetcher { keyspace, keys: SmallVec::new(), has_collections: false }
+        Prefetcher { keyspace, keys: SmallVec::new(), has_collections: false, has_other_dbs: false }
     }
 
     /// Adds the first key of a call and prefetches its slot. Returns the location of the key if the command has exactly
     /// one key.
     #[inline(always)]
-    pub fn add_call(&mut self, command: &Command, args: &'b [&'b [u8]]) -> Option<KeyLocation> {
+    pub fn add_call(&mut self, db: DbIndex, command: &Command, args: &'b [&'b [u8]]) -> Option<KeyLocation> {
         match command.key_positions {
             KeyPositions::One(at) => {
                 let at = usize::from(at);
-                let location = self.add_key(args.get(at)?);
+                let location = self.add_key(db, args.get(at)?);
                 if is_collection_command(command)
                     && let Some(prefetch_key) = self.keys.last_mut()
                 {
@@ -61,7 +64,7 @@ impl<'b> Prefetcher<'b> {
             }
             KeyPositions::Variable if command.has(RUNS_SCRIPT) => {
                 if let Some(key) = args.get(SCRIPT_FIRST_KEY) {
-                    self.add_key(key);
+                    self.add_key(db, key);
                 }
                 None
             }
@@ -70,20 +73,31 @@ impl<'b> Prefetcher<'b> {
     }
 
     #[inline(always)]
-    pub fn add_key(&mut self, key: &[u8]) -> KeyLocation {
+    pub fn add_key(&mut self, db: DbIndex, key: &[u8]) -> KeyLocation {
         let location = KeyLocation::new(self.keyspace, key);
-        self.keyspace.slot(location.slot).prefetch();
-        self.keys.push(PrefetchKey { location, hint: PrefetchHint::NONE, has_next_step: false });
+        self.add_location(db, location);
         location
+    }
+
+    #[inline(always)]
+    pub fn add_location(&mut self, db: DbIndex, location: KeyLocation) {
+        self.keyspace.slot(location.slot).prefetch();
+        self.has_other_dbs |= db != 0;
+        self.keys.push(PrefetchKey { db, location, hint: PrefetchHint::NONE, has_next_step: false });
     }
 
     /// Prefetches the buckets, the entries and the elements of collections.
     #[inline]
     pub fn prefetch_entries(&mut self) {
-        for key in &self.keys {
-            self.keyspace.slot(key.location.slot).prefetch_home_bucket(key.location.hash);
+        if self.has_other_dbs {
+            self.prefetch_ranges(|slot, _| [slot.extra_range()]);
+            self.prefetch_ranges(|slot, _| slot.other_db_ranges());
+            self.prefetch_ranges(|slot, key| [slot.home_range(key.db, key.location.hash)]);
+        } else {
+            for key in &self.keys {
+                self.keyspace.slot(key.location.slot).prefetch_home_bucket(key.location.hash);
+            }
         }
-        // A lock instruction waits for earlier prefetches. So the loop reads all addresses, and then prefetches them.
         for keys in self.keys.chunks(KEYS_PER_STEP) {
             let mut steps = [SearchStep::End; KEYS_PER_STEP];
             steps.iter_mut().zip(keys).for_each(|(step, key)| *step = self.search_step(key, 0));
@@ -107,10 +121,21 @@ impl<'b> Prefetcher<'b> {
         }
     }
 
+    /// Runs one step: prefetches the memory that `ranges_of` returns for each key.
+    #[inline(never)]
+    fn prefetch_ranges<const N: usize>(&self, ranges_of: impl Fn(&SlotData, &PrefetchKey<'_>) -> [PrefetchRange; N]) {
+        let read =
+            |key: &PrefetchKey<'_>| self.keyspace.slot(key.location.slot).try_lock().map(|slot| ranges_of(&slot, key));
+        for keys in self.keys.chunks(KEYS_PER_STEP) {
+            let ranges: SmallVec<[_; KEYS_PER_STEP]> = keys.iter().filter_map(read).collect();
+            ranges.iter().flatten().for_each(|range| range.prefetch());
+        }
+    }
+
     #[inline(always)]
     fn search_step(&self, key: &PrefetchKey<'_>, distance: usize) -> SearchStep {
         let slot = self.keyspace.slot(key.location.slot).try_lock();
-        slot.map_or(SearchStep::End, |slot| slot.search_step(key.location.hash, distance))
+        slot.map_or(SearchStep::End, |slot| slot.db_or_empty(key.db).search_step(key.location.hash, distance))
     }
 
     fn prefetch_items(&mut self) {
@@ -122,7 +147,9 @@ impl<'b> Prefetcher<'b> {
                     continue;
                 }
                 let slot = self.keyspace.slot(group[0].location.slot).try_lock();
-                let entry = slot.as_ref().and_then(|slot| slot.probable_collection(group[0].location.hash));
+                let entry =
+                    slot.as_ref().and_then(|slot| slot.db_or_empty(group[0].db).probable_entry(group[0].location.hash));
+                let entry = entry.filter(|entry| !entry.is_string());
                 for target in group.iter_mut().filter(|target| target.has_next_step) {
                     target.has_next_step = entry.is_some_and(|entry| match step.checked_sub(1) {
                         None => {

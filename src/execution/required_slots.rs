@@ -13,6 +13,7 @@ use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
 use crate::engine::script::{Isolation, Runnable};
 use crate::engine::slot_reservations::QueuedLock;
 use crate::engine::{Engine, Session, Worker};
+use crate::store::DbIndex;
 
 /// Maximum number of keys that are prefetched for one request.
 const PREFETCH_KEYS_MAX: usize = 1024;
@@ -71,7 +72,7 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
     match command.key_positions {
         KeyPositions::None if changes_data_outside_slots(command) => RequiredSlots::All,
         KeyPositions::None => RequiredSlots::None,
-        KeyPositions::Range(_) => locate_keys(&worker.engine, command, args),
+        KeyPositions::Range(_) => locate_keys(&worker.engine, session.db, command, args),
         _ if command.has(MIGRATES) => slots_with_serial_lock(command, args),
         _ => slots_of_keys(command, args),
     }
@@ -108,13 +109,13 @@ fn slots_of_keys(command: &Command, args: &[&[u8]]) -> RequiredSlots {
 }
 
 /// Returns the slots of a command with several keys and the locations of the keys. Prefetches their entries.
-fn locate_keys(engine: &Engine, command: &Command, args: &[&[u8]]) -> RequiredSlots {
+fn locate_keys(engine: &Engine, db: DbIndex, command: &Command, args: &[&[u8]]) -> RequiredSlots {
     let mut prefetcher = Prefetcher::new(&engine.keyspace);
     let (mut slots, mut keys) = (SmallVec::new(), KnownKeys::default());
     for (number, at) in command.key_positions.indexes(args.len()).enumerate() {
         let is_prefetched = number < PREFETCH_KEYS_MAX;
         let location =
-            if is_prefetched { prefetcher.add_key(args[at]) } else { KeyLocation::new(&engine.keyspace, args[at]) };
+            if is_prefetched { prefetcher.add_key(db, args[at]) } else { KeyLocation::new(&engine.keyspace, args[at]) };
         slots.push(location.slot);
         keys.push(args[at], location);
     }

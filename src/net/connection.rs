@@ -1,8 +1,8 @@
 //! The connection of a client: a task that reads requests, runs them and sends the replies.
 //!
 //! Each poll reads into a buffer that all connections of the worker share. It runs all complete requests and sends
-//! their replies with one write, at once or in the next poll (`deferred_replies.rs`). The connection itself stores only an
-//! incomplete request and replies that wait. So an idle client needs no buffers of its own.
+//! their replies with one write. Both steps can move to a later poll (`deferred_requests.rs`, `deferred_replies.rs`). The
+//! connection itself stores only requests and replies that wait. So an idle client needs no buffers of its own.
 //!
 //! As in Redis, a connection with unsent replies continues to run requests. If there are too many unsent replies, the
 //! output buffer limits close the connection.
@@ -12,6 +12,7 @@ mod blocked_client;
 mod busy_script;
 mod catch_up;
 mod deferred_replies;
+mod deferred_requests;
 mod delay;
 mod held_replies;
 mod output_buffer;
@@ -31,6 +32,7 @@ use std::task::{Context, Poll, ready};
 
 use self::ack_socket::AckSocket;
 use self::catch_up::CatchUp;
+use self::deferred_replies::DeferredReplies;
 use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
@@ -73,8 +75,10 @@ pub struct Connection {
     argument_at: usize,
     /// State of the parser for the first request in `input`.
     partial_request: PartialRequest,
+    /// True if `input` has new requests, which the next poll runs.
+    has_deferred_requests: bool,
     /// Replies that the next poll sends. If there are any, `unsent` is empty.
-    deferred: Vec<u8>,
+    deferred: Option<DeferredReplies>,
     unsent: OutputBuffer,
     /// Output that waits for the replicas. It follows `unsent`.
     held: Option<HeldReplies>,
@@ -159,7 +163,8 @@ impl Connection {
             needed: 0,
             argument_at: 0,
             partial_request: PartialRequest::default(),
-            deferred: Vec::new(),
+            has_deferred_requests: false,
+            deferred: None,
             unsent: OutputBuffer::default(),
             held: None,
             timed_out: None,
@@ -228,7 +233,7 @@ impl Connection {
                 continue;
             }
             let read = self.read_and_run(cx, shared);
-            if !self.deferred.is_empty() {
+            if self.deferred.is_some() || self.has_deferred_requests {
                 return Poll::Pending;
             }
             if read.is_pending() && self.input.is_empty() {

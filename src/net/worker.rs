@@ -3,7 +3,7 @@
 //! All connections of a worker use the same executor and the same buffers, see [`WorkerShared`]. A connection borrows
 //! them only while its task is polled.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,8 +27,8 @@ use crate::replication::link_to_primary::LinkEnd;
 /// requests.
 pub const READ_BUFFER_BYTES: usize = 16 * 1024;
 
-/// A busy runtime checks the sockets after this many polls. A connection with deferred replies needs two.
-const POLLS_PER_SOCKET_CHECK: u32 = 127;
+/// A busy runtime checks the sockets after this many polls. A connection needs up to three: to read, to run and to reply.
+const POLLS_PER_SOCKET_CHECK: u32 = 191;
 
 /// Stack size of a worker. It must be large enough for values of scripts with 1000 nested levels.
 const STACK_BYTES: usize = 8 << 20;
@@ -77,6 +77,8 @@ pub struct WorkerShared {
     /// Empty vectors for the arguments of a batch and the ends of its requests. They are kept to reuse their memory.
     pub spare_arguments: Vec<&'static [u8]>,
     pub spare_ends: Vec<usize>,
+    /// True from the first deferred request until such a request runs. See `connection/deferred_requests.rs`.
+    pub is_deferring: bool,
 }
 
 impl WorkerShared {
@@ -88,6 +90,7 @@ impl WorkerShared {
             messages: MessageBuffer::default(),
             spare_arguments: Vec::with_capacity(256),
             spare_ends: Vec::with_capacity(64),
+            is_deferring: false,
         }
     }
 }
@@ -116,6 +119,7 @@ pub fn start(
             }
             let built = tokio::runtime::Builder::new_current_thread()
                 .event_interval(POLLS_PER_SOCKET_CHECK)
+                .on_thread_unpark(|| READS_SINCE_WAIT.set(0))
                 .enable_io()
                 .enable_time()
                 .build_local(Default::default());
@@ -170,6 +174,14 @@ struct WorkerThread {
 thread_local! {
     /// The state of the worker, if the thread is a worker.
     static WORKER_THREAD: RefCell<Option<Rc<WorkerThread>>> = const { RefCell::new(None) };
+    static READS_SINCE_WAIT: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Counts a read of new input. Returns the number of such reads since this worker last had no task to poll.
+#[inline]
+pub(super) fn count_read() -> u32 {
+    READS_SINCE_WAIT.set(READS_SINCE_WAIT.get().saturating_add(1));
+    READS_SINCE_WAIT.get()
 }
 
 /// Starts a task for each new connection. Returns when the inbox closes.

@@ -6,8 +6,8 @@
 //!                                                    +--> KeyEncoder --> Spool --> the job's thread writes the bytes
 //! a writer: reads the old key before it changes it --+
 //! ```
-//! Each key is read once. If a writer has read a key early, the scan skips this key. For each such key, the writer also
-//! advances the scan a little. So the set of keys to skip stays small. A large value is read item by item in the same
+//! Each key is read once. If a writer has read a key early, the scan skips this key. If a slot has many such keys, writers
+//! also advance the scan. So the set of keys to skip stays small. A large value is read item by item in the same
 //! way: see `store/value_reader.rs`. The spool moves its bytes to a file if the job falls behind.
 //!
 //! So the memory of a job and the time for which it locks a slot do not depend on the size of a key or slot. But a
@@ -41,6 +41,9 @@ use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
 
 /// Bytes that are read in one step.
 const STEP_BYTES: usize = 16 << 10;
+/// Number of keys that writers can read early in a slot without advancing its scan. Four more keys cause a step of
+/// the scan. These 11 keys fit into one node of `SlotProgress::saved`, so they need no more memory than one key.
+const KEYS_WITHOUT_DEBT: usize = 7;
 
 /// Encoder for the keys that a [`LiveReader`] reads. All methods append to `out`. The encoded keys must be valid in any
 /// order. The parts of one large key always stay in order: start, items, end.
@@ -336,7 +339,7 @@ impl LiveReader {
             false
         });
         if !entries.is_empty() {
-            let mut bytes = Vec::new();
+            let mut bytes = Vec::with_capacity(entries.len() * ITEM_BYTES);
             self.output.encoder.keys(db, &entries, &mut bytes);
             self.small_keys.lock().push(&self.output.spool, bytes, entries.len());
         }
@@ -395,14 +398,14 @@ impl LiveReader {
             return;
         }
         let mut entries = Vec::new();
-        if let Some(db) = slot.db(index).filter(|db| !db.is_empty()) {
-            db.scan(scan_position(hash), &self.hasher, |entry| {
-                entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
-            });
-        }
+        slot.db_or_empty(index).visit_candidates(hash, |entry| {
+            entries.extend((self.hasher.hash(entry.key()) == hash).then_some(entry));
+        });
         let large_keys = self.add_small_keys(index, entries);
         self.add_large_keys(id, slot, progress, large_keys);
-        progress.debt_bytes += DEBT_PER_MARK_BYTES;
+        if progress.saved.len() > KEYS_WITHOUT_DEBT {
+            progress.debt_bytes += DEBT_PER_MARK_BYTES;
+        }
         if progress.debt_bytes >= STEP_BYTES {
             self.scan(id, slot, progress, STEP_BYTES);
         }

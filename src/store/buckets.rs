@@ -130,6 +130,10 @@ impl Word {
         entry_of_word(&self.0)
     }
 
+    pub fn prefetch_address(&self) -> PrefetchAddress {
+        PrefetchAddress((self.0 & ADDRESS_MASK) as usize)
+    }
+
     pub fn prefetch(&self) {
         prefetch((self.0 & ADDRESS_MASK) as *const u8);
     }
@@ -292,6 +296,11 @@ impl Buckets {
         prefetch(first.load(Ordering::Relaxed).wrapping_add(home).cast());
     }
 
+    #[inline]
+    pub fn home_range(&self, hash: u64) -> PrefetchRange {
+        self.slice().get(self.home_bucket(hash_position(hash))).map(PrefetchRange::of).unwrap_or_default()
+    }
+
     /// Searches one bucket: the home bucket plus `distance`. Returns the memory that the search reads next.
     #[inline]
     pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
@@ -317,6 +326,12 @@ impl Buckets {
     /// Returns the index of the word that points to the entry of `key`.
     #[inline]
     pub fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        self.find_by(hash, |entry| entry.has_key(key))
+    }
+
+    /// Calls `is_match` for the entries that may have this hash, until it returns true. Returns the index of that word.
+    #[inline(always)]
+    pub fn find_by<'a>(&'a self, hash: u64, mut is_match: impl FnMut(EntryRef<'a>) -> bool) -> Option<usize> {
         if self.bucket_count() == 0 {
             return None;
         }
@@ -327,7 +342,7 @@ impl Buckets {
             let mut matches = bucket.tag_matches(hash);
             while matches != 0 {
                 let offset = matches.trailing_zeros() as usize % BUCKET_WORDS;
-                if is_live(bucket.0[offset]) && entry_of_word(&bucket.0[offset]).has_key(key) {
+                if is_live(bucket.0[offset]) && is_match(entry_of_word(&bucket.0[offset])) {
                     return Some(at * BUCKET_WORDS + offset);
                 }
                 matches &= matches - 1;
@@ -567,11 +582,27 @@ impl PrefetchAddress {
     }
 }
 
-/// Prefetches a slice, or its first kilobyte.
-#[inline]
-pub(super) fn prefetch_slice<T>(slice: &[T]) {
-    let offsets = (0..size_of_val(slice).min(1024)).step_by(CACHE_LINE_BYTES);
-    offsets.for_each(|at| prefetch(slice.as_ptr().cast::<u8>().wrapping_add(at)));
+/// Like [`PrefetchAddress`], for the memory of a value, or its first kilobyte.
+#[derive(Clone, Copy, Default)]
+pub struct PrefetchRange {
+    start: usize,
+    end: usize,
+}
+
+impl PrefetchRange {
+    #[inline]
+    pub(super) fn of<T: ?Sized>(value: &T) -> PrefetchRange {
+        let address = std::ptr::from_ref(value).addr();
+        match size_of_val(value) {
+            0 => PrefetchRange::default(),
+            bytes => PrefetchRange { start: address - address % CACHE_LINE_BYTES, end: address + bytes.min(1024) },
+        }
+    }
+
+    #[inline]
+    pub fn prefetch(self) {
+        (self.start..self.end).step_by(CACHE_LINE_BYTES).for_each(|address| prefetch(address as *const u8));
+    }
 }
 
 /// Prefetches the cache line at `address` and the next one.

@@ -1,7 +1,7 @@
 //! Access to the keys of one database inside a locked slot. The keys are in a hash table (`db.rs`), or in a short list
 //! (`other_dbs.rs`). Such a list behaves like a table with one bucket.
 
-use super::buckets::Word;
+use super::buckets::{SearchStep, Word};
 use super::change_guard::ChangeGuard;
 use super::db::Db;
 use super::entry::{Entry, EntryRef};
@@ -25,6 +25,11 @@ pub enum DbRef<'a> {
 fn find_listed(keys: &[ListedKey], hash: u64, key: &[u8]) -> Option<EntryPosition> {
     let is_match = |listed: &ListedKey| listed.word.tag() == hash as u16 && listed.word.entry().has_key(key);
     keys.iter().position(is_match).map(|index| EntryPosition::new(index, hash))
+}
+
+/// Returns the words whose keys may have this hash.
+fn listed_candidates(keys: &[ListedKey], hash: u64) -> impl Iterator<Item = &Word> {
+    keys.iter().map(|key| &key.word).filter(move |word| word.tag() == hash as u16)
 }
 
 impl<'a> DbRef<'a> {
@@ -83,6 +88,35 @@ impl<'a> DbRef<'a> {
         match self {
             DbRef::Table(db) => db.table.entry(at),
             DbRef::Listed(keys) => keys[at.index].word.entry(),
+        }
+    }
+
+    /// Visits all entries whose keys have this hash, and possibly a few others.
+    pub fn visit_candidates(self, hash: u64, visit: impl FnMut(EntryRef<'a>)) {
+        match self {
+            DbRef::Table(db) => db.table.visit_candidates(hash, visit),
+            DbRef::Listed(keys) => listed_candidates(keys, hash).map(Word::entry).for_each(visit),
+        }
+    }
+
+    /// Runs one step of a search. `distance` is 0 for the home bucket, and 1 for the next bucket.
+    #[inline(always)]
+    pub fn search_step(self, hash: u64, distance: usize) -> SearchStep {
+        match self {
+            DbRef::Table(db) => db.table.search_step(hash, distance),
+            DbRef::Listed(keys) => listed_candidates(keys, hash)
+                .next()
+                .map(Word::prefetch_address)
+                .map_or(SearchStep::End, SearchStep::Entry),
+        }
+    }
+
+    /// Returns the entry that probably belongs to a key with this hash. The key is not compared.
+    #[inline]
+    pub fn probable_entry(self, hash: u64) -> Option<EntryRef<'a>> {
+        match self {
+            DbRef::Table(db) => db.table.probable_entry(hash),
+            DbRef::Listed(keys) => listed_candidates(keys, hash).next().map(Word::entry),
         }
     }
 

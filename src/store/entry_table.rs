@@ -17,7 +17,7 @@ use crate::base::hash::KeyHasher;
 use crate::base::random::Rng;
 use crate::base::relocator::Relocator;
 
-use super::buckets::{BUCKET_WORDS, Buckets, SearchStep, Word, hash_position};
+use super::buckets::{BUCKET_WORDS, Buckets, PrefetchRange, SearchStep, Word, hash_position};
 use super::entry::{Entry, EntryRef};
 use super::expiry_ranges::ExpiryRanges;
 use super::lazyfree::LAZYFREE_QUEUE;
@@ -147,6 +147,21 @@ impl EntryTable {
     #[inline]
     pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
         self.current.search_step(hash, distance)
+    }
+
+    #[inline]
+    pub(super) fn home_range(&self, hash: u64) -> PrefetchRange {
+        self.current.home_range(hash)
+    }
+
+    /// Visits all entries whose keys have this hash, and possibly a few others.
+    pub(super) fn visit_candidates<'a>(&'a self, hash: u64, mut visit: impl FnMut(EntryRef<'a>)) {
+        for array in std::iter::once(&self.current).chain(self.rehash().map(|rehash| &rehash.old)) {
+            array.find_by(hash, |entry| {
+                visit(entry);
+                false
+            });
+        }
     }
 
     /// Returns the entry that probably belongs to a key with this hash. The key is not compared.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use parking_lot::RwLock;
 
 use super::access_clock::{AccessClock, LfuConfig};
+use super::db_slots::DbSlots;
 use super::entry_table::EntryPosition;
 use super::key_counts::KeyCounts;
 use super::occupied_slots::OccupiedSlots;
@@ -17,11 +18,8 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 pub struct Keyspace {
     slots: Box<[Slot]>,
     pub occupied: Box<OccupiedSlots>,
-    /// The slots that may have keys with an expiry.
-    pub with_expiries: Box<OccupiedSlots>,
+    db_slots: Box<[DbSlots]>,
     pub counts: KeyCounts,
-    /// Upper bound of the keys of one database in one slot. RANDOMKEY lowers it, and may miss a concurrent insert.
-    pub slot_keys_bound: AtomicU64,
     hasher: KeyHasher,
     database_count: DbIndex,
     /// Lower bound of all expiry times: no key and no hash field expires before this Unix time in milliseconds.
@@ -95,9 +93,8 @@ impl Keyspace {
         Keyspace {
             slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
             occupied: Box::new(OccupiedSlots::new()),
-            with_expiries: Box::new(OccupiedSlots::new()),
+            db_slots: DbSlots::groups(database_count),
             counts: KeyCounts::new(),
-            slot_keys_bound: AtomicU64::new(0),
             hasher,
             database_count,
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
@@ -213,6 +210,11 @@ impl Keyspace {
 
     pub fn database_count(&self) -> DbIndex {
         self.database_count
+    }
+
+    #[inline]
+    pub fn slots_of(&self, db: DbIndex) -> &DbSlots {
+        &self.db_slots[usize::from(db) & (self.db_slots.len() - 1)]
     }
 
     /// Lowers `earliest_expiry_ms` to `expiry_ms`, if that is earlier. Call this for every new expiry, when the key is

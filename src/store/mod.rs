@@ -15,6 +15,7 @@ pub mod change_guard;
 pub mod collection;
 mod db;
 mod db_access;
+mod db_slots;
 pub mod digest;
 pub mod encoding_limits;
 pub mod entry;
@@ -48,7 +49,7 @@ mod value_facts;
 pub mod value_reader;
 pub mod zset;
 
-pub use buckets::SearchStep;
+pub use buckets::{PrefetchRange, SearchStep};
 pub use collection::{CollectionValue, Encoding, LargeCollection, ValueType};
 pub use db::Db;
 pub use db_access::{DbMut, DbRef};

@@ -20,10 +20,16 @@ impl OccupiedSlots {
         (&self.0[id.index() / 64], 1 << (id.index() % 64))
     }
 
+    #[inline]
+    pub fn contains(&self, id: SlotId) -> bool {
+        let (word, bit) = self.word_and_bit(id);
+        word.load(Ordering::Relaxed) & bit != 0
+    }
+
     /// The caller must hold the lock of the slot.
     pub(super) fn insert(&self, id: SlotId) {
-        let (word, bit) = self.word_and_bit(id);
-        if word.load(Ordering::Relaxed) & bit == 0 {
+        if !self.contains(id) {
+            let (word, bit) = self.word_and_bit(id);
             word.fetch_or(bit, Ordering::SeqCst);
         }
     }
@@ -36,9 +42,11 @@ impl OccupiedSlots {
     }
 
     /// The caller must hold the lock of the slot.
-    pub fn remove(&self, id: SlotId) {
-        let (word, bit) = self.word_and_bit(id);
-        word.fetch_and(!bit, Ordering::SeqCst);
+    pub(super) fn remove(&self, id: SlotId) {
+        if self.contains(id) {
+            let (word, bit) = self.word_and_bit(id);
+            word.fetch_and(!bit, Ordering::SeqCst);
+        }
     }
 
     fn word_counts(&self) -> impl Iterator<Item = u64> {

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::buckets::{Word, prefetch_slice};
+use super::buckets::{PrefetchRange, Word};
 use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
 use super::entry::{Entry, EntryRef};
@@ -108,9 +108,9 @@ impl OtherDbs {
         &self.listed
     }
 
-    pub fn prefetch_arrays(&self) {
-        prefetch_slice(&self.tables);
-        prefetch_slice(&self.listed);
+    #[inline]
+    pub fn array_ranges(&self) -> [PrefetchRange; 2] {
+        [PrefetchRange::of(self.tables()), PrefetchRange::of(self.listed())]
     }
 
     /// Returns the place of a table, or the place at which it would be inserted.

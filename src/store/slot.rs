@@ -22,10 +22,10 @@ use smallvec::SmallVec;
 
 use super::Keyspace;
 use super::blocked_clients::{BlockedClients, QueuedClient};
-use super::buckets::{Buckets, SearchStep, prefetch, prefetch_two_lines};
+use super::buckets::{Buckets, PrefetchRange, prefetch};
 use super::db::Db;
 use super::db_access::{DbRef, KeysMut};
-use super::entry::{Entry, EntryRef};
+use super::entry::Entry;
 use super::entry_table::{EntryPosition, EntryTable};
 use super::key_counts::OpenChange;
 use super::other_dbs::{ListedKeys, OtherDbs};
@@ -204,33 +204,30 @@ impl SlotData {
         ListedKeys { keys: self.extra.as_ref().map_or(&[], |extra| extra.other_dbs.listed()), only_expiring }
     }
 
-    /// Prefetches what [`SlotData::prefetch_other_dbs`] reads.
+    /// Returns the memory that [`SlotData::other_db_ranges`] reads.
     #[inline]
-    pub fn prefetch_extra(&self) {
-        self.extra.iter().for_each(|extra| prefetch_two_lines(std::ptr::from_ref(&**extra).cast()));
+    pub fn extra_range(&self) -> PrefetchRange {
+        self.extra.as_deref().map(PrefetchRange::of).unwrap_or_default()
     }
 
+    /// Returns the memory that is read to find a database other than 0.
     #[inline]
-    pub fn prefetch_other_dbs(&self) {
-        self.extra.iter().for_each(|extra| extra.other_dbs.prefetch_arrays());
+    pub fn other_db_ranges(&self) -> [PrefetchRange; 2] {
+        self.extra.as_ref().map(|extra| extra.other_dbs.array_ranges()).unwrap_or_default()
+    }
+
+    /// Returns the memory of the home bucket of a key.
+    #[inline]
+    pub fn home_range(&self, index: DbIndex, hash: u64) -> PrefetchRange {
+        match self.db_or_empty(index) {
+            DbRef::Table(db) => db.table.home_range(hash),
+            DbRef::Listed(_) => PrefetchRange::default(),
+        }
     }
 
     /// Returns the highest database number in [`SlotData::dbs`], plus one.
     pub fn db_index_end(&self) -> DbIndex {
         self.dbs().map(|(index, _)| index + 1).last().unwrap_or_default()
-    }
-
-    /// Runs one step of a search in database 0. `distance` is 0 for the home bucket, and 1 for the next bucket.
-    #[inline]
-    pub fn search_step(&self, hash: u64, distance: usize) -> SearchStep {
-        self.db0.table.search_step(hash, distance)
-    }
-
-    /// Looks up `hash` in database 0 and returns the entry if it is a collection. The entry may belong to another key,
-    /// because only a part of the hash is compared.
-    #[inline]
-    pub fn probable_collection(&self, hash: u64) -> Option<EntryRef<'_>> {
-        self.db0.table.probable_entry(hash).filter(|entry| !entry.is_string())
     }
 
     pub(super) fn take_keys(&mut self, index: DbIndex) -> Db {

@@ -1,7 +1,5 @@
 //! Changes of the databases of a locked slot. Each of them updates the counts and the sets of slots in the keyspace.
 
-use std::sync::atomic::Ordering;
-
 use super::key_counts::DbCounts;
 use super::{Db, DbIndex, DbMut, SlotData, SlotGuard, SlotState};
 use crate::base::hash::KeyHasher;
@@ -56,15 +54,11 @@ impl<'k> SlotGuard<'k> {
 
     fn update_counts(&mut self, index: DbIndex, before: DbCounts) {
         let (keyspace, after) = (self.keyspace, self.counts(index));
+        let id = keyspace.id_of(self.slot);
         if before.keys == 0 && after.keys > 0 {
-            keyspace.occupied.insert(keyspace.id_of(self.slot));
+            keyspace.occupied.insert(id);
         }
-        if before.expiring_keys == 0 && after.expiring_keys > 0 {
-            keyspace.with_expiries.insert(keyspace.id_of(self.slot));
-        }
-        if after.keys > keyspace.slot_keys_bound.load(Ordering::Relaxed) {
-            keyspace.slot_keys_bound.fetch_max(after.keys.next_power_of_two(), Ordering::Relaxed);
-        }
+        keyspace.slots_of(index).record(id, before, after);
         if before != after {
             keyspace.counts.record(&mut self.open_change, index, before, after);
         }

@@ -143,3 +143,18 @@ fn a_script_that_waits_for_a_later_time_ends() {
     let script = "local first = redis.call('TIME')[2] while redis.call('TIME')[2] == first do end return 1";
     assert_eq!(server.client().run(&format!("EVAL \"{script}\" 0")), Reply::Integer(1));
 }
+
+#[test]
+fn one_worker_runs_short_and_long_requests_in_the_order_of_their_arrival() {
+    let server = Server::start_with(&["--io-threads", "1"]);
+    let mut clients = [(); 13].map(|()| server.client());
+    clients.iter_mut().for_each(|client| _ = client.id());
+    let [sleeper, writers @ ..] = &mut clients;
+    // After the sleep, the worker finds all requests at once.
+    sleeper.send_line("DEBUG SLEEP 0.1");
+    for (writer, length) in writers.iter_mut().zip([1, 2000].into_iter().cycle()) {
+        writer.send_line(&format!("RPUSH list {}", "x".repeat(length)));
+    }
+    assert_eq!(sleeper.reply(), Reply::ok());
+    (1..).zip(writers).for_each(|(length, writer)| assert_eq!(writer.reply(), Reply::Integer(length)));
+}

@@ -242,3 +242,36 @@ fn a_reply_does_not_wait_for_the_end_of_a_later_busy_script() {
         assert_eq!(writer.run("INCR counter"), Reply::Integer(2));
     }
 }
+
+#[test]
+fn many_ready_clients_get_their_replies_around_a_busy_script() {
+    // All clients need the same worker.
+    let server = Server::start_with(&["--io-threads", "1", "--busy-reply-threshold", "10"]);
+    let mut clients = [(); 20].map(|()| server.client());
+    clients.iter_mut().for_each(|client| _ = client.id());
+    let [sleeper, runner, others @ ..] = &mut clients;
+    assert_eq!(sleeper.command(&["SET", "large", &"0123456789".repeat(5000)]), Reply::ok());
+    let value = sleeper.run("GET large");
+    // After the sleep, the worker reads all requests before it runs the script.
+    sleeper.send_line("DEBUG SLEEP 0.1");
+    let (early, late) = others.split_at_mut(9);
+    early.iter_mut().for_each(|client| client.send_line("GET large"));
+    runner.send_line("EVAL \"while true do end\" 0");
+    late.iter_mut().for_each(|client| client.send_line("GET large"));
+    assert_eq!(sleeper.reply(), Reply::ok());
+    for client in others.iter_mut() {
+        let (reply, bytes) = client.reply_bytes();
+        assert!(reply == value || bytes.starts_with(b"-BUSY"));
+    }
+    sleeper.wait_for("SCRIPT KILL", &Reply::ok());
+    assert!(runner.reply().is_error());
+
+    // Each request arrives in two parts, and the client closes its side after the second part.
+    for part in [&b"*2\r\n$3\r\nGET\r\n$5\r\nla"[..], b"rge\r\n"] {
+        sleeper.send_line("DEBUG SLEEP 0.05");
+        others.iter_mut().for_each(|client| client.send(part));
+        assert_eq!(sleeper.reply(), Reply::ok());
+    }
+    others.iter_mut().for_each(|client| client.shutdown_write());
+    assert!(others.iter_mut().all(|client| client.reply() == value && client.read_until_closed().is_empty()));
+}

@@ -8,7 +8,7 @@
 //! command's pending effects.
 
 use super::{CommandKeyspace, Intent};
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::SlotId;
 use crate::base::random;
 use crate::engine::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
@@ -75,10 +75,13 @@ impl CommandKeyspace<'_> {
         mut visit: impl FnMut(EntryRef<'_>),
     ) -> Option<u32> {
         let (index, hasher) = (self.db, self.shared_keyspace.hasher());
-        let (limit, occupied) = (limit.min(ENTRIES_PER_LOCK), &self.shared_keyspace.occupied);
+        let (limit, keyspace) = (limit.min(ENTRIES_PER_LOCK), self.shared_keyspace);
         self.slots.with_slot(id, |slot| {
-            occupied.remove_if_empty(id, slot);
-            let db = slot.visible_db(index).filter(|db| !db.is_empty())?;
+            let Some(db) = slot.visible_db(index).filter(|db| !db.is_empty()) else {
+                keyspace.slots_of(index).prune(id, slot);
+                keyspace.occupied.remove_if_empty(id, slot);
+                return None;
+            };
             let (mut seen, mut next) = (0, u64::from(cursor));
             while next < CURSOR_END && seen < limit {
                 next = db.scan(next as u32, hasher, |entry| {
@@ -159,7 +162,7 @@ impl CommandKeyspace<'_> {
     /// Returns the first key that has not expired. Starts at a random slot.
     fn first_live_key(&mut self) -> Option<Vec<u8>> {
         let now_ms = self.now_ms;
-        for id in self.shared_keyspace.occupied.iter_wrapping(random::below(SLOT_COUNT as u64) as usize) {
+        for id in self.shared_keyspace.slots_of(self.db).with_keys.iter_from_random() {
             let mut cursor = Some(0);
             while let Some(from) = cursor {
                 let (mut live, mut expired) = (None, Vec::new());

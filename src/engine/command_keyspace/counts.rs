@@ -6,23 +6,27 @@ use super::CommandKeyspace;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
 use crate::store::key_counts::DbCounts;
-use crate::store::{DbRef, ListedKeys};
+use crate::store::{DbIndex, DbRef, ListedKeys};
 
 /// Number of keys that are sampled for the average lifetime in a database.
 const TTL_SAMPLES: u64 = 32;
-/// After this many slots, the search for samples continues only for databases that it has not met yet.
-const TTL_SLOTS: usize = 128;
+/// Number of slots with expiring keys after which the search for samples ends.
+const TTL_SLOTS_MAX: usize = 128;
 /// Number of buckets that are sampled in each table.
 const TTL_BUCKETS_MAX: u32 = 8;
+/// Drawing this many random numbers takes about as long as visiting a slot.
+const DRAWS_PER_VISIT: u64 = 8;
 
-#[derive(Clone, Copy, Default)]
+#[derive(Default)]
 struct TtlSample {
     sum_ms: u128,
     count: u64,
+    slots: usize,
 }
 
 impl TtlSample {
     fn add_keys_of(&mut self, db: DbRef<'_>, now_ms: u64) {
+        self.slots += 1;
         for bucket in 0..TTL_BUCKETS_MAX {
             if self.count >= TTL_SAMPLES {
                 return;
@@ -52,50 +56,47 @@ impl CommandKeyspace<'_> {
         totals
     }
 
-    /// Estimates the average lifetime of the expiring keys in each database, in milliseconds. It is 0 if no such key is
-    /// found. `counts` is the result of [`CommandKeyspace::db_counts`].
-    pub fn average_ttls_ms(&mut self, counts: &[DbCounts]) -> Vec<u64> {
-        let (with_expiries, now_ms) = (&self.shared_keyspace.with_expiries, self.wall_ms);
-        let mut samples = vec![None::<TtlSample>; counts.len()];
-        let mut unfinished: Vec<usize> = (0..counts.len()).filter(|index| counts[*index].expiring_keys > 0).collect();
-        for (visits, id) in with_expiries.iter_from_random().enumerate() {
-            let is_enough = |sample: TtlSample| sample.count >= TTL_SAMPLES || visits >= TTL_SLOTS;
-            while unfinished.pop_if(|index| samples[*index].is_some_and(is_enough)).is_some() {}
-            if unfinished.is_empty() {
+    /// Estimates the average lifetime of the expiring keys of a database, in milliseconds. It is 0 if no such key is found.
+    pub fn average_ttl_ms(&mut self, index: DbIndex) -> u64 {
+        let (db_slots, now_ms, mut sample) = (self.shared_keyspace.slots_of(index), self.wall_ms, TtlSample::default());
+        for id in db_slots.with_expiries.iter_from_random() {
+            self.slots.with_slot(id, |slot| match slot.db(index).filter(|db| db.expiring_count() > 0) {
+                Some(db) => sample.add_keys_of(db, now_ms),
+                None => db_slots.prune(id, slot),
+            });
+            if sample.count >= TTL_SAMPLES || sample.slots >= TTL_SLOTS_MAX {
                 break;
             }
-            self.slots.with_slot(id, |slot| {
-                let mut dbs = slot.dbs().filter(|(_, db)| db.expiring_count() > 0).peekable();
-                if dbs.peek().is_none() {
-                    with_expiries.remove(id);
-                }
-                dbs.for_each(|(index, db)| samples[usize::from(index)].get_or_insert_default().add_keys_of(db, now_ms));
-            });
         }
-        let average_ms = |sample: TtlSample| (sample.sum_ms / u128::from(sample.count.max(1))) as u64;
-        samples.into_iter().map(|sample| sample.map_or(0, average_ms)).collect()
+        (sample.sum_ms / u128::from(sample.count.max(1))) as u64
     }
 
     /// Returns a random slot. The probability is proportional to the number of its keys.
     pub(super) fn random_slot(&mut self) -> Option<SlotId> {
-        let keyspace = self.shared_keyspace;
+        let db_slots = self.shared_keyspace.slots_of(self.db);
         let total = Some(self.key_count()).filter(|total| *total > 0)?;
-        let (bound, tries_max) = (keyspace.slot_keys_bound.load(Ordering::Relaxed).max(1), keyspace.occupied.count());
+        let (bound, slot_count) = (db_slots.keys_bound.load(Ordering::Relaxed).max(1), db_slots.with_keys.count());
         // Use rejection sampling if it is probably much faster than visiting all slots.
-        let expected_tries = bound * SLOT_COUNT as u64 / total;
-        let tries = 0..if expected_tries < tries_max / 4 { tries_max } else { 0 };
-        let mut drawn = tries.filter_map(|_| SlotId::new(random::below(SLOT_COUNT as u64) as u16));
-        drawn.find(|id| random::below(bound) < self.slot_len(*id) as u64).or_else(|| self.random_of_all_slots())
+        let (expected_draws, expected_visits) = (bound * SLOT_COUNT as u64 / total, bound * slot_count / total);
+        let is_faster = expected_visits + expected_draws / DRAWS_PER_VISIT < slot_count / 4;
+        (0..if is_faster { DRAWS_PER_VISIT * slot_count } else { 0 })
+            .filter_map(|_| SlotId::new(random::below(SLOT_COUNT as u64) as u16))
+            .filter(|id| db_slots.with_keys.contains(*id))
+            .take(slot_count as usize)
+            .find(|id| random::below(bound) < self.slot_len(*id) as u64)
+            .or_else(|| self.random_of_all_slots())
     }
 
-    /// Like [`CommandKeyspace::random_slot`]. Visits each occupied slot, and renews the bound.
+    /// Like [`CommandKeyspace::random_slot`]. Visits each slot of the database, and renews the bound.
     fn random_of_all_slots(&mut self) -> Option<SlotId> {
-        let (index, keyspace) = (self.db, self.shared_keyspace);
+        let (index, db_slots) = (self.db, self.shared_keyspace.slots_of(self.db));
         let (mut total, mut largest, mut chosen) = (0, 0, None);
-        for id in keyspace.occupied.iter() {
+        for id in db_slots.with_keys.iter() {
             let count = self.slots.with_slot(id, |slot| {
-                keyspace.occupied.remove_if_empty(id, slot);
-                largest = slot.tables().map(|(_, db)| db.len()).fold(largest, usize::max);
+                match db_slots.dbs_in(slot).map(DbRef::len).max() {
+                    None | Some(0) => db_slots.prune(id, slot),
+                    Some(len) => largest = largest.max(len),
+                }
                 slot.visible_db(index).map_or(0, DbRef::len) as u64
             });
             total += count;
@@ -104,7 +105,7 @@ impl CommandKeyspace<'_> {
             }
         }
         if !self.slots.skipped_busy_slot {
-            keyspace.slot_keys_bound.store(largest.max(ListedKeys::DB_KEYS_MAX) as u64, Ordering::Relaxed);
+            db_slots.keys_bound.store(largest.max(ListedKeys::DB_KEYS_MAX) as u64, Ordering::Relaxed);
         }
         chosen
     }

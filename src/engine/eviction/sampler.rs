@@ -14,7 +14,7 @@ use crate::config::choices::MaxmemoryPolicy;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, DbMut, SlotGuard};
+use crate::store::{DbIndex, DbMut, PrefetchRange, SlotGuard};
 
 const SLOTS_PER_BATCH: usize = 16;
 /// After this many batches without a key, the search counts the slots again. The second time, it gives up.
@@ -97,8 +97,8 @@ impl Sampler {
             })
         });
         let (locked, is_volatile) = (&mut locked[..], run.is_volatile());
-        locked.iter().for_each(|(_, slot)| slot.prefetch_extra());
-        locked.iter().for_each(|(_, slot)| slot.prefetch_other_dbs());
+        locked.iter().for_each(|(_, slot)| slot.extra_range().prefetch());
+        locked.iter().flat_map(|(_, slot)| slot.other_db_ranges()).for_each(PrefetchRange::prefetch);
         let mut draws = SmallVec::<[(usize, Draw<'_>); SLOTS_PER_BATCH * DRAWS_PER_SLOT_MAX]>::new();
         for at in places.into_iter().flatten() {
             for draw in Draw::random(&locked[at].1, is_volatile, draws_per_slot) {

@@ -91,10 +91,10 @@ impl PartRunner {
 
     fn run_batch(&mut self, session: &mut Session, batch: &RequestBatch<'_>, planned: &[PlannedRequest]) {
         let mut prefetcher = Prefetcher::new(&self.worker.engine.keyspace);
-        let resolve = |index| {
+        let resolve = |index: usize| {
             let args = batch.args(index);
             let Ok(command) = self.lookup.resolve(args) else { unreachable!("the planner has found the command") };
-            Request { command, args, key_location: prefetcher.add_call(command, args) }
+            Request { command, args, key_location: prefetcher.add_call(planned[index].database, command, args) }
         };
         let requests: Vec<Request<'_>> = (0..planned.len()).map(resolve).collect();
         prefetcher.prefetch_entries();

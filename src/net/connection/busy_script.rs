@@ -66,7 +66,8 @@ impl Connection {
             self.handle.wake();
         }
         let count = read.unwrap_or(0);
-        if count == 0 && !waits_for_slots {
+        let has_deferred_requests = std::mem::take(&mut self.has_deferred_requests);
+        if count == 0 && !waits_for_slots && !has_deferred_requests {
             return;
         }
         self.input.extend_from_slice(&buffer[..count]);

@@ -9,31 +9,42 @@ use std::task::Context;
 
 use super::Connection;
 use super::write::clear_output;
-use crate::engine::session::CloseMode;
+use crate::engine::session::{Attachment, CloseMode};
 use crate::execution::Executor;
 
-/// Longer replies are sent at once, because deferred replies need a copy.
+/// Longer replies are sent at once, because deferred replies need a copy. The limit excludes the attachment.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024;
+/// A longer attachment is sent at once. While it waits, a change of its key would copy the whole string.
+const DEFERRED_ATTACHMENT_BYTES_MAX: usize = 256 * 1024;
+
+pub(super) struct DeferredReplies {
+    bytes: Vec<u8>,
+    attachment: Option<Attachment>,
+}
 
 impl Connection {
     /// Like [`Connection::send`], for the last replies, after all input has run.
     pub(super) fn send_or_defer(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, executor: &Executor) {
-        if !(1..=DEFERRED_BYTES_MAX).contains(&output.len()) || !self.can_defer(cx) {
+        let attached_bytes = self.session.output_len(output) - output.len();
+        if !(1..=DEFERRED_BYTES_MAX).contains(&output.len())
+            || attached_bytes > DEFERRED_ATTACHMENT_BYTES_MAX
+            || !self.can_defer(cx)
+        {
             return self.send(cx, output, executor);
         }
         self.delay_until_safe(&executor.worker);
         if self.can_write() {
-            self.count_output(output.len(), executor);
-            self.deferred = output.clone();
+            self.count_output(self.session.output_len(output), executor);
+            self.deferred = Some(DeferredReplies { bytes: output.clone(), attachment: self.session.attachment.take() });
             cx.waker().wake_by_ref();
         } else {
-            self.send_bytes(cx, output, executor);
+            self.send_with_attachment(cx, output, executor);
         }
         clear_output(output);
     }
 
-    fn can_defer(&self, cx: &mut Context<'_>) -> bool {
-        assert!(self.deferred.is_empty() && self.session.attachment.is_none(), "earlier output was sent");
+    pub(super) fn can_defer(&self, cx: &mut Context<'_>) -> bool {
+        assert!(self.deferred.is_none(), "earlier output was sent");
         // A task with more input could wake itself again and again, while the runtime checks no other socket.
         self.session.close_mode == CloseMode::KeepOpen
             && !self.session.must_obey()
@@ -42,18 +53,21 @@ impl Connection {
 
     #[inline]
     pub(super) fn send_deferred(&mut self, cx: &mut Context<'_>) {
-        if !self.deferred.is_empty() {
-            let replies = std::mem::take(&mut self.deferred);
-            self.write_or_queue(cx, &replies);
+        let Some(DeferredReplies { bytes, attachment }) = self.deferred.take() else { return };
+        match attachment {
+            None => self.write_or_queue(cx, &bytes),
+            Some(attachment) => self.write_or_queue_parts(cx, attachment.parts(&bytes)),
         }
     }
 
     /// Like [`Connection::send_deferred`], but does not use the runtime.
     pub(super) fn write_deferred(&mut self) {
-        if !self.deferred.is_empty() {
-            self.unsent.push(&std::mem::take(&mut self.deferred));
-            // After an error, the next poll closes the connection.
-            let _ = self.write_unsent();
+        let Some(DeferredReplies { bytes, attachment }) = self.deferred.take() else { return };
+        match attachment {
+            None => self.unsent.push(&bytes),
+            Some(attachment) => attachment.parts(&bytes).into_iter().for_each(|part| self.unsent.push(part)),
         }
+        // After an error, the next poll closes the connection.
+        let _ = self.write_unsent();
     }
 }

@@ -21,6 +21,11 @@ impl Connection {
 
     /// Reads once, and runs the requests that are now complete. Returns `Ok(false)` if the client has closed its side.
     pub(super) fn read_and_run(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) -> Poll<io::Result<bool>> {
+        if self.has_deferred_requests {
+            self.run_deferred_requests(cx, shared);
+            self.check_query_buffer(shared);
+            return Poll::Ready(Ok(true));
+        }
         if self.can_run_input() {
             // These requests had to wait for a delay or for unsent replies.
             self.run_buffered_input(cx, shared);
@@ -40,7 +45,9 @@ impl Connection {
             {
                 self.count_input(shared, count);
                 self.note_read(count, buffer.len() - count);
-                self.run_new_input(cx, shared, &buffer[..count]);
+                if !self.defer_requests(cx, shared, &buffer[..count]) {
+                    self.run_new_input(cx, shared, &buffer[..count]);
+                }
             }
             shared.read_buffer = buffer;
             return result.map_ok(|()| count > 0);
@@ -55,6 +62,9 @@ impl Connection {
             self.note_read(count, self.input.capacity() - self.input.len());
             self.update_client_info(shared);
             if self.input.len() >= self.needed && !self.handle.has_flag(flag::CLOSE_ASAP) {
+                if self.defer_with_others(cx, shared) {
+                    return Poll::Ready(Ok(true));
+                }
                 self.run_buffered_input(cx, shared);
             }
             self.check_query_buffer(shared);

@@ -159,7 +159,9 @@ impl Connection {
                     break RunResult::all_consumed(data);
                 }
                 let is_limited = self.output_limit(&executor.worker).hard_bytes > 0;
-                if output.len() >= SEND_BYTES && !is_limited || stopped || self.session.attachment.is_some() {
+                // The output can have only one attachment. So send it before the next request runs.
+                let must_send_attachment = self.session.attachment.is_some() && consumed < data.len();
+                if output.len() >= SEND_BYTES && !is_limited || stopped || must_send_attachment {
                     self.send(cx, output, executor);
                 }
                 if self.session.close_mode != CloseMode::KeepOpen {
@@ -302,7 +304,7 @@ fn parse_batch<'a>(
 }
 
 /// Returns an empty vector that reuses the memory of `arguments`, but has another lifetime.
-fn reuse_allocation(mut arguments: Vec<&[u8]>) -> Vec<&'static [u8]> {
+pub(super) fn reuse_allocation(mut arguments: Vec<&[u8]>) -> Vec<&'static [u8]> {
     arguments.clear();
     arguments.shrink_to(KEPT_ARGUMENTS_MAX);
     arguments.into_iter().map(|_| -> &'static [u8] { &[] }).collect()

@@ -10,7 +10,7 @@ use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
 use crate::engine::clients::flag;
-use crate::engine::session::{Attachment, CloseMode};
+use crate::engine::session::CloseMode;
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
 use crate::replication::replica_progress;
@@ -34,11 +34,18 @@ impl Connection {
             return;
         }
         self.delay_until_safe(&executor.worker);
-        match self.session.attachment.take() {
-            None => self.send_bytes(cx, output, executor),
-            Some(Attachment { at, bytes }) => self.send_parts(cx, [&output[..at], &bytes, &output[at..]], executor),
-        }
+        self.send_with_attachment(cx, output, executor);
         clear_output(output);
+    }
+
+    /// Sends `output` with the attachment of the session. The caller has called [`Connection::delay_until_safe`].
+    pub(super) fn send_with_attachment(&mut self, cx: &mut Context<'_>, output: &[u8], executor: &Executor) {
+        let Some(attachment) = self.session.attachment.take() else { return self.send_bytes(cx, output, executor) };
+        if self.held.is_some() {
+            return attachment.parts(output).into_iter().for_each(|part| self.queue_output(part));
+        }
+        self.count_output(output.len() + attachment.bytes.len(), executor);
+        self.write_or_queue_parts(cx, attachment.parts(output));
     }
 
     /// Makes new replies wait for the disk or for replicas, if the configuration asks for this.
@@ -54,26 +61,19 @@ impl Connection {
     /// Returns true if new output may go straight to the socket.
     #[inline]
     pub(super) fn can_write(&self) -> bool {
-        self.deferred.is_empty() && self.unsent.len() == 0 && self.held.is_none() && self.awaited_ticket.is_none()
+        self.deferred.is_none() && self.unsent.len() == 0 && self.held.is_none() && self.awaited_ticket.is_none()
     }
 
-    /// Like [`Connection::send_bytes`] for each part, but with one system call if the socket accepts all parts.
+    /// Like [`Connection::write_or_queue`] for each part, but with one system call if the socket accepts all parts.
     #[cold]
-    fn send_parts(&mut self, cx: &mut Context<'_>, parts: [&[u8]; 3], executor: &Executor) {
-        let mut sent = 0;
-        // After an error, `send_bytes` tries again and handles it.
-        if self.can_write()
-            && let Ok(count) = self.socket.try_write_vectored(&parts.map(IoSlice::new))
-        {
-            sent = count;
-            self.count_output(sent, executor);
-        }
+    pub(super) fn write_or_queue_parts(&mut self, cx: &mut Context<'_>, parts: [&[u8]; 3]) {
+        // After an error, `write_or_queue` tries again and handles it.
+        let mut sent =
+            if self.can_write() { self.socket.try_write_vectored(&parts.map(IoSlice::new)).unwrap_or(0) } else { 0 };
         for part in parts {
             let rest = &part[sent.min(part.len())..];
             sent -= part.len() - rest.len();
-            if !rest.is_empty() {
-                self.send_bytes(cx, rest, executor);
-            }
+            self.write_or_queue(cx, rest);
         }
     }
 
