@@ -329,7 +329,7 @@ impl Buckets {
         self.find_by(hash, |entry| entry.has_key(key))
     }
 
-    /// Calls `is_match` for the entries that may have this hash, until it returns true. Returns the index of that word.
+    /// Searches the entries that may have this hash. Returns the word index of the first one that `is_match` accepts.
     #[inline(always)]
     pub fn find_by<'a>(&'a self, hash: u64, mut is_match: impl FnMut(EntryRef<'a>) -> bool) -> Option<usize> {
         if self.bucket_count() == 0 {

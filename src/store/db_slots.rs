@@ -1,6 +1,6 @@
-//! The slots that a database uses. With them, work on a small database does not visit the slots of a large one.
+//! Records which slots each database uses. So a scan of a small database can skip all other slots.
 //!
-//! The sets of a database need 4 KB. So with more than 64 databases, several form a *group* that shares its sets.
+//! Databases whose numbers differ by a multiple of 64 form a *group*. A group shares two sets of slots (4 KB).
 //! `occupied_slots.rs` explains when a slot enters and leaves a set.
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -10,7 +10,7 @@ use crate::store::{DbIndex, DbRef, ListedKeys};
 
 /// Number of keys that are sampled for the average lifetime in a database.
 const TTL_SAMPLES: u64 = 32;
-/// Number of slots with expiring keys after which the search for samples ends.
+/// Maximum number of slots from which keys are sampled.
 const TTL_SLOTS_MAX: usize = 128;
 /// Number of buckets that are sampled in each table.
 const TTL_BUCKETS_MAX: u32 = 8;

@@ -12,7 +12,7 @@ use super::run::{parse_limits, reuse_allocation};
 use crate::net::worker::{self, WorkerShared};
 use crate::resp::parser::{self, Parsed};
 
-/// The first reads after a wait run at once. So a worker with few active clients defers nothing.
+/// After the worker wakes up, the requests of this many reads run at once.
 const UNDEFERRED_READS: u32 = 3;
 /// A long pipeline gains nothing from waiting, because it has enough keys of its own to prefetch.
 const SHORT_INPUT_BYTES_MAX: usize = 512;
@@ -26,7 +26,7 @@ impl Connection {
         if !self.defer_with_others(cx, shared) {
             return false;
         }
-        // Only the first request is announced. The batch of a pipeline prefetches the other keys.
+        // Announce only the first request. The keys of the other requests are prefetched when their batch runs.
         let mut arguments: Vec<&[u8]> = std::mem::take(&mut shared.spare_arguments);
         let limits = parse_limits(&self.session, &shared.executor);
         if let Parsed::Complete { .. } = parser::parse(input, limits, &mut arguments) {
