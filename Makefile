@@ -24,7 +24,7 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
-    tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-details clean setup-build setup-test
+    tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -122,11 +122,16 @@ sim: setup-build ## Simulate crashes and disk errors of one node, and of cluster
 	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --profile quick --locked --lib a_large_cluster_moves
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --profile quick --locked --lib simulation:: -- --nocapture
 
-bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=1 is quick)
+bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=...)
 	@tests/setup.sh bench
 	cargo build --release --locked --example cairn-load
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	python3 benches/compare.py --server $(SERVER) --rounds $(ROUNDS) --only moves
+
+bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes under 15 minutes
+	@tests/setup.sh bench
+	cargo build --release --locked --example cairn-load
+	python3 benches/peers.py $(SERVER) --rounds 1
 
 bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write a report to benches/.work
 	@tests/setup.sh bench

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures cairn-server beside Redis 8.8 and Valkey 9.1, and prints a table.
 
-A run of all rows also writes this table to docs/benchmarks.md, and the picture docs/speed.svg.
+A run of all rows with several rounds also writes this table to docs/benchmarks.md, and the picture docs/speed.svg.
 """
 
 import argparse
@@ -81,7 +81,7 @@ def main() -> None:
             for result in measure(row, [*PEERS, *builds], load, arguments.rounds):
                 print(result.line(), flush=True)
                 results.append(result)
-    if not arguments.match and not arguments.before:
+    if not arguments.match and not arguments.before and arguments.rounds > 1:
         peer_report.write(results, arguments.rounds, ROOT / "docs")
 
 

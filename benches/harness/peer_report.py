@@ -30,7 +30,9 @@ class Result:
             verdict = f"{figure.target} {unit}: {'met' if value <= figure.target else '**missed**'}"
         values = " | ".join(f"{value:.{0 if value >= 100 else 2}f}" for value in (self.redis, self.valkey, self.cairn))
         change = f" {self.cairn / self.earlier_cairn:.2f} x of the earlier build" if self.earlier_cairn else ""
-        return f"| {figure.name} | {figure.unit} | {values} | {self.ratio:.2f} x | {verdict} |{change}"
+        # Such a figure compares each server with itself.
+        ratio = "" if figure.unit == "x" else f"{self.ratio:.2f} x"
+        return f"| {figure.name} | {figure.unit} | {values} | {ratio} | {verdict} |{change}"
 
 
 def write(results: Sequence[Result], round_count: int, docs: Path) -> None:

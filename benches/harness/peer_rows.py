@@ -16,9 +16,11 @@ from .server import HarnessError, Server
 KEYS = LoadOptions().keys
 DEFRAG_S = 25
 # The speed of a virtual machine changes within seconds. With short turns, all servers meet the same changes.
-TURNS = 8
+TURNS = 4
+TURN_S = 0.15
+WARM_UP_S = 1.0
 # Without a pipeline, the servers differ by only a few percent.
-UNPIPELINED_TURNS = 24
+UNPIPELINED_TURNS = 12
 LUA_STEP = 100_000
 BOTH_CORES = "0-1"
 LOAD_CORE = "1"
@@ -75,10 +77,12 @@ def _add_replica(start: Start, primary: Server, has_log: bool) -> Server:
 
 
 def _cpu_rounds(load: Load, server: Server, options: LoadOptions) -> Rounds:
-    """Each step measures one turn, with a quarter of the operations of the warm-up."""
+    """Each step measures one turn. A turn takes the same time on a slow server as on a fast one."""
     server.wait_until_quiet()
-    load.run(server, options)
-    options = replace(options, operations=options.operations // 4, warmup_operations=options.operations // 16)
+    operations = int(load.run(server, replace(options, seconds=WARM_UP_S)).throughput * TURN_S)
+    # Each connection sends at least two batches.
+    operations = max(operations, 2 * options.clients * options.pipeline)
+    options = replace(options, operations=operations, warmup_operations=operations // 4)
     while True:
         yield (load.run(server, options).cpu_us,)
 
@@ -93,18 +97,18 @@ def _command(name: str, target: float | None, options: LoadOptions, fill: str = 
     return Row((Figure(name, "µs", target),), work, turns=TURNS if options.pipeline > 1 else UNPIPELINED_TURNS)
 
 
-def _batches(mix: str, operations: int = 1_000_000, keys: int = KEYS) -> LoadOptions:
+def _batches(mix: str, operations: int = 0, keys: int = KEYS) -> LoadOptions:
     return LoadOptions(mix, operations=operations, keys=keys)
 
 
-def _singles(mix: str, value_bytes: int = 64, operations: int = 80_000, keys: int = KEYS) -> LoadOptions:
+def _singles(mix: str, value_bytes: int = 64, keys: int = KEYS, operations: int = 0) -> LoadOptions:
     return LoadOptions(mix, 1, value_bytes, operations=operations, keys=keys)
 
 
 def _full_cache(name: str, target: float | None, database_count: int = 1, prefix: str = "key:") -> Row:
     def work(start: Start, load: Load) -> Rounds:
         server, databases = start(), ",".join(map(str, range(database_count)))
-        options = replace(_batches("set", 500_000), databases=databases, prefix=prefix)
+        options = replace(_batches("set"), databases=databases, prefix=prefix)
         _fill(load, server, options, "set")
         limit = server.info("memory")["used_memory"]
         server.command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru", "maxmemory", limit)
@@ -284,8 +288,8 @@ ROWS = (
     _command("HSET", 0.5, _batches("hset"), "hset"),
     _command("SADD", 0.5, _batches("sadd"), "sadd"),
     _command("LPUSH", 0.5, _batches("lpush", keys=1000), "lpush"),
-    _command("ZADD", 0.5, _batches("zadd", 300_000), "zfill"),
-    _command("EVAL with two calls", 0.6, _batches("eval", 200_000)),
+    _command("ZADD", 0.5, _batches("zadd"), "zfill"),
+    _command("EVAL with two calls", 0.6, _batches("eval")),
     _full_cache("SET in a full cache", 0.5),
     _full_cache("full cache with 16 databases", None, database_count=16),
     _full_cache("full cache with one hash tag", None, prefix="{s}:"),
@@ -293,14 +297,14 @@ ROWS = (
     Row((Figure("GET with maxmemory and a replica", "µs", 0.5),), _limit_and_replica, turns=TURNS),
     Row((Figure("SET with log", "µs", 0.4),), _logged(False)),
     Row((Figure("SET with log and replica", "µs", 0.4),), _logged(True)),
-    _command("PUBLISH to 10", 0.7, replace(_batches("publish", 300_000), subscribers=10), ""),
-    _command("PUBLISH to 1,000", 0.7, replace(_batches("publish", 12_800), subscribers=1000), ""),
+    _command("PUBLISH to 10", 0.7, replace(_batches("publish"), subscribers=10), ""),
+    _command("PUBLISH to 1,000", 0.7, replace(_batches("publish"), subscribers=1000), ""),
     _command("GET, pipeline 1", 0.9, _singles("get")),
     _command("SET, pipeline 1", 0.9, _singles("set")),
-    _command("GET of 100 KB", 0.85, _singles("get", 100_000, 12_000, 2000)),
-    _command("SET of 100 KB", 0.85, _singles("set", 100_000, 12_000, 2000)),
-    _command("GET of 1 MB", 0.85, _singles("get", 1_000_000, 1500, 200)),
-    _command("SET of 1 MB", 0.85, _singles("set", 1_000_000, 1500, 200)),
+    _command("GET of 100 KB", 0.85, _singles("get", 100_000, 2000)),
+    _command("SET of 100 KB", 0.85, _singles("set", 100_000, 2000)),
+    _command("GET of 1 MB", 0.85, _singles("get", 1_000_000, 200)),
+    _command("SET of 1 MB", 0.85, _singles("set", 1_000_000, 200)),
     _two_workers("CPU time with two workers, over one", _batches("get,set")),
     _two_workers("the same at pipeline 1", _singles("get,set")),
     Row((Figure("p99 at 20,000 requests a second", "µs of latency", None),), _fixed_rate, turns=TURNS),
