@@ -9,9 +9,9 @@ use std::sync::atomic::Ordering;
 
 use super::memory::MemoryStats;
 use super::{info_extras, latency};
-use crate::base::key_slot::SlotId;
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
+use crate::base::slot_set::SlotSet;
 use crate::base::version::CAIRN_VERSION;
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
@@ -247,12 +247,14 @@ impl BlockedCounts {
         if !any {
             return counts;
         }
+        let mut slots = SlotSet::default();
         cx.engine().clients.for_each(|client| {
-            let blocked = client.blocked_on_keys.lock();
-            counts.with_timeout +=
-                usize::from(blocked.as_ref().is_some_and(|blocked| blocked.call.deadline_ms.is_some()));
+            if let Some(blocked) = &*client.blocked_on_keys.lock() {
+                counts.with_timeout += usize::from(blocked.call.deadline_ms.is_some());
+                slots.extend(blocked.call.slots.iter().copied());
+            }
         });
-        for id in SlotId::all() {
+        for id in slots.iter() {
             cx.keyspace.slots.with_slot(id, |slot| {
                 for (_, _, on_nokey) in slot.blocked_clients().into_iter().flat_map(|clients| clients.keys()) {
                     counts.keys += 1;

@@ -75,7 +75,10 @@ impl SlotWeights {
         self.table_count = 0;
         for id in keyspace.occupied.iter() {
             let (weight, table_count) = match keyspace.slot(id).try_lock_while(|| false) {
-                Some(slot) => (slot_weight(&slot, is_volatile), slot.tables().count()),
+                Some(slot) => {
+                    keyspace.occupied.remove_if_empty(id, &slot);
+                    (slot_weight(&slot, is_volatile), slot.tables().count())
+                }
                 // A locked slot may have keys.
                 None => (previous.of_slot(id).unwrap_or(1), 1),
             };
