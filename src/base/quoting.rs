@@ -64,7 +64,9 @@ pub fn escape<'t>(bytes: &'t [u8], separators: &[char]) -> Cow<'t, str> {
             || matches!(character, '\u{2028}' | '\u{2029}')
             || separators.contains(&if character.is_whitespace() { ' ' } else { character })
     };
-    if let Some(plain) = str::from_utf8(bytes).ok().filter(|text| !text.contains(is_special)) {
+    // Most text is printable ASCII, which is faster to check.
+    let is_plain_ascii = separators.is_empty() && bytes.iter().all(|byte| matches!(byte, b' '..=b'~'));
+    if let Some(plain) = str::from_utf8(bytes).ok().filter(|text| is_plain_ascii || !text.contains(is_special)) {
         return plain.into();
     }
     let mut text = String::with_capacity(bytes.len() + 8);
@@ -84,7 +86,7 @@ pub fn escape<'t>(bytes: &'t [u8], separators: &[char]) -> Cow<'t, str> {
 
 /// Returns `text` as one line: [`escape`] for a format without separators.
 pub fn one_line(text: &str) -> Cow<'_, str> {
-    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) { text.into() } else { escape(text.as_bytes(), &[]) }
+    escape(text.as_bytes(), &[])
 }
 
 /// A writer for log messages, which arrive as one whole message in each call. Writes each message as exactly one line.

@@ -45,15 +45,18 @@ impl TransactionBuffer {
         let effect_bytes = record::effect_bytes(change.arguments);
         self.effects.resize(start + effect_bytes, 0);
         record::write_effect(&mut self.effects[start..], change.arguments);
-        self.parts.push((change.header(0), self.effects.len()));
-        self.record_bytes += record::record_bytes(effect_bytes);
+        self.end_part(change, effect_bytes);
     }
 
     /// Like [`TransactionBuffer::push`], with `effect` in place of the arguments of `change`.
     pub fn push_encoded(&mut self, change: &SlotChange<'_>, effect: EncodedEffect<'_>) {
         self.effects.extend_from_slice(effect.bytes());
+        self.end_part(change, effect.bytes().len());
+    }
+
+    fn end_part(&mut self, change: &SlotChange<'_>, effect_bytes: usize) {
         self.parts.push((change.header(0), self.effects.len()));
-        self.record_bytes += record::record_bytes(effect.bytes().len());
+        self.record_bytes += record::record_bytes(effect_bytes);
     }
 
     /// Appends the changes of `other`.

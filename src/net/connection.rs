@@ -19,6 +19,7 @@ mod output_buffer;
 mod read;
 mod replica_sender;
 mod run;
+mod size_forecast;
 mod timer;
 mod write;
 
@@ -37,6 +38,7 @@ use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
 use self::replica_sender::ReplicaSender;
+use self::size_forecast::SizeForecast;
 use self::timer::{Timer, wake_at};
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
@@ -75,6 +77,7 @@ pub struct Connection {
     argument_at: usize,
     /// State of the parser for the first request in `input`.
     partial_request: PartialRequest,
+    size_forecast: SizeForecast,
     /// True if `input` has new requests, which the next poll runs.
     has_deferred_requests: bool,
     /// Replies that the next poll sends. If there are any, `unsent` is empty.
@@ -163,6 +166,7 @@ impl Connection {
             needed: 0,
             argument_at: 0,
             partial_request: PartialRequest::default(),
+            size_forecast: SizeForecast::default(),
             has_deferred_requests: false,
             deferred: None,
             unsent: OutputBuffer::default(),
@@ -270,6 +274,15 @@ impl Connection {
         let _ = self.socket.poll_input(cx);
         yield_task(cx);
         Poll::Pending
+    }
+
+    /// Returns true if requests or replies may wait for the next poll.
+    fn can_defer(&self, cx: &mut Context<'_>) -> bool {
+        assert!(self.deferred.is_none(), "earlier output was sent");
+        // A task with more input could wake itself again and again, while the runtime checks no other socket.
+        self.session.close_mode == CloseMode::KeepOpen
+            && !self.session.must_obey()
+            && self.socket.poll_input(cx).is_pending()
     }
 
     /// Sends the messages from the mailbox, and does what other threads requested. Returns true if the connection must

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, Interest, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
 use crate::engine::mailbox::SocketWriter;
@@ -133,7 +133,10 @@ impl ClientSocket {
     pub fn try_write_vectored(&self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         assert!(!self.has_tls());
         match self {
-            ClientSocket::Tcp(_, output) => output.socket.try_write_vectored(slices),
+            // sendmsg is faster than writev, which passes through the checks for files.
+            ClientSocket::Tcp(_, output) => {
+                output.socket.as_ref().try_io(Interest::WRITABLE, || self.output_ref().send_vectored(slices))
+            }
             ClientSocket::Unix(_, output) => output.try_write_vectored(slices),
         }
     }

@@ -92,3 +92,23 @@ fn the_output_limit_counts_a_large_string() {
         assert_eq!(client.read_until_closed().len(), 0);
     }
 }
+
+#[test]
+fn a_request_of_any_size_can_follow_values_of_one_size() {
+    let server = Server::start();
+    let mut client = server.client();
+    for length in [0, 20_000, 40_000, 100_000, 110_000, 300_000] {
+        let values: Vec<_> =
+            [100_000, 100_000, 100_000, length].into_iter().zip(0..).map(|(n, at)| pattern(n, at)).collect();
+        for (key, value) in values.iter().enumerate() {
+            set(&mut client, &key.to_string(), value);
+        }
+        assert!(client.run("MEMORY USAGE 3").integer() as usize <= length * 5 / 4 + 200, "{length}");
+        for (key, value) in values.iter().enumerate() {
+            assert!(client.run(&format!("GET {key}")).bytes() == value, "{length}");
+        }
+    }
+    (0..3).for_each(|_| set(&mut client, "a", &pattern(100_000, 0)));
+    let line = server.client().run("CLIENT LIST");
+    assert_eq!(line.text().matches(" qbuf-free=0 ").count(), 2, "an idle client keeps no buffer: {line:?}");
+}

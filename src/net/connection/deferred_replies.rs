@@ -9,7 +9,7 @@ use std::task::Context;
 
 use super::Connection;
 use super::write::clear_output;
-use crate::engine::session::{Attachment, CloseMode};
+use crate::engine::session::Attachment;
 use crate::execution::Executor;
 
 /// Longer replies are sent at once, because deferred replies need a copy. The limit excludes the attachment.
@@ -41,14 +41,6 @@ impl Connection {
             self.send_with_attachment(cx, output, executor);
         }
         clear_output(output);
-    }
-
-    pub(super) fn can_defer(&self, cx: &mut Context<'_>) -> bool {
-        assert!(self.deferred.is_none(), "earlier output was sent");
-        // A task with more input could wake itself again and again, while the runtime checks no other socket.
-        self.session.close_mode == CloseMode::KeepOpen
-            && !self.session.must_obey()
-            && self.socket.poll_input(cx).is_pending()
     }
 
     #[inline]

@@ -50,7 +50,7 @@ impl Connection {
     #[inline]
     pub(super) fn run_deferred_requests(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) {
         (self.has_deferred_requests, shared.is_deferring) = (false, false);
-        if self.needed > 0 {
+        if self.needed > 0 || self.input.len() > worker::READ_BUFFER_BYTES {
             return self.run_buffered_input(cx, shared);
         }
         // This frees the buffer, which an idle client must not keep.
