@@ -59,7 +59,8 @@ class Row:
 
 
 def _fill(load: Load, server: Server, options: LoadOptions, mix: str) -> None:
-    load.run(server, replace(options, mix=mix, operations=options.keys, order="sequential"))
+    pipeline = LoadOptions().pipeline if options.keys == KEYS else options.pipeline
+    load.run(server, replace(options, mix=mix, pipeline=pipeline, operations=options.keys, order="sequential"))
 
 
 def _run_lua(server: Server, count: int, body: str) -> None:
