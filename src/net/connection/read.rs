@@ -60,6 +60,7 @@ impl Connection {
         // Read the missing part of the incomplete request into `input`.
         self.reserve_input(self.needed);
         let result = self.socket.poll_read_append(cx, &mut self.input);
+        let free_bytes = self.input.capacity() - self.input.len();
         if forecast_bytes.is_some() && self.input.len() < worker::READ_BUFFER_BYTES {
             // The forecast was probably wrong. A waiting client must not keep the large buffer.
             self.input = self.input.to_vec();
@@ -68,7 +69,7 @@ impl Connection {
             && count > 0
         {
             self.count_input(shared, count);
-            self.note_read(count, self.input.capacity() - self.input.len());
+            self.note_read(count, free_bytes);
             self.update_client_info(shared);
             if self.input.len() >= self.needed && !self.handle.has_flag(flag::CLOSE_ASAP) {
                 if self.defer_with_others(cx, shared) {
