@@ -143,7 +143,8 @@ EXPECTATIONS = (
                 "        set skip_configs {\n",
                 "        set skip_configs {\n"
                 "            cluster-databases unixsocketgroup mptcp repl-mptcp rdma-rx-size rdma-completion-vector\n"
-                "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n",
+                "            hash-seed server-cpulist bio-cpulist aof-rewrite-cpulist bgsave-cpulist\n"
+                "            metrics-port metrics-bind maxmemory-default-percent\n",
             ),
         ),
     ),

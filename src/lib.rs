@@ -27,3 +27,4 @@ mod simulation;
 pub mod store;
 pub mod tls;
 pub mod tool;
+pub mod web;

@@ -26,7 +26,9 @@ const RANKS: &[&[&str]] = &[
     &["persistence"],
     &["scripting"],
     &["net"],
-    &["server", "tool"],
+    &["tool"],
+    &["web"],
+    &["server"],
     &["bin", "simulation"],
 ];
 

@@ -1,6 +1,6 @@
 //! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
-//! CLUSTER SYNCSLOTS, `tls-ciphers`, decimals, and Lua code. The server compiles Lua code and analyzes its bytecode, but
-//! does not run it.
+//! CLUSTER SYNCSLOTS, `tls-ciphers`, decimals, INFO for the metrics, HTTP headers, and Lua code. The server compiles Lua
+//! code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
 //! - Nothing panics.
@@ -42,7 +42,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 11 {
+    match format % 13 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
@@ -55,6 +55,8 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         9 => FixedPoint::parse(input)
             .inspect(|number| assert_eq!(Some(number.to_long_double()), LongDouble::parse(input)))
             .is_some(),
+        10 => round_trips::metrics(&changed(round_trips::INFO)),
+        11 => round_trips::http_headers(&changed(round_trips::HTTP_HEADERS)),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

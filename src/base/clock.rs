@@ -98,6 +98,13 @@ pub fn steady_ms() -> u64 {
     (start_us + kernel_ns(libc::CLOCK_BOOTTIME).saturating_sub(start_ns) / 1000) / 1000
 }
 
+/// Returns true if a time service, such as NTP, adjusts the system clock. Returns `None` if the kernel does not tell.
+pub fn is_synchronized() -> Option<bool> {
+    // SAFETY: the structure is plain data. If all its fields are zero, the call changes no clock.
+    let state = unsafe { libc::adjtimex(&mut std::mem::zeroed()) };
+    (state >= 0).then_some(state != libc::TIME_ERROR)
+}
+
 /// Returns the value of a clock of the kernel in nanoseconds.
 #[inline]
 fn kernel_ns(clock: libc::clockid_t) -> u64 {

@@ -3,11 +3,11 @@
 //! A name is part of its directory. After a power failure, a synced file can be missing unless its directory was
 //! synced, too. The same holds for a new directory and its parent.
 
-use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+use rustix::fs::Access;
 
 /// Returns the directory that contains `path`.
 pub fn parent_of(path: &Path) -> &Path {
@@ -15,11 +15,8 @@ pub fn parent_of(path: &Path) -> &Path {
 }
 
 /// Returns true if this process may create files in the directory. Does not wait for the disk.
-#[allow(unsafe_code)]
 pub fn is_writable(directory: &Path) -> bool {
-    let Ok(path) = CString::new(directory.as_os_str().as_bytes()) else { return false };
-    // SAFETY: `path` ends with a zero byte, and lives during the call.
-    unsafe { libc::access(path.as_ptr(), libc::W_OK | libc::X_OK) == 0 }
+    rustix::fs::access(directory, Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }
 
 /// Syncs an open directory. Succeeds on file systems that cannot sync directories, such as SMB shares.

@@ -10,6 +10,8 @@
 //! The compressor finds repetitions with a table of the last position of each three-byte sequence. Each thread has one
 //! table, and counts positions over all its strings. A position before the start of the current string belongs to an
 //! earlier string. So the table need not be cleared.
+//!
+//! The crate `lzf` is no replacement: it takes over ten times as long for a short string, and cannot decompress in parts.
 
 use std::cell::RefCell;
 

@@ -1,9 +1,9 @@
 //! The memory that this process may use. Limits that depend on the size of the memory start from this value.
 
-#![allow(unsafe_code)]
-
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use rustix::process::{Resource, getrlimit};
 
 use super::{memory, process};
 
@@ -15,8 +15,8 @@ pub fn memory_limit_bytes() -> u64 {
     let limits = [
         Some(process::system_memory_bytes()).filter(|bytes| *bytes > 0),
         cgroup_limit(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo")),
-        mapping_limit(libc::RLIMIT_AS as _, &status, "VmSize:"),
-        mapping_limit(libc::RLIMIT_DATA as _, &status, "VmData:"),
+        mapping_limit(Resource::As, &status, "VmSize:"),
+        mapping_limit(Resource::Data, &status, "VmData:"),
     ];
     limits.into_iter().flatten().min().unwrap_or(u64::MAX)
 }
@@ -24,17 +24,13 @@ pub fn memory_limit_bytes() -> u64 {
 /// Returns the size in bytes that the heap can reach under `resource`, a limit of mapped memory. The line `field` of
 /// `status` shows the total mapped memory. This total includes stacks, files, and freed address ranges that the
 /// allocator keeps.
-fn mapping_limit(resource: libc::c_int, status: &str, field: &str) -> Option<u64> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the pointer is to a live, writable rlimit.
-    if unsafe { libc::getrlimit(resource as _, &mut limit) } != 0 || limit.rlim_cur == libc::RLIM_INFINITY {
-        return None;
-    }
+fn mapping_limit(resource: Resource, status: &str, field: &str) -> Option<u64> {
+    let limit_bytes = getrlimit(resource).current?;
     let kilobytes = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB")?.trim().parse().ok());
     let mapped_bytes = kilobytes.unwrap_or(0_u64) << 10;
     // If values keep growing, the allocator maps almost four times the used memory. It rounds sizes up and grows in
     // large steps. It also keeps the address ranges of the earlier, smaller values, and other arenas cannot use them.
-    Some(memory::used_bytes() + limit.rlim_cur.saturating_sub(mapped_bytes) / 4)
+    Some(memory::used_bytes() + limit_bytes.saturating_sub(mapped_bytes) / 4)
 }
 
 /// Returns the smallest memory limit of the control groups in `cgroups` and their parents. `cgroups` and `mounts` have

@@ -9,11 +9,11 @@
 //! new file the lowest free descriptor. If a new connection gets a descriptor in "growth", all lower descriptors are in
 //! use. The server then closes this connection.
 
-#![allow(unsafe_code)]
-
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Files that are always open: the standard streams, the listeners, the runtimes of the main thread and the bus, the
 /// link to the primary, `nodes.conf`, and the directory, lock, spare segments, slot logs and stream files of the log.
@@ -73,7 +73,9 @@ impl Reserve {
 /// connection.
 pub fn is_protected(connection: RawFd) -> bool {
     // The limit is read each time, because another process can change it.
-    read_limit().is_ok_and(|limit| connection as u64 + PROTECTED_FILES.load(Ordering::Relaxed) >= limit.rlim_cur)
+    getrlimit(Resource::Nofile)
+        .current
+        .is_some_and(|limit| connection as u64 + PROTECTED_FILES.load(Ordering::Relaxed) >= limit)
 }
 
 /// Returns true if the error says that the process or the system has too many open files.
@@ -82,26 +84,14 @@ pub fn is_exhausted(error: &io::Error) -> bool {
 }
 
 /// Raises the limit of open files to `wanted`, or as far as the system allows. Returns the limit that is now in force.
-pub fn raise_limit(wanted: u64) -> io::Result<u64> {
-    let old = read_limit()?;
-    if old.rlim_cur >= wanted {
-        return Ok(old.rlim_cur);
+pub fn raise_limit(wanted: u64) -> u64 {
+    let old = getrlimit(Resource::Nofile);
+    let [soft, hard] = [old.current, old.maximum].map(|limit| limit.unwrap_or(u64::MAX));
+    if soft >= wanted {
+        return soft;
     }
     // Only a privileged process can raise the hard limit.
-    let attempts = [(wanted, old.rlim_max.max(wanted)), (wanted.min(old.rlim_max), old.rlim_max)];
-    let raised = attempts.into_iter().find(|&(rlim_cur, rlim_max)| {
-        // SAFETY: the pointer is to a live rlimit.
-        unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur, rlim_max }) == 0 }
-    });
-    Ok(raised.map_or(old.rlim_cur, |(soft, _)| soft))
-}
-
-fn read_limit() -> io::Result<libc::rlimit> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the pointer is to a live, writable rlimit.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } == 0 {
-        Ok(limit)
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    let attempts = [(wanted, hard.max(wanted)), (wanted.min(hard), hard)];
+    let set = |soft, hard| setrlimit(Resource::Nofile, Rlimit { current: Some(soft), maximum: Some(hard) });
+    attempts.into_iter().find(|&(soft, hard)| set(soft, hard).is_ok()).map_or(soft, |(raised, _)| raised)
 }

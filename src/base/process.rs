@@ -10,10 +10,12 @@ use std::fs;
 use std::io;
 use std::sync::OnceLock;
 
+use rustix::stdio;
+use rustix::thread::{CpuSet, sched_setaffinity};
+
 /// Returns the size of a memory page. It is 4 KiB on x86-64, and up to 64 KiB on ARM and POWER.
 pub fn page_bytes() -> usize {
-    // SAFETY: the call has no preconditions. Linux always knows this value.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+    rustix::param::page_size()
 }
 
 /// Returns true if a process with this id exists.
@@ -23,16 +25,28 @@ pub fn exists(id: u32) -> bool {
 
 /// Restricts the calling thread to one CPU.
 pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
-    // SAFETY: the set is plain data. It is zeroed, and `CPU_SET` writes within its bounds, because `cpu` was checked.
-    let outcome = unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        if cpu >= libc::CPU_SETSIZE as usize {
-            return Err(io::ErrorKind::InvalidInput.into());
+    if cpu >= CpuSet::MAX_CPU {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    let mut set = CpuSet::new();
+    set.set(cpu);
+    Ok(sched_setaffinity(None, &set)?)
+}
+
+/// In a statically linked program, restricts lookups of names to the files in /etc and to DNS. Other sources would load
+/// libraries of the system, which may need another glibc. Call this before any thread starts.
+pub fn restrict_name_lookups() {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    {
+        // SAFETY: this is the declaration in nss.h.
+        unsafe extern "C" {
+            fn __nss_configure_lookup(database: *const libc::c_char, sources: *const libc::c_char) -> libc::c_int;
         }
-        libc::CPU_SET(cpu, &mut set);
-        libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &set)
-    };
-    if outcome == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        for (database, sources) in [(c"hosts", c"files dns"), (c"group", c"files")] {
+            // SAFETY: both strings end with a zero, and live forever.
+            unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
+        }
+    }
 }
 
 /// Lets the process end without a message if it writes to a closed pipe. Rust ignores this signal by default.
@@ -84,18 +98,12 @@ pub fn daemonize() -> io::Result<()> {
         0 => {}
         _ => std::process::exit(0),
     }
-    // SAFETY: system calls with valid arguments. They replace only the standard descriptors.
-    unsafe {
-        libc::setsid();
-        let null = libc::open(c"/dev/null".as_ptr(), libc::O_RDWR);
-        if null >= 0 {
-            for descriptor in 0..3 {
-                libc::dup2(null, descriptor);
-            }
-            if null > 2 {
-                libc::close(null);
-            }
-        }
+    rustix::process::setsid()?;
+    // A chroot may have no /dev/null.
+    if let Ok(null) = fs::File::options().read(true).write(true).open("/dev/null") {
+        stdio::dup2_stdin(&null)?;
+        stdio::dup2_stdout(&null)?;
+        stdio::dup2_stderr(&null)?;
     }
     Ok(())
 }

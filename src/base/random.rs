@@ -1,9 +1,9 @@
 //! The only source of randomness: system entropy for seeds and secrets, and a fast generator for sampling.
 
-#![allow(unsafe_code)]
-
 use std::cell::Cell;
-use std::io;
+
+use rustix::io::retry_on_intr;
+use rustix::rand::{GetRandomFlags, getrandom};
 
 /// Fills `buffer` with entropy from the system. Needs no file, so it also works if too many files are open.
 ///
@@ -11,12 +11,8 @@ use std::io;
 /// If the system has no entropy. The server cannot run safely without random seeds.
 pub fn entropy(mut buffer: &mut [u8]) {
     while !buffer.is_empty() {
-        // SAFETY: the call writes at most this many bytes to the buffer, which is borrowed mutably.
-        let result = unsafe { libc::getrandom(buffer.as_mut_ptr().cast(), buffer.len(), 0) };
-        match usize::try_from(result).map_err(|_| io::Error::last_os_error()) {
-            Ok(count) => buffer = &mut buffer[count..],
-            Err(error) => assert_eq!(error.kind(), io::ErrorKind::Interrupted, "getrandom has failed: {error}"),
-        }
+        let count = retry_on_intr(|| getrandom(&mut *buffer, GetRandomFlags::empty())).expect("the system has entropy");
+        buffer = &mut buffer[count..];
     }
 }
 

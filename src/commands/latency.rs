@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry::{self, Command};
 use crate::metrics::WorkerStats;
-use crate::metrics::histogram::MergedHistogram;
+use crate::metrics::histogram::{MergedHistogram, reported_bound_us};
 use crate::metrics::latency::LatencySeries;
 use crate::resp::ReplyError;
 
@@ -80,9 +80,7 @@ pub fn histogram(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let powers = summary.cumulative_counts_us();
         cx.reply.map(powers.len());
         for (power_us, count) in powers {
-            // Convert `power_us` (units of 1024 ns) to the number that Redis reports: the upper bound of its
-            // HdrHistogram bucket, in microseconds.
-            cx.reply.integer(((power_us * 1032 - 1) / 1000) as i64);
+            cx.reply.integer(reported_bound_us(power_us) as i64);
             cx.reply.integer(count as i64);
         }
     }

@@ -17,6 +17,7 @@ use super::line::split_line;
 use super::table::{Config, DIRECTIVES, IGNORED_DIRECTIVES, find_directive};
 use super::value::{as_text, check_usable};
 use super::{include, text};
+use crate::base::memory_limit::memory_limit_bytes;
 use crate::base::quoting::{ONLY_CR_LINE_ENDS, has_only_cr_line_ends, one_line, split_arguments};
 
 /// Maximum nesting of included files. The limit also stops a file that includes itself.
@@ -128,6 +129,14 @@ pub fn directives_without_effect(config: &Config) -> Vec<(&'static Directive, &'
 }
 
 impl Config {
+    /// Returns the value of `maxmemory` for the start of a server.
+    pub fn initial_maxmemory(&self) -> u64 {
+        match self.maxmemory {
+            0 => memory_limit_bytes() / 100 * u64::from(self.maxmemory_default_percent),
+            configured => configured,
+        }
+    }
+
     /// Returns `port`, or `tls-port` if `port` is 0.
     pub fn any_port(&self) -> u16 {
         if self.port > 0 { self.port } else { self.tls_port }

@@ -97,6 +97,16 @@ section "Network" {
     rdma_completion_vector: i32 = -1, "rdma-completion-vector", Integer(-1, 1024), [], NO_RDMA;
 }
 
+section "Metrics and the page" {
+    /// TCP port for HTTP: Prometheus metrics, probes, and a page that shows the server or its cluster. 0 means none.
+    metrics_port: u16 = 0, "metrics-port", Integer(0, 65535), [], Supported;
+    /// Addresses for metrics-port, in the form of `bind`.
+    metrics_bind: Vec<String> = vec![string("127.0.0.1"), string("-::1")], "metrics-bind", Special("addresses"),
+        [MULTI_ARG], Supported;
+    /// Host names that may stand in a URL of metrics-port. IP addresses and names without a dot are always allowed.
+    metrics_hosts: Vec<String> = vec![], "metrics-hosts", Special("host names"), [MUTABLE MULTI_ARG], Supported;
+}
+
 section "TLS" {
     /// TCP port for clients that use TLS. 0 means none.
     tls_port: u16 = 0, "tls-port", Integer(0, 65535), [MUTABLE], Supported;
@@ -346,6 +356,8 @@ section "Clients" {
 section "Memory" {
     /// Maximum memory for the data set. 0 means no limit.
     maxmemory: u64 = 0, "maxmemory", Memory(0, ULONG_MAX), [MUTABLE], Supported;
+    /// If maxmemory is 0 at the start, it becomes this share of the memory of the machine or container.
+    maxmemory_default_percent: u32 = 0, "maxmemory-default-percent", Integer(0, 100), [], Supported;
     /// What the server does when it reaches maxmemory: it removes keys by one of these policies. With `noeviction`, it
     /// refuses commands that need more memory.
     maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::Noeviction, "maxmemory-policy",

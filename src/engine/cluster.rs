@@ -31,6 +31,7 @@ use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
+use crate::cluster::moves::MoveName;
 use crate::cluster::node::{ClientView, NodeAddress};
 use crate::cluster::ports::ClientPorts;
 use crate::cluster::position::{ReplicationId, ShardData};
@@ -68,6 +69,8 @@ pub struct Cluster {
     /// See [`ClusterState::awaits_acks`].
     awaits_acks: AtomicBool,
     pub imports: SlotImports,
+    /// Has an entry for each move whose export runs.
+    pub exports: Mutex<BTreeMap<MoveName, ExportProgress>>,
     /// See [`ClusterState::serving_until_ms`].
     write_permission_until_ms: AtomicU64,
     driver: OnceLock<Box<dyn ClusterDriver>>,
@@ -83,6 +86,13 @@ pub struct Cluster {
     /// Number of connections that were closed because of `cluster-link-sendbuf-limit`.
     pub links_over_limit: SharedCounter,
     pub outbox: BusOutbox,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct ExportProgress {
+    pub sent_keys: u64,
+    /// Number of keys shortly before the export began.
+    pub total_keys: u64,
 }
 
 /// Delays the inputs of the bus while it exists. Its owner must drop it before it waits for the bus or for a slot.

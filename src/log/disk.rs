@@ -5,16 +5,15 @@
 
 #![allow(unsafe_code)]
 
-use std::ffi::{CStr, CString, c_int};
 use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
-use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
+use rustix::fs::{AtFlags, Dir, FallocateFlags, FileType, Mode, OFlags};
 
 use super::storage::{Mapping, PageAccess, Storage, StorageFile, UNLIMITED_BYTES};
 use super::store_faults;
@@ -53,29 +52,17 @@ impl Disk {
     }
 
     /// Opens a file of the directory with these flags.
-    fn open_at(&self, name: &str, flags: c_int) -> io::Result<File> {
-        let name = CString::new(name)?;
-        let mode: libc::c_uint = 0o666;
-        // SAFETY: the descriptor is open and the name ends with a zero.
-        let descriptor =
-            unsafe { libc::openat(self.directory.as_raw_fd(), name.as_ptr(), flags | libc::O_CLOEXEC, mode) };
-        check_syscall(descriptor)?;
-        // SAFETY: the descriptor is new, so nobody else closes it.
-        Ok(unsafe { File::from_raw_fd(descriptor) })
+    fn open_at(&self, name: &str, flags: OFlags) -> io::Result<File> {
+        Ok(rustix::fs::openat(&self.directory, name, flags | OFlags::CLOEXEC, Mode::from(0o666))?.into())
     }
 
-    fn open_file(&self, name: &str, flags: c_int) -> io::Result<Arc<dyn StorageFile>> {
+    fn open_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn StorageFile>> {
         Ok(Arc::new(DiskFile { file: self.open_at(name, flags)?, is_writable: self.is_writable }))
     }
 
     fn space(&self) -> io::Result<Space> {
-        // SAFETY: the struct is plain data, and the call fills it. The descriptor is open.
-        let (outcome, status) = unsafe {
-            let mut status: libc::statvfs = std::mem::zeroed();
-            (libc::fstatvfs(self.directory.as_raw_fd(), &mut status), status)
-        };
-        match check_syscall(outcome) {
-            Ok(()) => Ok(Space::from_blocks(status.f_frsize, status.f_blocks, status.f_bavail)),
+        match rustix::fs::fstatvfs(&self.directory).map_err(io::Error::from) {
+            Ok(status) => Ok(Space::from_blocks(status.f_frsize, status.f_blocks, status.f_bavail)),
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Space::UNLIMITED),
             Err(error) => Err(error),
         }
@@ -105,68 +92,38 @@ impl Space {
     }
 }
 
-/// Returns an error if the result of a system call is negative.
-fn check_syscall(outcome: c_int) -> io::Result<()> {
-    if outcome < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
-}
-
 impl Storage for Disk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
-        self.open_file(name, if self.is_writable { libc::O_RDWR } else { libc::O_RDONLY })
+        self.open_file(name, if self.is_writable { OFlags::RDWR } else { OFlags::RDONLY })
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn StorageFile>> {
         self.check_writable()?;
-        self.open_file(name, libc::O_RDWR | libc::O_CREAT | libc::O_TRUNC)
+        self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)
     }
 
     fn file_names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         // Open a separate descriptor for this listing. With a shared descriptor, threads would move each other's read
         // position.
-        let directory = self.open_at(".", libc::O_RDONLY | libc::O_DIRECTORY)?.into_raw_fd();
-        // SAFETY: the descriptor is open, and belongs to the stream from now on.
-        let stream = unsafe { libc::fdopendir(directory) };
-        if stream.is_null() {
-            let error = io::Error::last_os_error();
-            // SAFETY: no stream has taken the descriptor.
-            drop(unsafe { File::from_raw_fd(directory) });
-            return Err(error);
-        }
-        let outcome = loop {
-            // SAFETY: each thread has its own `errno`. It is set to 0 to distinguish the end of the directory from an
-            // error.
-            unsafe { *libc::__errno_location() = 0 };
-            // SAFETY: the stream is open and no other thread has it.
-            let entry = unsafe { libc::readdir64(stream) };
-            if entry.is_null() {
-                let error = io::Error::last_os_error();
-                break if error.raw_os_error() == Some(0) { Ok(()) } else { Err(error) };
-            }
-            // SAFETY: an entry does not change before the next call of `readdir64`, and its name ends with a zero.
-            let (kind, name) = unsafe { ((*entry).d_type, CStr::from_ptr((*entry).d_name.as_ptr())) };
+        for entry in Dir::new(self.open_at(".", OFlags::RDONLY | OFlags::DIRECTORY)?)? {
+            let entry = entry?;
             // Skips directories and names that are not UTF-8. The log has no such files.
-            if let (false, Ok(name)) = (kind == libc::DT_DIR, name.to_str()) {
+            if let (false, Ok(name)) = (entry.file_type() == FileType::Directory, entry.file_name().to_str()) {
                 names.push(name.to_owned());
             }
-        };
-        // SAFETY: the stream is open and is not used any more.
-        unsafe { libc::closedir(stream) };
-        outcome.map(|()| names)
+        }
+        Ok(names)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.check_writable()?;
-        let (from, to, directory) = (CString::new(from)?, CString::new(to)?, self.directory.as_raw_fd());
-        // SAFETY: the descriptor is open and the names end with zeros.
-        check_syscall(unsafe { libc::renameat(directory, from.as_ptr(), directory, to.as_ptr()) })
+        Ok(rustix::fs::renameat(&self.directory, from, &self.directory, to)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.check_writable()?;
-        let name = CString::new(name)?;
-        // SAFETY: the descriptor is open and the name ends with a zero.
-        check_syscall(unsafe { libc::unlinkat(self.directory.as_raw_fd(), name.as_ptr(), 0) })
+        Ok(rustix::fs::unlinkat(&self.directory, name, AtFlags::empty())?)
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -220,13 +177,8 @@ impl StorageFile for DiskFile {
     }
 
     fn punch_hole(&self, range: Range<u64>) -> io::Result<()> {
-        let (start, len) = DiskFile::offsets(&range);
-        let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
-        // SAFETY: a system call on numbers and an open descriptor.
-        match unsafe { libc::fallocate(self.file.as_raw_fd(), mode, start, len) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        Ok(rustix::fs::fallocate(&self.file, mode, range.start, range.end.saturating_sub(range.start))?)
     }
 
     fn disk_bytes(&self) -> io::Result<u64> {

@@ -36,6 +36,12 @@ fn upper_bound_ns(bucket: usize) -> u64 {
     (((STEPS + step + 1) as u64) << power) - 1
 }
 
+/// Converts a power of two, in units of 1024 ns, to the number that Redis reports: the upper bound of its HdrHistogram
+/// bucket, in microseconds.
+pub fn reported_bound_us(power: u64) -> u64 {
+    (power * 1032 - 1) / 1000
+}
+
 impl LatencyHistogram {
     #[inline]
     pub fn record(&self, nanos: u64) {

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use tokio::task::AbortHandle;
 
 use super::socket::AcceptedSocket;
 use super::worker::{ConnectionKind, NewConnection, WorkerHandle};
+use crate::acl::user::SharedUser;
 use crate::base::{clock, open_files, process};
 use crate::cluster::ClusterState;
 use crate::config::Config;
@@ -102,18 +104,7 @@ impl TcpListeners {
             if bound.iter().any(|known| known.port == port && known.address == *entry) {
                 continue;
             }
-            let (optional, address) = match entry.strip_prefix('-') {
-                Some(address) => (true, address),
-                None => (false, entry.as_str()),
-            };
-            match bind_address(address, port, config.tcp_backlog).and_then(TcpListener::from_std) {
-                Ok(listener) => new.push((entry.clone(), listener)),
-                Err(error) if optional && is_unavailable(&error) => {}
-                Err(error) => {
-                    let text = format!("Could not create server TCP listening socket {address}:{port}: {error}");
-                    return Err(io::Error::new(error.kind(), text));
-                }
-            }
+            new.extend(bind_entry(entry, port, config.tcp_backlog)?.map(|listener| (entry.clone(), listener)));
         }
         Ok(PreparedListeners { port, addresses, new })
     }
@@ -134,13 +125,26 @@ impl TcpListeners {
     }
 }
 
+/// Listens on an entry of the directive `bind`. Returns `None` if the address is optional, and this machine lacks it.
+pub fn bind_entry(entry: &str, port: u16, backlog: u32) -> io::Result<Option<TcpListener>> {
+    let (optional, address) = entry.strip_prefix('-').map_or((false, entry), |address| (true, address));
+    match bind_address(address, port, backlog).and_then(TcpListener::from_std) {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if optional && is_unavailable(&error) => Ok(None),
+        Err(error) => {
+            let text = format!("Could not create server TCP listening socket {address}:{port}: {error}");
+            Err(io::Error::new(error.kind(), text))
+        }
+    }
+}
+
 fn is_unavailable(error: &io::Error) -> bool {
     let codes = [libc::EADDRNOTAVAIL, libc::EAFNOSUPPORT, libc::EPROTONOSUPPORT, libc::EPFNOSUPPORT, libc::ENOPROTOOPT];
     error.raw_os_error().is_some_and(|code| codes.contains(&code))
 }
 
 /// Listens on an address of the directive `bind`.
-pub(super) fn bind_address(address: &str, port: u16, backlog: u32) -> io::Result<std::net::TcpListener> {
+pub(crate) fn bind_address(address: &str, port: u16, backlog: u32) -> io::Result<std::net::TcpListener> {
     let address = match address {
         "*" => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         "::*" => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
@@ -287,23 +291,50 @@ impl Acceptor {
 
     /// Assigns the connection to a worker, or closes it with an error reply.
     fn admit(&self, socket: AcceptedSocket, peer: Peer) {
+        if let Err(reason) = self.check_client(socket.file_descriptor(), &peer) {
+            return reject(socket, reason);
+        }
+        let user = match &socket {
+            AcceptedSocket::Tcp(stream) => {
+                self.certificate_user(&stream.peer_names(self.engine.config.load().tls_auth_clients_user))
+            }
+            AcceptedSocket::Unix(_) => None,
+        };
+        let handle = self.new_client_handle(&socket, peer);
+        self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
+    }
+
+    /// Opens a connection within this process, for a client of `metrics-port`. The server treats it like a connection
+    /// from `peer`. If the server refuses it, the error has the text of the error reply.
+    pub fn connect_for(&self, peer: Peer, transport: Transport, user: Option<SharedUser>) -> io::Result<UnixStream> {
+        let (client_end, server_end) = UnixStream::pair()?;
+        server_end.set_nonblocking(true)?;
+        self.check_client(server_end.as_raw_fd(), &peer)
+            .map_err(|reply| io::Error::other(String::from_utf8_lossy(reply[1..].trim_ascii_end())))?;
+        let socket = AcceptedSocket::Unix(server_end);
+        let handle = self.new_client_handle(&socket, peer);
+        handle.set_flag(flag::TLS, transport == Transport::Tls);
+        self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
+        Ok(client_end)
+    }
+
+    /// Returns the first enabled user with one of the names in a certificate.
+    pub fn certificate_user(&self, names: &[String]) -> Option<SharedUser> {
+        names.iter().filter_map(|name| self.engine.users.get(name.as_bytes())).find(|user| user.is_enabled())
+    }
+
+    /// Checks protected mode and `maxclients`. Counts the client, or returns the error reply for it.
+    fn check_client(&self, file_descriptor: RawFd, peer: &Peer) -> Result<(), &'static [u8]> {
         let config = self.engine.config.load();
         if config.protected_mode && !peer.is_local() && self.engine.users.default_user().allows_anonymous() {
             self.engine.statistics.totals.rejected_connections.add(1);
-            return reject(socket, PROTECTED_MODE_ERROR);
+            return Err(PROTECTED_MODE_ERROR);
         }
-        if !self.reserve_client(socket.file_descriptor()) {
-            return reject(socket, if config.cluster_enabled { MAX_CLUSTER_CLIENTS_ERROR } else { MAX_CLIENTS_ERROR });
+        if !self.reserve_client(file_descriptor) {
+            return Err(if config.cluster_enabled { MAX_CLUSTER_CLIENTS_ERROR } else { MAX_CLIENTS_ERROR });
         }
         self.engine.statistics.totals.connections_received.add(1);
-        let names = match &socket {
-            AcceptedSocket::Tcp(stream) => stream.peer_names(config.tls_auth_clients_user),
-            AcceptedSocket::Unix(_) => Vec::new(),
-        };
-        let user =
-            names.iter().filter_map(|name| self.engine.users.get(name.as_bytes())).find(|user| user.is_enabled());
-        let handle = self.new_client_handle(&socket, peer);
-        self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
+        Ok(())
     }
 
     /// Counts a new client. Returns false if there are too many clients or open files.
@@ -361,7 +392,7 @@ fn reject(socket: AcceptedSocket, reason: &[u8]) {
     };
 }
 
-async fn pause_after(error: io::Error) {
+pub async fn pause_after(error: io::Error) {
     tracing::warn!("Accepting client connection: {error}");
     tokio::time::sleep(Duration::from_millis(ACCEPT_PAUSE_MS)).await;
 }

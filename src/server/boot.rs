@@ -20,10 +20,10 @@ use super::title::Title;
 use super::{cron, logging, tls_reload};
 use crate::acl::Users;
 use crate::base::hash::{self, KeyHasher};
-use crate::base::memory;
 use crate::base::open_files::{self, Reserve};
 use crate::base::quoting::one_line;
 use crate::base::version::{CAIRN_VERSION, REDIS_VERSION};
+use crate::base::{memory, process};
 use crate::cluster::SlotSet;
 use crate::commands;
 use crate::config::text::parse_cpu_list;
@@ -39,9 +39,11 @@ use crate::persistence::{self, PersistenceService};
 use crate::replication::link_to_primary::PrimaryAddress;
 use crate::scripting::LuaEngine;
 use crate::tls::TlsContext;
+use crate::web;
 
 /// Runs cairn-server with the arguments after the program name. Returns the exit code.
 pub fn main(arguments: &[OsString]) -> i32 {
+    process::restrict_name_lookups();
     commands::install();
     let (arguments, check_only) = match arguments::parse(arguments) {
         StartMode::Help => return print(arguments::HELP),
@@ -123,7 +125,8 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
     let reserve = Reserve::for_workers(workers);
     reserve.protect();
     let maxclients = adjust_maxclients(&config, reserve);
-    let live = LiveConfig::new(Config { maxclients, ..loaded.config }, loaded.file);
+    let live =
+        LiveConfig::new(Config { maxclients, maxmemory: config.initial_maxmemory(), ..loaded.config }, loaded.file);
     if !config.hash_seed.is_empty() {
         hash::set_seed(config.hash_seed.as_bytes());
     }
@@ -165,6 +168,9 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         })?;
         *count = listeners.switch_to(prepared, &acceptor);
     }
+    let page_url = web::start(&acceptor, &config)
+        .map_err(|error| format!("Failed listening on metrics-port {}, aborting: {error}", config.metrics_port))
+        .inspect_err(|reason| tracing::warn!("{reason}"))?;
     let log_load_error = |reason: &String| tracing::error!("Can't load the data set: {reason}");
     if config.appendonly {
         LogDirectory::in_data_directory(&directory).check_unused().inspect_err(log_load_error)?;
@@ -230,6 +236,9 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         tracing::info!("Ready to accept connections unix");
     }
     tracing::info!("To try it: {}", example_command(&config));
+    if let Some(url) = page_url {
+        tracing::info!("To watch it: {url}");
+    }
     daemon::notify_supervisor(&config, "STATUS=Ready to accept connections\nREADY=1\n");
 
     shutdown::wait_and_shut_down(&engine, &service, &mut signals).await?;
@@ -368,7 +377,10 @@ fn worker_count(config: &Config) -> usize {
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = u64::from(config.maxclients) + Reserve::for_workers(cores).files();
-    let Some(limit) = open_files::raise_limit(wanted).ok().filter(|limit| *limit < wanted) else { return cores };
+    let limit = open_files::raise_limit(wanted);
+    if limit >= wanted {
+        return cores;
+    }
     let workers = Reserve::workers_within(limit, cores);
     if workers < cores {
         tracing::warn!("The limit of {limit} open files allows workers on only {workers} of {cores} cores.");
@@ -380,7 +392,7 @@ fn worker_count(config: &Config) -> usize {
 fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
     let wanted = u64::from(config.maxclients) + reserve.files();
     match open_files::raise_limit(wanted) {
-        Ok(limit) if limit < wanted => {
+        limit if limit < wanted => {
             let fitting = limit.saturating_sub(reserve.files()).max(1) as u32;
             tracing::warn!(
                 "Current maximum open files is {limit}. maxclients has been reduced to {fitting}. \
@@ -388,11 +400,7 @@ fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
             );
             fitting
         }
-        Ok(_) => config.maxclients,
-        Err(error) => {
-            tracing::warn!("Unable to obtain the current NOFILE limit ({error}).");
-            config.maxclients
-        }
+        _ => config.maxclients,
     }
 }
 

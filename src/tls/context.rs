@@ -68,6 +68,7 @@ pub struct TlsContext {
     /// As in Redis, a node always needs a certificate on the bus.
     for_bus: TlsAcceptor,
     connector: TlsConnector,
+    anonymous_connector: TlsConnector,
     certificates: [Option<CertificateSummary>; 3],
 }
 
@@ -124,6 +125,7 @@ impl TlsContext {
             for_clients: acceptor(config.tls_auth_clients, config.tls_session_caching),
             for_bus: acceptor(TlsAuthClients::Yes, false),
             certificates: [own_summary, client_summary, trust.first_to_expire()],
+            anonymous_connector: protocols.connector(trust.clone(), None)?,
             connector: protocols.connector(trust, Some(&as_client))?,
         }))
     }
@@ -167,6 +169,11 @@ impl LiveTls {
     /// `has_tls` is the value of `tls-replication` or `tls-cluster`.
     pub fn connector(&self, has_tls: bool) -> io::Result<TlsConnector> {
         if has_tls { self.read(|context| context.connector.clone()) } else { Ok(TlsConnector::default()) }
+    }
+
+    /// Returns a connector that shows no certificate.
+    pub fn anonymous_connector(&self) -> io::Result<TlsConnector> {
+        self.read(|context| context.anonymous_connector.clone())
     }
 
     /// Returns the certificate of the server, its certificate as a client, and the trusted one that expires first.

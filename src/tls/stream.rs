@@ -60,6 +60,10 @@ impl<S> Stream<S> {
         certificate.map_or(Vec::new(), |certificate| certificate.names(field))
     }
 
+    pub fn has_peer_certificate(&self) -> bool {
+        self.peer_certificate().is_some()
+    }
+
     pub(super) fn peer_certificate(&self) -> Option<Certificate> {
         self.session.as_ref()?.peer_certificate()
     }

@@ -5,8 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
+use indicatif::ProgressBar;
+
 use super::ToolStatus;
-use super::progress::ProgressBar;
+use super::progress::progress_bar;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::one_line;
 use crate::execution::replay::ScratchKeyspace;
@@ -116,7 +118,7 @@ pub fn run(arguments: &CheckArguments) -> Result<ToolStatus, String> {
         (true, false) => CheckMode::Repair,
         (false, false) => CheckMode::ReadOnly,
     };
-    let report = check(&path, mode, &mut ProgressBar::new("Checking", 0)).map_err(|error| error.to_string())?;
+    let report = check(&path, mode, &progress_bar("Checking", 0)).map_err(|error| error.to_string())?;
     for problem in &report.problems {
         println!("{}", one_line(&problem.text));
     }
@@ -128,7 +130,7 @@ pub fn run(arguments: &CheckArguments) -> Result<ToolStatus, String> {
 }
 
 /// Checks the log in the directory `path`.
-pub fn check(path: &Path, mode: CheckMode, progress: &mut ProgressBar) -> Result<CheckReport, OfflineLogError> {
+pub fn check(path: &Path, mode: CheckMode, progress: &ProgressBar) -> Result<CheckReport, OfflineLogError> {
     let repair = mode != CheckMode::ReadOnly;
     let offline_log = OfflineLog::open(path, if repair { RecoveryMode::Repair } else { RecoveryMode::Check })?;
     let mut report = CheckReport::default();
@@ -140,7 +142,7 @@ pub fn check(path: &Path, mode: CheckMode, progress: &mut ProgressBar) -> Result
         report.add(ToolStatus::Damaged, format!("damage: {reason}"));
     }
     let slot_log_bytes: u64 = offline_log.version.slot_logs().map(|(_, log)| log.bytes).sum();
-    progress.set_total(slot_log_bytes + offline_log.journal.as_ref().map_or(0, |journal| journal.bytes));
+    progress.set_length(slot_log_bytes + offline_log.journal.as_ref().map_or(0, |journal| journal.bytes));
     let mut scratch = ScratchKeyspace::new(&lenient_config());
     let mut buffer = Vec::new();
     let mut damaged = Vec::new();
@@ -197,7 +199,7 @@ fn check_slot(
     scratch: &mut ScratchKeyspace,
     buffer: &mut Vec<u8>,
     report: &mut CheckReport,
-    progress: &mut ProgressBar,
+    progress: &ProgressBar,
 ) -> Result<(), String> {
     if let Some(damage) = offline_log.slot_damage(slot) {
         return Err(damage);
@@ -213,7 +215,7 @@ fn check_slot(
         };
         *counter += 1;
         report.bytes += bytes;
-        progress.advance(bytes);
+        progress.inc(bytes);
         Ok(record)
     });
     scratch.replay_slot(slot, &mut records, &mut |_, _| ()).map_err(|error| error.to_string())

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::io;
 
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use tracing::level_filters::LevelFilter;
 
-use super::{ToolStatus, backup, check, cluster, export, import, log, restore};
+use super::{ToolStatus, backup, check, cluster, doctor, export, help_files, import, log, restore};
 use crate::base::quoting::{OneLineWriter, one_line};
 use crate::base::{process, timestamp};
 use crate::commands;
@@ -18,7 +18,7 @@ const EXIT_USAGE: i32 = 3;
 /// Checks, repairs, backs up, restores, imports and exports the data of Cairn servers, and manages clusters.
 ///
 /// `backup`, `restore --server` and `cluster` talk to running servers. The other commands read the data directory of a
-/// server, or the directory cairn-log in it. Of these, only `log` works while a server uses the directory.
+/// server, or the directory cairn-log in it. Of these, only `log` and `doctor` work while a server uses the directory.
 ///
 /// Exit status: 0 success, 1 success, but something is missing, 2 damaged or failed, 3 wrong usage.
 #[derive(Parser)]
@@ -37,11 +37,14 @@ enum ToolCommand {
     Import(import::ImportArguments),
     Export(export::ExportArguments),
     Cluster(cluster::ClusterArguments),
+    Doctor(doctor::DoctorArguments),
+    HelpFiles(help_files::HelpFilesArguments),
 }
 
 /// Runs the tool with the arguments of the process. Returns the exit status.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
     process::end_on_closed_pipe();
+    process::restrict_name_lookups();
     commands::install();
     let arguments = match ToolArguments::try_parse_from(arguments) {
         Ok(arguments) => arguments,
@@ -66,6 +69,8 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
         ToolCommand::Import(arguments) => import::run(arguments).map_err(|reason| one_line(&reason).into_owned()),
         ToolCommand::Export(arguments) => export::run(arguments),
         ToolCommand::Cluster(arguments) => cluster::run(arguments),
+        ToolCommand::Doctor(arguments) => Ok(doctor::run(arguments)),
+        ToolCommand::HelpFiles(arguments) => help_files::run(arguments, ToolArguments::command()),
     };
     status.map_or_else(
         |reason| {
@@ -92,8 +97,6 @@ pub(super) fn parse_timestamp(text: &str) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     fn run(line: &str) -> Option<i32> {

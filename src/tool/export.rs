@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::ToolStatus;
-use super::progress::ProgressBar;
+use super::progress::progress_bar;
 use crate::base::quoting::{one_line, quote};
 use crate::engine::script::ScriptEngine;
 use crate::engine::script::flags::parse_library_header;
@@ -144,9 +144,9 @@ fn add_all_slots(
     let mut buffer = Vec::new();
     let mut missing = Vec::new();
     let slots = offline_log.slots();
-    let mut progress = ProgressBar::new("Exporting", slots.len() as u64);
+    let progress = progress_bar("Exporting", slots.len() as u64);
     for slot in slots {
-        progress.advance(1);
+        progress.inc(1);
         let added = match offline_log.slot_damage(slot) {
             Some(damage) => Err(SnapshotSlotError::Damaged(damage)),
             None => {

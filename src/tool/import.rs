@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::ToolStatus;
-use super::progress::ProgressBar;
+use super::progress::progress_bar;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::config::{self, CommandLine, Config, LiveConfig};
@@ -137,7 +137,7 @@ fn append_only_source(path: &Path, config: &Config) -> Result<ImportSource, Stri
 
 /// Imports the data set and shows a progress bar.
 fn load_with_progress(source: ImportSource, path: &Path, engine: &Arc<Engine>) -> Result<ImportStats, String> {
-    let mut progress = ProgressBar::new("Importing", source.bytes());
+    let progress = progress_bar("Importing", source.bytes());
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let loading = scope.spawn(|| {
@@ -146,7 +146,7 @@ fn load_with_progress(source: ImportSource, path: &Path, engine: &Arc<Engine>) -
             stats
         });
         while !is_done.load(Ordering::Acquire) && !loading.is_finished() {
-            progress.set(engine.persistence.load_progress.loaded_bytes.load(Ordering::Relaxed));
+            progress.set_position(engine.persistence.load_progress.loaded_bytes.load(Ordering::Relaxed));
             std::thread::park_timeout(POLL_PERIOD);
         }
         loading.join().unwrap_or_else(|_| Err("the import has panicked".into()))

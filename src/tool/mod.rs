@@ -6,12 +6,15 @@ pub mod backup;
 pub mod check;
 pub mod cluster;
 pub mod command_line;
+mod doctor;
 pub mod export;
+mod help_files;
 pub mod import;
 pub mod log;
 mod new_directory;
 pub mod progress;
 pub mod restore;
+mod shell;
 
 /// Result of a subcommand. It determines the exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,7 @@ use super::cluster::Credentials;
 use super::cluster::client::parse_address;
 use super::command_line::parse_timestamp;
 use super::new_directory::NewDirectory;
-use super::progress::ProgressBar;
+use super::progress::progress_bar;
 use crate::base::quoting::one_line;
 use crate::base::timestamp;
 use crate::log::journal_recovery::RecoveryMode;
@@ -66,8 +66,8 @@ fn restore_directory(directory: &Path, moment_ms: u64, into: &Path) -> Result<To
     let path = find_log_directory(directory).map_err(|error| error.to_string())?;
     let new_directory = NewDirectory::require_empty(into)?;
     let offline_log = OfflineLog::open(&path, RecoveryMode::Check).map_err(|error| error.to_string())?;
-    let mut progress = ProgressBar::new("Restoring", offline_log.slots().len() as u64);
-    let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.advance(1));
+    let progress = progress_bar("Restoring", offline_log.slots().len() as u64);
+    let stats = restore::restore(&offline_log, moment_ms, &into.join(LOG_DIRECTORY), &mut |_| progress.inc(1));
     drop(progress);
     let restored = stats.inspect_err(|_| new_directory.abandon())?;
     println!(

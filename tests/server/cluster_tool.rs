@@ -363,3 +363,37 @@ fn up_reports_a_low_limit_of_open_files() {
     let maxclients = cluster.client(0).info("clients", "maxclients");
     assert!(text(&started).contains(&format!("maxclients of each node to {maxclients}.")), "{}", text(&started));
 }
+
+#[test]
+fn status_and_check_print_json() {
+    let mut nodes = start_cluster("cc", 1);
+    let address = nodes[0].address();
+    let read = |command| {
+        let output = run(&[command, &address, "--json"]);
+        (output.status.code(), serde_json::from_slice::<serde_json::Value>(&output.stdout).unwrap())
+    };
+    nodes[0].run("SET a 1");
+    wait_until("there is no problem", || {
+        read("check") == (Some(0), serde_json::json!({ "node_count": 2, "problems": [] }))
+    });
+    let (_, status) = read("status");
+    assert!(
+        status["state"] == "ok" && status["nodes"][0]["keys"] == 1 && status["nodes"][1]["role"] == "replica",
+        "{status}"
+    );
+    nodes[1].server.kill();
+    let (code, findings) = read("check");
+    assert!(code == Some(2) && findings["problems"][0]["remedy"].is_string(), "{findings}");
+    assert!(read("status").1["nodes"][1]["error"].is_string());
+}
+
+#[test]
+fn down_uses_the_password_of_the_environment() {
+    let cluster = new_cluster(1);
+    assert!(cluster.up(&["--primaries", "1", "--replicas", "0"]).status.success());
+    cluster.client(0).run("CONFIG SET requirepass secret");
+    let mut down = Command::new(env!("CARGO_BIN_EXE_cairn"));
+    let output =
+        down.args(["cluster", "down", "--dir", &cluster.dir()]).env("REDISCLI_AUTH", "secret").output().unwrap();
+    assert!(output.status.success(), "{}", text(&output));
+}

@@ -11,7 +11,7 @@ use cairn::log::stream_file::{StoredStream, StreamMark};
 use cairn::replication::resume::{LoadedLog, resume};
 use cairn::tool::ToolStatus;
 use cairn::tool::check::{CheckMode, check};
-use cairn::tool::progress::ProgressBar;
+use cairn::tool::progress::progress_bar;
 
 use crate::support::{Server, check as check_replies, encode_command};
 use crate::tool::{Directory, cairn};
@@ -105,8 +105,7 @@ fn assert_read(version: &str, conversation: &str) {
     cairn::commands::install();
     let directory = Directory::new();
     copy(&format!("{version}/cairn-log"), &directory);
-    let report =
-        check(&directory.path("data/cairn-log"), CheckMode::ReadOnly, &mut ProgressBar::new("Checking", 0)).unwrap();
+    let report = check(&directory.path("data/cairn-log"), CheckMode::ReadOnly, &progress_bar("Checking", 0)).unwrap();
     assert_eq!(report.status(), ToolStatus::Intact, "{:?}", report.problems);
     assert_eq!((report.slots, report.slot_log_records, report.journal_records), (13, 9, 10));
     let data = directory.text("data");

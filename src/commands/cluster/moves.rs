@@ -137,7 +137,11 @@ pub fn getslotmigrations(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         let times =
             [("create_time", one.created_ms), ("last_update_time", one.since_ms), ("last_ack_time", one.heard_ms)];
         let [created, updated, heard] = times.map(|(name, time_ms)| (name, time_ms / 1000));
-        write_fields(&mut cx.reply, &texts, &[created, updated, heard, ("cow_size", 0)]);
+        let mut numbers = vec![created, updated, heard, ("cow_size", 0)];
+        if let Some(progress) = cx.engine().cluster.exports.lock().get(&one.name) {
+            numbers.extend([("sent_keys", progress.sent_keys), ("total_keys", progress.total_keys)]);
+        }
+        write_fields(&mut cx.reply, &texts, &numbers);
     }
     Ok(())
 }

@@ -60,18 +60,18 @@ impl KeyEncoder for CommandEncoder {
 
 impl PersistenceService {
     /// Passes the commands that rebuild the slots, as they are now, to `write`. Returns a cursor at this moment of the
-    /// replication stream. `write` also gets this cursor.
+    /// replication stream. `write` also gets the number of keys that the commands begin, and this cursor.
     pub fn export_slots(
         &self,
         slots: &SlotSet,
-        mut write: impl FnMut(&[u8], &ReplicationCursor) -> io::Result<()>,
+        mut write: impl FnMut(&[u8], usize, &ReplicationCursor) -> io::Result<()>,
     ) -> io::Result<ReplicationCursor> {
         let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
         let encoder = CommandEncoder { has_several_databases: engine.keyspace.database_count() > 1 };
         let reader = Arc::new(LiveReader::of_slots(&engine.keyspace, slots.iter(), Box::new(encoder), 1));
         let FullSyncStart { observer, cursor, .. } = engine.begin_full_sync(reader.clone());
         let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
-        reader.read(&engine.keyspace, &mut pacer, &mut |commands, _| write(commands, &cursor))?;
+        reader.read(&engine.keyspace, &mut pacer, &mut |commands, key_count| write(commands, key_count, &cursor))?;
         drop(observer);
         Ok(cursor)
     }

@@ -19,7 +19,7 @@ use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
-use crate::tool::progress::ProgressBar;
+use crate::tool::progress::progress_bar;
 
 /// Commands for one primary are collected up to this size before they are sent.
 const BATCH_BYTES: usize = 128 << 10;
@@ -138,7 +138,7 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
     for (feature, keys) in &source.newer_keys {
         let Some((_, key)) = keys.iter().find(|(slot, _)| slots.contains(**slot)) else { continue };
         let refuse =
-            |who: &str| Err(format!("{who} cannot hold the key \"{}\". See docs/newer-peers.md.", key.escape_ascii()));
+            |who: &str| Err(format!("{who} cannot hold the key \"{}\". See docs/moving-in.md.", key.escape_ascii()));
         let is_unknown = |command| client.run(&[command]).is_err_and(|error| error.contains("unknown command"));
         if feature.command().is_some_and(is_unknown) {
             return refuse(address);
@@ -199,10 +199,9 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
     for (at, primary) in primaries.iter().enumerate() {
         primary.slots.iter().for_each(|slot| owners[slot.index()] = at);
     }
-    let (mut progress, mut expired_count, now_ms) =
-        (ProgressBar::new("Restoring", source.key_count), 0, clock::unix_ms());
+    let (progress, mut expired_count, now_ms) = (progress_bar("Restoring", source.key_count), 0, clock::unix_ms());
     source.for_each_key(|db, saved| {
-        progress.advance(1);
+        progress.inc(1);
         if saved.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
             expired_count += 1;
             return Ok(());

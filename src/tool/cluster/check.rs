@@ -3,10 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::NodeArguments;
+use serde_json::{Value, json};
+
 use super::client::Client;
 use super::handovers::{self, StuckHandover};
 use super::view::{self, NodeReport, NodeView};
+use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
 
@@ -40,29 +42,44 @@ impl fmt::Display for Remedy {
     }
 }
 
-pub fn run(node: &NodeArguments) -> Result<ToolStatus, String> {
-    let (mut node_count, mut problems) = examine(node)?;
-    // The nodes answer at different times, so their views can differ during a healthy move.
-    if !problems.is_empty() && problems.iter().all(|problem| problem.remedy == Remedy::Wait) {
-        std::thread::sleep(SECOND_LOOK_DELAY);
-        (node_count, problems) = examine(node)?;
-    }
-    for problem in &problems {
-        println!("{}\n    {}", problem.what, problem.remedy);
-    }
-    if problems.is_empty() {
-        println!("The cluster has {node_count} nodes, and all {SLOT_COUNT} slots are served.");
-        return Ok(ToolStatus::Intact);
-    }
-    Ok(ToolStatus::Damaged)
+pub struct Findings {
+    node_count: usize,
+    problems: Vec<Problem>,
 }
 
-/// Returns the number of nodes and the problems.
-fn examine(node: &NodeArguments) -> Result<(usize, Vec<Problem>), String> {
-    let nodes = view::read(&mut Client::to_node(node)?)?;
-    let reports = view::read_reports(&nodes, &node.credentials);
-    let mut problems = find_problems(&nodes, &reports, &node.node);
-    let stuck = handovers::find_stuck(&nodes, &reports, &node.credentials);
+impl Findings {
+    /// Examines the cluster of the node of `client`.
+    pub fn read(client: &mut Client, credentials: &Credentials) -> Result<Findings, String> {
+        let first = examine(client, credentials)?;
+        if first.problems.is_empty() || first.problems.iter().any(|problem| problem.remedy != Remedy::Wait) {
+            return Ok(first);
+        }
+        // The nodes answer at different times, so their views can differ during a healthy move.
+        std::thread::sleep(SECOND_LOOK_DELAY);
+        examine(client, credentials)
+    }
+
+    pub fn to_json(&self) -> Value {
+        let problems = self.problems.iter().map(|one| json!({ "what": one.what, "remedy": one.remedy.to_string() }));
+        json!({ "node_count": self.node_count, "problems": problems.collect::<Value>() })
+    }
+}
+
+pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, String> {
+    let findings = Findings::read(&mut Client::to_node(node)?, &node.credentials)?;
+    match &findings.problems[..] {
+        _ if as_json => println!("{}", findings.to_json()),
+        [] => println!("The cluster has {} nodes, and all {SLOT_COUNT} slots are served.", findings.node_count),
+        problems => problems.iter().for_each(|problem| println!("{}\n    {}", problem.what, problem.remedy)),
+    }
+    Ok(if findings.problems.is_empty() { ToolStatus::Intact } else { ToolStatus::Damaged })
+}
+
+fn examine(client: &mut Client, credentials: &Credentials) -> Result<Findings, String> {
+    let nodes = view::read(client)?;
+    let reports = view::read_reports(&nodes, credentials);
+    let mut problems = find_problems(&nodes, &reports, client.address());
+    let stuck = handovers::find_stuck(&nodes, &reports, credentials);
     problems.extend(stuck.iter().map(|handover| handover_problem(handover, &nodes)));
     if problems.is_empty() {
         let refusing = nodes.iter().zip(&reports).filter(|(_, own)| own.as_ref().is_ok_and(|own| !own.is_cluster_up));
@@ -70,7 +87,7 @@ fn examine(node: &NodeArguments) -> Result<(usize, Vec<Problem>), String> {
             |node: &NodeView| Problem { what: format!("{} replies CLUSTERDOWN.", node.address), remedy: Remedy::Wait };
         problems.extend(refusing.map(|(node, _)| problem(node)));
     }
-    Ok((nodes.len(), problems))
+    Ok(Findings { node_count: nodes.len(), problems })
 }
 
 fn handover_problem(handover: &StuckHandover, nodes: &[NodeView]) -> Problem {

@@ -35,9 +35,18 @@ pub struct Credentials {
     key_pass: Option<String>,
     #[arg(skip)]
     connector: OnceLock<Result<TlsConnector, String>>,
+    /// True if the connections are made for a client on another machine. Servers give more rights to loopback clients.
+    #[arg(skip)]
+    pub(super) forbids_loopback: bool,
 }
 
 impl Credentials {
+    /// Returns the credentials with which a server connects to other nodes for one of its clients.
+    pub(crate) fn of_client(login: Option<(String, String)>, connector: TlsConnector, is_local: bool) -> Credentials {
+        let ((user, password), connector) = (login.unzip(), OnceLock::from(Ok(connector)));
+        Credentials { user, password, connector, forbids_loopback: !is_local, ..Credentials::default() }
+    }
+
     /// Returns credentials for TLS with a self-signed certificate. Its key is in `key`.
     pub(super) fn self_signed(certificate: &Path, key: &Path) -> Credentials {
         let (cert, key) = (Some(certificate.to_owned()), Some(key.to_owned()));

@@ -9,6 +9,8 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Exit status of a program that Ctrl-C has ended, as shells report it.
 const EXIT_STATUS: i32 = 130;
 
+/// The default value notices no signal.
+#[derive(Default)]
 pub struct Interrupt {
     is_requested: Arc<AtomicBool>,
 }

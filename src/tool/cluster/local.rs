@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::io::Write;
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -21,12 +22,16 @@ use crate::base::key_slot::SLOT_COUNT;
 use crate::base::open_files::{self, Reserve};
 use crate::config::Config;
 use crate::tool::ToolStatus;
+use crate::tool::shell::shell_word;
 
 const HOST: &str = "127.0.0.1";
 /// Contains the first port, the number of nodes and the number of primaries.
 const PLAN_FILE: &str = "unfinished";
 /// A configuration file for all nodes. `--replica-acks` changes it, and users can add other directives.
 const DIRECTIVES_FILE: &str = "cairn.conf";
+
+/// `metrics-port` of a node is this much above its port, far from the ports and bus ports of other local clusters.
+const METRICS_PORT_OFFSET: u16 = 21_000;
 
 /// The nodes of a new cluster. The first nodes become the primaries.
 struct Plan {
@@ -58,14 +63,6 @@ fn address(port: u16) -> String {
     format!("{HOST}:{port}")
 }
 
-fn shell_word(path: &Path) -> String {
-    // A name that begins with `-` would be read as an option.
-    let path = if path.to_string_lossy().starts_with('-') { Path::new(".").join(path) } else { path.to_path_buf() };
-    let text = path.to_string_lossy();
-    let is_plain = text.chars().all(|character| character.is_alphanumeric() || "/._-+,:@".contains(character));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-}
-
 /// Returns the start of a command line that runs `cairn cluster` in a shell. It names the program as the user did,
 /// because the program may be outside of PATH.
 fn tool() -> String {
@@ -83,7 +80,10 @@ fn hint(subcommand: &str, dir: &Path) -> String {
 fn check_open_files(nodes: usize) -> Result<(), String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let wanted = u64::from(Config::default().maxclients) + Reserve::for_workers(cores).files();
-    let Some(limit) = open_files::raise_limit(wanted).ok().filter(|limit| *limit < wanted) else { return Ok(()) };
+    let limit = open_files::raise_limit(wanted);
+    if limit >= wanted {
+        return Ok(());
+    }
     let connections = limit.saturating_sub(Reserve::for_workers(Reserve::workers_within(limit, cores)).files());
     // A node has two links to each other node, a replica, and the connection of this tool.
     if connections < 2 * nodes as u64 {
@@ -182,6 +182,10 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
     // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
+    // A node also works without its page.
+    if let Some(free) = port.checked_add(METRICS_PORT_OFFSET).filter(|port| TcpListener::bind((HOST, *port)).is_ok()) {
+        command.args(["--metrics-port", &free.to_string(), "--metrics-bind", HOST]);
+    }
     if dir.join(DIRECTIVES_FILE).exists() {
         // The path is relative to the node's directory. In a full path, `include` would expand `*` and `[`.
         command.args(["--include", &format!("../{DIRECTIVES_FILE}")]);
@@ -258,7 +262,7 @@ pub fn up(arguments: &UpArguments) -> Result<ToolStatus, String> {
 /// Waits until all nodes accept commands, and prints how to use them. Gives up if `check` fails.
 fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), String>) -> Result<ToolStatus, String> {
     let (tool, down) = (tool(), hint("down", dir));
-    let mut members = Vec::new();
+    let (mut members, mut page) = (Vec::new(), None);
     for port in ports {
         let mut node = Client::connect(&address(*port), &local_tls::credentials(dir))?;
         if matches!(&view::read(&mut node)?[..], [alone] if alone.slot_count() == 0) {
@@ -266,6 +270,7 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
             continue;
         }
         members.push(*port);
+        page = page.or_else(|| page_url(&mut node, dir));
         let what = format!("waiting for the node on port {port}");
         let waited = wait(&what, || Ok(check().is_err() || accepts_commands(&mut node)));
         check().map_err(|reason| format!("{reason}. The nodes keep running: `{down}` stops them"))?;
@@ -282,17 +287,28 @@ fn wait_for_nodes(dir: &Path, ports: &[u16], check: impl Fn() -> Result<(), Stri
         let [certificate, key] = files.map(|path| shell_word(&path));
         format!(" --tls --cacert {certificate} --cert {certificate} --key {key}")
     });
+    let page = page.map_or(String::new(), |url| format!("In a browser:    {url}\n"));
     let dir = dir.display();
     let first = members.first().ok_or(format!("there is no cluster. Run `{down}`, and remove {dir}"))?;
     println!(
         "The cluster is running: {} nodes on the ports {first} to {}, with their data in {dir}.\n\n\
          Use it:          redis-cli -c -p {first}{tls}\n\
+         {page}\
          Show the nodes:  {tool} status 127.0.0.1:{first}{tls}\n\
          Stop it:         {down}",
         members.len(),
         members[members.len() - 1],
     );
     Ok(ToolStatus::Intact)
+}
+
+fn page_url(node: &mut Client, dir: &Path) -> Option<String> {
+    let port = Client::entry_text(&node.run(&["CONFIG", "GET", "metrics-port"]).ok()?, "metrics-port");
+    let url = match local_tls::files(dir) {
+        Some(_) => format!("https://{HOST}:{port}/ (the browser needs the certificate: see docs/security.md)"),
+        None => format!("http://{HOST}:{port}/"),
+    };
+    (!matches!(port.as_str(), "" | "0")).then_some(url)
 }
 
 /// Returns true if a node serves its part of the keys and redirects clients for all others.
@@ -361,7 +377,9 @@ pub fn down(dir: &Path) -> Result<ToolStatus, String> {
     let count = stop_all(dir, &ports);
     println!("{count} nodes were stopped. `{}` starts them again.", hint("up", dir));
     match ports.iter().find(|port| is_in_use(**port)) {
-        Some(port) => Err(format!("the port {port} is still in use: by another program, or by a node with a password")),
+        Some(port) => Err(format!(
+            "the port {port} is still in use: by another program, or by a node whose password is not in REDISCLI_AUTH"
+        )),
         None => Ok(ToolStatus::Intact),
     }
 }

@@ -18,7 +18,11 @@ pub(super) fn files(dir: &Path) -> Option<[PathBuf; 2]> {
 }
 
 pub(super) fn credentials(dir: &Path) -> Credentials {
-    files(dir).map_or_else(Credentials::default, |[certificate, key]| Credentials::self_signed(&certificate, &key))
+    let mut credentials =
+        files(dir).map_or_else(Credentials::default, |[certificate, key]| Credentials::self_signed(&certificate, &key));
+    // With a user name, AUTH also succeeds on a node without a password.
+    (credentials.user, credentials.password) = (Some("default".into()), std::env::var("REDISCLI_AUTH").ok());
+    credentials
 }
 
 /// Writes a new certificate and its key, unless `dir` has a certificate.

@@ -1,8 +1,8 @@
 //! `cairn cluster`: starts a cluster on this machine, and shows, checks and changes any cluster of Cairn, Redis or
 //! Valkey.
 
-mod check;
-pub(super) mod client;
+pub(crate) mod check;
+pub(crate) mod client;
 mod credentials;
 mod handovers;
 mod interrupt;
@@ -11,10 +11,10 @@ mod local_tls;
 mod members;
 mod moves;
 mod plan;
-mod rebalance;
+pub(crate) mod rebalance;
 mod status;
-mod transfer;
-pub(super) mod view;
+pub(crate) mod transfer;
+pub(crate) mod view;
 
 use std::path::PathBuf;
 
@@ -57,9 +57,15 @@ enum ClusterCommand {
         /// Update the table each second, until Ctrl-C
         #[arg(long)]
         watch: bool,
+        /// Print one line of JSON instead of each table
+        #[arg(long)]
+        json: bool,
     },
     /// Find problems of the cluster, and print the commands that solve them
     Check {
+        /// Print the problems as JSON
+        #[arg(long)]
+        json: bool,
         #[command(flatten)]
         node: NodeArguments,
     },
@@ -134,8 +140,8 @@ pub fn run(arguments: &ClusterArguments) -> Result<ToolStatus, String> {
     match &arguments.command {
         ClusterCommand::Up(arguments) => local::up(arguments),
         ClusterCommand::Down { dir } => local::down(dir),
-        ClusterCommand::Status { node, watch } => status::run(node, *watch),
-        ClusterCommand::Check { node } => check::run(node),
+        ClusterCommand::Status { node, watch, json } => status::run(node, *watch, *json),
+        ClusterCommand::Check { node, json } => check::run(node, *json),
         ClusterCommand::FinishMoves { node } => moves::finish(node),
         ClusterCommand::Rebalance { node, arguments } => rebalance::rebalance(node, arguments),
         ClusterCommand::Reshard { node, arguments } => rebalance::reshard(node, arguments),

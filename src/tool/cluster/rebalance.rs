@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
 use super::client::Client;
-use super::plan::{self, Shard};
+use super::plan::{self, Plan, Shard};
 use super::transfer::{self, Pace, Transfer};
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
@@ -14,12 +14,12 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::tool::ToolStatus;
 
-const TOLERANCE_PERCENT: u8 = 2;
+pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
 const LOAD_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum Measure {
+pub enum Measure {
     #[default]
     Slots,
     Keys,
@@ -39,7 +39,7 @@ impl Measure {
     }
 
     /// Returns the name in CLUSTER SLOT-STATS.
-    fn metric(self) -> Option<&'static str> {
+    pub fn metric(self) -> Option<&'static str> {
         match self {
             Measure::Slots => None,
             Measure::Keys => Some("key-count"),
@@ -117,7 +117,7 @@ fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
 }
 
 /// Returns the value of a metric for each slot of a primary.
-fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
     let reply = Client::connect(&primary.address, credentials)?.run(&["CLUSTER", "SLOT-STATS", "ORDERBY", metric]);
     let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
     let reply =
@@ -170,19 +170,32 @@ pub fn drain(node: &NodeArguments, id: &str) -> Result<ToolStatus, String> {
     balance(node, &primaries, &primaries.iter().map(weight).collect::<Vec<_>>(), &RebalanceArguments::default())
 }
 
+/// Measures the primaries. Returns their shards as they are now, and the plan that balances them.
+pub fn make_plan(
+    primaries: &[NodeView],
+    weights: &[f64],
+    credentials: &Credentials,
+    by: Measure,
+    tolerance_percent: u8,
+) -> Result<(Vec<Shard>, Plan), String> {
+    if weights.iter().all(|weight| *weight == 0.0) {
+        return Err("no primary is left for the slots".into());
+    }
+    let sizes = measure(primaries, credentials, by)?;
+    let shards: Vec<Shard> =
+        sizes.into_iter().zip(weights).map(|(slots, weight)| Shard { weight: *weight, slots }).collect();
+    let plan = plan::make(&shards, f64::from(tolerance_percent) / 100.0);
+    Ok((shards, plan))
+}
+
 fn balance(
     node: &NodeArguments,
     primaries: &[NodeView],
     weights: &[f64],
     arguments: &RebalanceArguments,
 ) -> Result<ToolStatus, String> {
-    if weights.iter().all(|weight| *weight == 0.0) {
-        return Err("no primary is left for the slots".into());
-    }
-    let sizes = measure(primaries, &node.credentials, arguments.by)?;
-    let shards: Vec<Shard> =
-        sizes.into_iter().zip(weights).map(|(slots, weight)| Shard { weight: *weight, slots }).collect();
-    let (plan, unit) = (plan::make(&shards, f64::from(arguments.threshold) / 100.0), arguments.by.unit());
+    let (shards, plan) = make_plan(primaries, weights, &node.credentials, arguments.by, arguments.threshold)?;
+    let unit = arguments.by.unit();
     for ((primary, shard), after) in primaries.iter().zip(&shards).zip(&plan.sizes) {
         println!("{} {}: {} {unit} now, {after} afterwards", &primary.id[..8], primary.address, shard.size());
     }

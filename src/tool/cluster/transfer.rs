@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use indicatif::ProgressBar;
 
 use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
@@ -14,7 +15,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::protocol::migrate_words;
 use crate::tool::ToolStatus;
-use crate::tool::progress::ProgressBar;
+use crate::tool::progress::progress_bar;
 
 /// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
 const BATCH_SLOTS_MAX: usize = 1024;
@@ -47,7 +48,7 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
         return Ok(ToolStatus::Intact);
     }
     let interrupt = Interrupt::catch().map_err(|error| error.to_string())?;
-    let progress = ProgressBar::new("Moving", total as u64);
+    let progress = progress_bar("Moving", total as u64);
     let mut run = Run { credentials, pace, interrupt, progress, began_ms: clock::steady_ms(), moved: 0 };
     let outcome = transfers.iter().try_for_each(|transfer| run.transfer(transfer));
     let moved = run.moved;
@@ -58,6 +59,17 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     })?;
     println!("{total} slots have moved.");
     Ok(ToolStatus::Intact)
+}
+
+/// Does one transfer with atomic moves. Prints nothing, and catches no signals.
+pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), String> {
+    let [from, to] = [transfer.source, transfer.target].map(|node| Client::connect(&node.address, credentials));
+    // A move with MIGRATE can save discarded keys to a file, and its user must learn of that.
+    if !can_move_atomically(&mut from?, &mut to?)? {
+        return Err("These nodes must move slots key by key. Use: cairn cluster rebalance".into());
+    }
+    let (pace, interrupt, progress) = (&Pace::default(), Interrupt::default(), ProgressBar::hidden());
+    Run { credentials, pace, interrupt, progress, began_ms: clock::steady_ms(), moved: 0 }.transfer(transfer)
 }
 
 struct Run<'a> {
@@ -97,7 +109,7 @@ impl Run<'_> {
         }
         work(&self.interrupt)?;
         self.moved += count;
-        self.progress.set(self.moved as u64);
+        self.progress.set_position(self.moved as u64);
         Ok(())
     }
 }

@@ -60,6 +60,17 @@ impl NodeView {
         self.has("fail") || self.has("fail?")
     }
 
+    /// Returns the role of a working node, and otherwise its state. `has_replied` tells if this process has reached it.
+    pub fn role(&self, has_replied: bool) -> &'static str {
+        match &self.primary {
+            _ if self.has("handshake") => "joining",
+            _ if self.has("fail") => "failed",
+            _ if self.has("fail?") || !has_replied => "silent",
+            None if !self.has("slave") => "primary",
+            _ => "replica",
+        }
+    }
+
     pub fn owns(&self, slot: u16) -> bool {
         self.ranges.iter().any(|(first, last)| (*first..=*last).contains(&slot))
     }

@@ -77,6 +77,8 @@ fn changed_files_are_refused_or_read_back_equal() {
         (round_trips::ACL_FILE, round_trips::acl_file),
         (round_trips::NODES_FILE, round_trips::nodes_file),
         (round_trips::BACKUP_MANIFEST, round_trips::backup_manifest),
+        (round_trips::INFO, round_trips::metrics),
+        (round_trips::HTTP_HEADERS, round_trips::http_headers),
     ] {
         assert!(check(file.as_bytes()) && check(file.replace('\n', "\r\n").as_bytes()), "{file}");
         let mut accepted = 0;

@@ -145,3 +145,34 @@ pub fn sync_command(line: &[u8]) -> bool {
     assert_eq!(SyncCommand::parse(&written[2..]), Ok(command));
     true
 }
+
+pub const INFO: &str = "role:slave\nmaster_host:a\nmaster_link_status:up\nused_memory_rss:5\nerrorstat_ERR:count=2\n\
+    cmdstat_get:calls=1,usec=2\nlatency_percentiles_usec_get:p50=1.5\nslave0:ip=::1,port=1,offset=7\ndb1:keys=3\n";
+pub const HTTP_HEADERS: &str = "127.0.0.1:9121\nBasic dXNlcjpwYXNzd29yZA==";
+
+/// Each line of the metrics has one name, closed labels and one number. Returns true if no sample is lost.
+pub fn metrics(info: &[u8]) -> bool {
+    let text = cairn::web::metrics::of_info(&String::from_utf8_lossy(info));
+    for line in text.split_terminator('\n').filter(|line| !line.starts_with("# TYPE ")) {
+        let (series, value) = line.rsplit_once(' ').unwrap();
+        let unescaped = series.replace("\\\\", "").replace("\\\"", "");
+        let outside_quotes: String = unescaped.split('"').step_by(2).collect();
+        assert!(outside_quotes.chars().all(|one| one.is_ascii_alphanumeric() || "_{=,}".contains(one)), "{line}");
+        assert!(
+            value.parse::<f64>().is_ok() && unescaped.matches('"').count() == 2 * outside_quotes.matches('=').count(),
+            "{line}"
+        );
+    }
+    text.lines().count() >= cairn::web::metrics::of_info(INFO).lines().count()
+}
+
+/// `text` has the values of Host and Authorization, each on a line. No foreign domain counts as the server's own.
+pub fn http_headers(text: &[u8]) -> bool {
+    use cairn::web::headers::{is_own_host, parse_login};
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let (host, login) = (lines.next().unwrap_or_default(), parse_login(lines.next().unwrap_or_default()));
+    let label: Vec<u8> = host.iter().copied().filter(|byte| !b":[]".contains(byte)).collect();
+    assert!(!is_own_host(&[&label[..], b".example:80"].concat(), &[]), "{}", host.escape_ascii());
+    assert!(login.as_ref().is_none_or(|(user, _)| !user.is_empty() && !user.contains(':')));
+    is_own_host(host, &[]) && login.is_some()
+}

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod links;
+mod web;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

@@ -16,6 +16,7 @@ use crate::cluster::moves::protocol::{Establish, Signal, SyncCommand};
 use crate::cluster::moves::{ExportPhase, MoveEvent, Phase};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
+use crate::engine::cluster::ExportProgress;
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::execution::slot_filter::{FilterError, SlotFilter};
 use crate::persistence::service::PersistenceService;
@@ -114,6 +115,7 @@ impl SlotExport {
             }
             Ok(())
         });
+        engine.cluster.exports.lock().remove(&name);
         if !had_stream {
             engine.drop_backlog(|| !engine.is_replica() && !engine.replication.replicas.has_had_replica());
         }
@@ -126,7 +128,11 @@ impl SlotExport {
 
     fn send_slots(&self, stream: &BlockingStream) -> io::Result<()> {
         let (slots, mut out) = (&self.establish.slots, SyncCommand::Signal(Signal::Ack).encode());
-        let cursor = self.service.export_slots(slots, |commands, cursor| {
+        let key_count = |id| self.engine.keyspace.lock(id).dbs().map(|(_, db)| db.len() as u64).sum::<u64>();
+        let mut progress = ExportProgress { sent_keys: 0, total_keys: slots.iter().map(key_count).sum() };
+        let cursor = self.service.export_slots(slots, |commands, key_count, cursor| {
+            progress.sent_keys += key_count as u64;
+            self.engine.cluster.exports.lock().insert(self.establish.name, progress);
             out.extend_from_slice(commands);
             if out.len() >= SEND_BYTES { self.send(stream, &mut out, cursor) } else { Ok(()) }
         })?;

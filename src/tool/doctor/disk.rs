@@ -1,0 +1,113 @@
+//! Checks the file system of the data directory, and measures its speed.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use super::configuration::set_command;
+use super::{DoctorArguments, Finding};
+use crate::base::{clock, directory, random};
+use crate::config::Config;
+use crate::config::choices::Choice;
+use crate::log::disk::Disk;
+use crate::log::storage::Storage;
+use crate::tool::shell::shell_word;
+
+const FREE_MB_MIN: u64 = 1024;
+const TEST_MB: u64 = 32;
+const SYNC_COUNT: usize = 15;
+const MB_PER_SECOND_MIN: u64 = 50;
+const SYNC_MS_MAX: f64 = 100.0;
+/// With `appendfsync always`, each write waits for a sync.
+const AWAITED_SYNC_MS_MAX: f64 = 5.0;
+
+const IN_MEMORY: &str = "A restart of the machine loses all data.";
+const REMOTE: &str = "The log maps its files, so a delay of this file system stalls writes.";
+/// Type number, name and drawback of each file system.
+const FILE_SYSTEMS: [(u32, &str, Option<&str>); 11] = [
+    (0xef53, "ext4", None),
+    (0x5846_5342, "XFS", None),
+    (0x2fc1_2fc1, "ZFS", None),
+    (0x9123_683e, "btrfs", Some("After the disk was full, the log can need a restart.")),
+    (0x0102_1994, "tmpfs", Some(IN_MEMORY)),
+    (0x8584_58f6, "ramfs", Some(IN_MEMORY)),
+    (0x794c_7630, "overlayfs", Some("Removing the container loses all data.")),
+    (0x6969, "NFS", Some(REMOTE)),
+    (0xff53_4d42, "SMB", Some(REMOTE)),
+    (0xfe53_4d42, "SMB", Some(REMOTE)),
+    (0x6573_5546, "FUSE", Some(REMOTE)),
+];
+
+pub(super) fn check(config: &Config, arguments: &DoctorArguments) -> Vec<Finding> {
+    let (dir, word) = (&config.dir, shell_word(&config.dir));
+    if !config.appendonly && config.save.is_empty() && !config.cluster_enabled {
+        return vec![Finding::new("directory", "The server writes no log and no snapshots.")];
+    }
+    if !directory::is_writable(dir) {
+        let remedy = format!("sudo chown -R SERVER_USER {word}    # then run the doctor as this user");
+        return vec![Finding::error("directory", format!("This user cannot write to {}.", dir.display()), remedy)];
+    }
+    examine(config, arguments).unwrap_or_else(|error| {
+        let remedy = format!("df -h {word}; sudo dmesg | tail    # shows if the disk is full or faulty");
+        vec![Finding::error("directory", format!("{}: {error}", dir.display()), remedy)]
+    })
+}
+
+fn examine(config: &Config, arguments: &DoctorArguments) -> io::Result<Vec<Finding>> {
+    let (dir, word) = (&config.dir, shell_word(&config.dir));
+    let set_dir = match arguments.dir {
+        Some(_) => "cairn-server --dir NEW_DIR".into(),
+        None => set_command(arguments, "dir NEW_DIR"),
+    };
+    let relocate =
+        |disk: &str| format!("cp -aT {word} NEW_DIR && {set_dir}    # on {disk}, while the server is stopped");
+    let kind = rustix::fs::statfs(dir)?.f_type as u32;
+    let known = FILE_SYSTEMS.into_iter().find(|(number, ..)| *number == kind);
+    let (_, name, drawback) = known.unwrap_or((kind, "an unknown file system", None));
+    let free_mb = Disk::read_only(dir)?.free_bytes()? >> 20;
+    let mut findings = vec![
+        Finding::new("file-system", format!("{} is on {name}.", dir.display())).warn_if(
+            drawback.is_some(),
+            drawback.unwrap_or_default(),
+            relocate("ext4 or XFS"),
+        ),
+        Finding::new("disk-space", format!("{free_mb} MB are free.")).warn_if(
+            free_mb < FREE_MB_MIN,
+            "If the disk is full, the server refuses writes.",
+            relocate("a larger disk"),
+        ),
+    ];
+    // The measurement must not take the last space from a running server, or exceed a limit of this process.
+    let file_bytes_max = rustix::process::getrlimit(rustix::process::Resource::Fsize).current.unwrap_or(u64::MAX);
+    if free_mb < FREE_MB_MIN || file_bytes_max >> 20 < TEST_MB {
+        return Ok(findings);
+    }
+    let (mb_per_second, sync_ms) = measure(dir)?;
+    let sync_ms_max = if config.appendfsync.name() == "always" { AWAITED_SYNC_MS_MAX } else { SYNC_MS_MAX };
+    let is_slow = mb_per_second < MB_PER_SECOND_MIN || sync_ms > sync_ms_max;
+    let speed =
+        Finding::new("disk-speed", format!("It writes {mb_per_second} MB a second, and a sync takes {sync_ms:.1} ms."));
+    findings.push(speed.warn_if(is_slow, "Writes can wait for the disk.", relocate("a faster disk")));
+    Ok(findings)
+}
+
+/// Returns the speed of long writes in MB a second, and the median time of a small synced write in milliseconds.
+fn measure(dir: &Path) -> io::Result<(u64, f64)> {
+    let path = dir.join(format!("temp-doctor-{}", random::hex_id(8)));
+    let file = File::create_new(&path)?;
+    // Without a name, the file disappears even if this process is killed.
+    fs::remove_file(&path)?;
+    let mut megabyte = vec![0; 1 << 20];
+    random::entropy(&mut megabyte);
+    let synced_nanos = |bytes: &[u8], count: u64| {
+        let began = clock::ticks();
+        (0..count).try_for_each(|at| file.write_all_at(bytes, at << 20))?;
+        file.sync_data().map(|()| clock::ticks().nanos_since(began).max(1))
+    };
+    let long_nanos = synced_nanos(&megabyte, TEST_MB)?;
+    let mut small_nanos =
+        (0..SYNC_COUNT).map(|_| synced_nanos(&megabyte[..4096], 1)).collect::<io::Result<Vec<_>>>()?;
+    small_nanos.sort_unstable();
+    Ok((TEST_MB * 1_000_000_000 / long_nanos, small_nanos[SYNC_COUNT / 2] as f64 / 1e6))
+}

@@ -1,0 +1,35 @@
+//! The requests of the page. Each one takes JSON and returns JSON: `page/types.d.ts` has the types.
+//!
+//! Only the page of the same version uses them. A request names a node by its id, never by an address, so the server
+//! connects only to members of its cluster.
+
+mod cluster;
+mod node;
+mod overview;
+
+use serde_json::Value;
+
+use super::response::HttpError;
+use super::visitor::Visitor;
+
+type Output = Result<Value, HttpError>;
+
+pub(super) fn find(name: &str) -> Option<fn(&mut Visitor, &Value) -> Output> {
+    Some(match name {
+        "overview" => overview::overview,
+        "check" => cluster::check,
+        "slots" => cluster::slot_sizes,
+        "plan" => cluster::plan,
+        "move" => cluster::move_slots,
+        "failover" => |visitor, input| node::on_node(visitor, input, node::fail_over),
+        "slow" => |visitor, input| node::on_node(visitor, input, node::slow_commands),
+        "clients" => |visitor, input| node::on_node(visitor, input, node::clients),
+        "hot-keys" => |visitor, input| node::on_node(visitor, input, node::hot_keys),
+        "large-keys" => |visitor, input| node::on_node(visitor, input, node::large_keys),
+        _ => return None,
+    })
+}
+
+fn text_field<'v>(input: &'v Value, name: &str) -> Result<&'v str, HttpError> {
+    input[name].as_str().ok_or_else(|| HttpError::bad_request(format!("The field {name} must be a text.")))
+}

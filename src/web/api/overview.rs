@@ -1,0 +1,118 @@
+//! The current figures of all nodes. The page asks for them every few seconds, and computes the rates.
+
+use std::time::Duration;
+
+use redis_protocol::resp2::types::OwnedFrame;
+use serde_json::{Map, Value, json};
+
+use super::Output;
+use crate::tool::cluster::client::{Client, in_parallel};
+use crate::tool::cluster::view::{self, NodeView};
+use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, move_outcome};
+use crate::web::visitor::Visitor;
+
+/// The page waits for the slowest node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The page gets the fields of INFO that begin with one of these.
+const SHOWN_FIELDS: [&str; 14] = [
+    "aof_enabled",
+    "aof_last_write_status",
+    "cairn_version",
+    "connected_clients",
+    "db",
+    "keyspace_",
+    "loading",
+    "log_",
+    "master_",
+    "maxmemory",
+    "role",
+    "server_time_usec",
+    "slave",
+    "total_commands_processed",
+];
+/// The latency leaves out these commands, which monitoring and replication send.
+const BACKGROUND_COMMANDS: [&str; 9] =
+    ["auth", "client", "cluster", "config", "hotkeys", "info", "latency", "replconf", "slowlog"];
+
+pub(super) fn overview(visitor: &mut Visitor, _: &Value) -> Output {
+    let nodes = view::read_if_cluster(&mut visitor.client)?;
+    let own = read_figures(&mut visitor.client, nodes.is_some())?;
+    let (state, nodes) = match nodes {
+        None => {
+            let role = if own["info"]["role"] == "slave" { "replica" } else { "primary" };
+            let address = visitor.client.address();
+            ("standalone", vec![json!({ "id": "", "address": address, "role": role, "slots": [], "figures": own })])
+        }
+        Some(nodes) => {
+            let credentials = &visitor.credentials;
+            let read = |node: &NodeView| match (node.has("myself"), node.has("fail")) {
+                (true, _) => Ok(own.clone()),
+                (_, true) => Err(format!("{} does not answer the other nodes", node.address)),
+                _ => read_figures(&mut Client::connect_within(&node.address, credentials, NODE_TIMEOUT)?, true),
+            };
+            let nodes = in_parallel(&nodes, |node| describe(node, read(node)));
+            (if view::is_cluster_up(&mut visitor.client)? { "ok" } else { "fail" }, nodes)
+        }
+    };
+    let mut overview =
+        json!({ "state": state, "address": visitor.client.address(), "boundsUs": replies::bucket_bounds_us() });
+    overview["nodes"] = nodes.into();
+    Ok(overview)
+}
+
+fn describe(node: &NodeView, figures: Result<Value, String>) -> Value {
+    let mut described = json!({
+        "id": node.id,
+        "address": node.address,
+        "role": node.role(figures.is_ok()),
+        "primary": node.primary,
+        "slots": node.ranges,
+    });
+    match figures {
+        Ok(figures) => described["figures"] = figures,
+        Err(reason) => described["error"] = reason.into(),
+    }
+    described
+}
+
+fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, String> {
+    let text = client.text(&["INFO"])?;
+    let is_shown = |name: &str| name == "used_memory" || SHOWN_FIELDS.iter().any(|start| name.starts_with(start));
+    let fields = info_fields(&text).filter(|(name, _)| is_shown(name));
+    let info: Map<String, Value> = fields.map(|(name, value)| (name.into(), value.into())).collect();
+    let commands = [["LATENCY", "HISTOGRAM"], ["CLUSTER", "GETSLOTMIGRATIONS"]];
+    let answers = client.run_all(&commands[..if is_cluster { 2 } else { 1 }])?;
+    let moves = answers.get(1).map_or(&[][..], Client::items).iter().filter_map(running_export);
+    Ok(Value::from_iter([
+        ("info", Value::from(info)),
+        ("keys", view::key_count(&text).into()),
+        ("latency", latency_counts(&answers[0]).into()),
+        ("moves", moves.collect()),
+    ]))
+}
+
+/// Returns the number of calls up to each bound, and then the number of all calls.
+fn latency_counts(reply: &OwnedFrame) -> Vec<i64> {
+    let mut sums = vec![0; BUCKET_COUNT + 1];
+    let is_background =
+        |command: &str| command.split('|').next().is_some_and(|name| BACKGROUND_COMMANDS.contains(&name));
+    for histogram in replies::histograms(reply).filter(|histogram| !is_background(histogram.command)) {
+        sums.iter_mut()
+            .zip(histogram.counts.into_iter().chain([histogram.calls]))
+            .for_each(|(sum, count)| *sum += count);
+    }
+    sums
+}
+
+fn running_export(entry: &OwnedFrame) -> Option<Value> {
+    let text = |name| Client::entry_text(entry, name);
+    (move_outcome(entry) == "running" && text("operation") == "EXPORT").then(|| {
+        json!({
+            "target": text("target_node"),
+            "slots": text("slot_ranges"),
+            "state": text("state"),
+            "sentKeys": entry_number(entry, "sent_keys"),
+            "totalKeys": entry_number(entry, "total_keys"),
+        })
+    })
+}

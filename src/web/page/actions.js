@@ -1,0 +1,121 @@
+// The dialog for a failover or a rebalance. It shows the plan, and changes nothing before the user confirms it.
+
+import { reasonOf, request, sleep } from "./api.js";
+import { byId, choice, element, progress, table, update } from "./dom.js";
+import { counted, exact, MEASURES, sum } from "./format.js";
+import { lagText, slotCount } from "./shards.js";
+
+/** A replica gives up a manual failover after five seconds. */
+const FAILOVER_MS_MAX = 10_000;
+
+const dialog = /** @type {HTMLDialogElement} */ (byId("action"));
+/** Changes when the dialog closes or gets a new plan. Older work then ends after its running request. */
+let generation = 0;
+
+/** @param {string} label */
+function setDismiss(label, onclick = () => dialog.close()) {
+  Object.assign(byId("dismiss"), { textContent: label, onclick });
+}
+
+/** @param {string} title @param {boolean} hasMeasure @param {HTMLElement[]} plan */
+function open(title, hasMeasure, ...plan) {
+  generation++;
+  update(byId("action-title"), title);
+  update(byId("plan"), ...plan);
+  update(byId("outcome"));
+  setDismiss("Cancel");
+  [byId("measure").hidden, byId("confirm").hidden] = [!hasMeasure, true];
+  if (!dialog.open) dialog.showModal();
+}
+
+/**
+ * Shows the button that starts the work.
+ * @param {string} label
+ * @param {AsyncGenerator<HTMLElement>} work Yields its progress, and at last its outcome.
+ */
+function offer(label, work) {
+  const own = generation;
+  const onclick = async () => {
+    byId("measure").hidden = byId("confirm").hidden = true;
+    setDismiss("Close");
+    byId("dismiss").focus();
+    try {
+      for await (const state of work) {
+        if (own !== generation) return;
+        update(byId("outcome"), state);
+      }
+    } catch (error) {
+      if (own !== generation) return;
+      byId("outcome").append(element("p.bad", reasonOf(error)));
+    }
+    setDismiss("Close");
+  };
+  Object.assign(byId("confirm"), { hidden: false, textContent: label, onclick });
+}
+
+/** @param {Member} replica */
+async function* failOver({ id, address }) {
+  await request("failover", { node: id });
+  for (const deadline = Date.now() + FAILOVER_MS_MAX; Date.now() < deadline; await sleep(500)) {
+    const { nodes } = await request("overview", {});
+    const isDone = nodes.some((node) => node.id === id && node.role === "primary");
+    yield isDone ? element("p.good", `${address} is the primary now.`) : element("p", "Waiting for the replica…");
+    if (isDone) return;
+  }
+  throw new Error(`${address} has not taken over. Its server log has the reason.`);
+}
+
+/** @param {Member} replica @param {Member} primary */
+export function planFailover(replica, primary) {
+  const steps = [
+    `${primary.address} holds its writes for a moment.`,
+    `${replica.address} catches up. Its lag is ${lagText(replica, primary)}.`,
+    `It takes over ${counted(slotCount(primary), "slot")}, and ${primary.address} becomes its replica.`,
+  ];
+  const list = element("ol", ...steps.map((step) => element("li", step)));
+  open(`Fail over to ${replica.address}`, false, list, element("p.muted", "No acknowledged write is lost."));
+  offer("Fail over", failOver(replica));
+}
+
+/** @param {Plan} plan @param {number} total */
+async function* rebalance({ moves }, total) {
+  let [moved, isStopped] = [0, false];
+  setDismiss("Stop after this batch", () => {
+    isStopped = true;
+  });
+  for (const { source, target, batches } of moves) {
+    for (const slots of batches) {
+      if (isStopped) break;
+      yield progress(`${exact(moved)} of ${counted(total, "slot")} have moved. Keep this page open.`, moved, total);
+      await request("move", { source, target, slots });
+      moved += slots.length;
+    }
+  }
+  yield element("p.good", `Moved ${exact(moved)} of ${counted(total, "slot")}.`);
+}
+
+async function planRebalance() {
+  open("Rebalance", true, element("p.muted", "Measuring…"));
+  const [own, by] = [generation, choice("measure")];
+  const plan = await request("plan", { by }).catch(reasonOf);
+  if (own !== generation) return;
+  if (typeof plan === "string") return update(byId("plan"), element("p.bad", plan));
+  const addresses = new Map(plan.shards.map(({ id, address }) => [id, address]));
+  const total = sum(plan.moves.map((move) => move.batches.flat().length));
+  const texts = [
+    ...plan.moves.map(
+      ({ source, target, batches }) =>
+        `Move ${counted(batches.flat().length, "slot")} from ${addresses.get(source)} to ${addresses.get(target)}.`,
+    ),
+    ...plan.oversized.map((slot) => `Slot ${slot} alone is more than the share of a node.`),
+    total ? "Clients keep working meanwhile." : "No slot needs to move.",
+  ];
+  const rows = plan.shards.map(({ address, now, after }) => [address, MEASURES[by](now), MEASURES[by](after)]);
+  update(byId("plan"), table(["Primary", "Now", "Afterwards"], rows), ...texts.map((text) => element("p", text)));
+  if (total) offer(`Move ${counted(total, "slot")}`, rebalance(plan, total));
+}
+
+byId("rebalance").onclick = byId("measure").onchange = planRebalance;
+dialog.onclose = () => {
+  if (!dialog.open) generation++;
+};

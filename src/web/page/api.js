@@ -1,0 +1,34 @@
+// Sends requests to the server. The password stays in this module: the page uses no cookie and no storage.
+
+/** @type {Record<string, string>} */
+const headers = { "X-Cairn-Page": "1" };
+
+export class LoginNeeded extends Error {}
+
+/** @param {string} user @param {string} password */
+export function setLogin(user, password) {
+  headers.Authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+}
+
+/**
+ * @template {keyof Requests} Name
+ * @param {Name} name
+ * @param {Requests[Name][0]} input
+ * @returns {Promise<Requests[Name][1]>}
+ */
+export async function request(name, input) {
+  const signal = name === "move" ? null : AbortSignal.timeout(30_000);
+  const response = await fetch(`api/${name}`, { method: "POST", headers, body: JSON.stringify(input), signal }).catch(
+    () => {
+      throw new Error(`${location.host} does not answer.`);
+    },
+  );
+  if (response.ok) return response.json();
+  throw new (response.status === 401 ? LoginNeeded : Error)((await response.text()).trim());
+}
+
+/** @param {unknown} error */
+export const reasonOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/** @param {number} ms @returns {Promise<void>} */
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));

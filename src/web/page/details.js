@@ -1,0 +1,158 @@
+// The details of one node. Only the state of the log updates by itself, because the other topics are work for the node.
+
+import { reasonOf, request, sleep } from "./api.js";
+import { button, byId, choice, element, inputById, table, update } from "./dom.js";
+import { bytes, counted, duration, exact } from "./format.js";
+
+const LARGE_KEYS_MAX = 20;
+const SCAN_PAUSE_MS = 200;
+
+/** Each yielded list replaces the shown content. @typedef {(node: Member) => AsyncGenerator<HTMLElement[]>} Reader */
+
+/** @type {Member[]} */
+let nodes = [];
+/** Changes when the running reader must end. */
+let generation = 0;
+
+const chosenNode = () => nodes.find((node) => node.id === inputById("node").value) ?? nodes[0];
+/** @param {string} text */
+const note = (text) => element("p.muted", text);
+
+/** @param {Member} node */
+function logState({ figures, error }) {
+  if (!figures) return element("p.bad", error ?? "");
+  const { info } = figures;
+  if (info.aof_enabled !== "1") return note("The log is off. A crash loses the changes since the last snapshot.");
+  if (!info.cairn_version) return note("This node does not run Cairn.");
+  const delay = info.log_write_delay_ms === "0" ? "accepted" : `delayed by ${info.log_write_delay_ms} ms`;
+  const facts = {
+    Writes: info.log_stop_reason === "no" ? delay : `refused: ${info.log_stop_reason}`,
+    Journal: bytes(Number(info.log_journal_bytes)),
+    "Slot logs": bytes(Number(info.log_slot_log_bytes)),
+    "Free on the disk": bytes(Number(info.log_disk_free_bytes)),
+    Checkpoints: exact(Number(info.log_checkpoints)),
+    "Checkpoint error": info.log_checkpoint_error,
+    "Damaged slots": info.log_refused_slots,
+  };
+  return element(
+    "dl",
+    ...Object.entries(facts).map(([name, text]) => element("div", element("dt", name), element("dd", text))),
+  );
+}
+
+/** @type {Reader} */
+async function* slowCommands({ id }) {
+  const rows = (await request("slow", { node: id })).map(({ time, us, client, command }) => [
+    element("code", command),
+    duration(us),
+    client,
+    new Date(time * 1000).toLocaleString(),
+  ]);
+  yield [rows.length ? table(["Command", "Run time", "Client", "When"], rows) : note("The slow log is empty.")];
+}
+
+/** @type {Reader} */
+async function* clients({ id }) {
+  const found = await request("clients", { node: id });
+  const rows = found.rows.map((row) => [
+    row.addr,
+    element("code", row.name),
+    element("code", row.user),
+    row.cmd,
+    `${row.idle} s`,
+    bytes(Number(row["tot-mem"])),
+  ]);
+  yield [
+    note(`${rows.length} of ${counted(found.count, "client")}, by memory.`),
+    table(["Address", "Name", "User", "Last command", "Idle", "Memory"], rows),
+  ];
+}
+
+/** @type {Reader} */
+async function* hotKeys({ id }) {
+  yield [note("Measuring…")];
+  const rows = (await request("hot-keys", { node: id })).map(({ key, us }) => [element("code", key), duration(us)]);
+  yield [rows.length ? table(["Key", "CPU time"], rows) : note("No command has used a key.")];
+}
+
+/** @type {Reader} */
+async function* largeKeys({ id, primary, figures }) {
+  /** @type {{ key: string, bytes: number, db: string }[]} */
+  let largest = [];
+  let measured = 0;
+  const databases = Object.keys(figures?.info ?? {}).flatMap((name) => /^db(\d+)$/.exec(name)?.[1] ?? []);
+  for (const db of new Set(["0", ...databases])) {
+    let cursor = "0";
+    do {
+      const step = await request("large-keys", { node: id, db, cursor, isClusterReplica: Boolean(primary) });
+      [cursor, measured] = [step.cursor, measured + step.measured];
+      largest = [...largest, ...step.rows.map((row) => ({ ...row, db }))]
+        .sort((one, other) => other.bytes - one.bytes)
+        .slice(0, LARGE_KEYS_MAX);
+      const rows = largest.map((row) => [element("code", row.key), row.db, bytes(row.bytes)]);
+      yield [
+        note(`Measured ${exact(measured)} of ${counted(figures?.keys ?? 0, "key")}.`),
+        table(["Key", "Database", "Memory"], rows),
+      ];
+      await sleep(SCAN_PAUSE_MS);
+    } while (cursor !== "0");
+  }
+}
+
+/** A topic with a `cost` starts only after a click. @type {Record<string, { read: Reader, label: string, cost?: string }>} */
+const TOPICS = {
+  slow: { read: slowCommands, label: "Refresh" },
+  clients: { read: clients, label: "Refresh" },
+  large: { read: largeKeys, label: "Scan", cost: "This scans all keys of the node, with pauses." },
+  hot: { read: hotKeys, label: "Measure", cost: "This runs HOTKEYS for three seconds, and replaces its last results." },
+};
+
+async function read() {
+  const [own, topic] = [++generation, TOPICS[choice("topic")]];
+  /** @type {HTMLElement[]} */
+  let content = [];
+  const end = () => {
+    if (own !== generation) return;
+    generation++;
+    show(button("button", topic.label, read));
+  };
+  /** @param {HTMLElement} control */
+  const show = (control) => update(byId("details"), control, ...content.map((part) => part.cloneNode(true)));
+  show(button("button", "Stop", end));
+  try {
+    for await (content of topic.read(chosenNode())) {
+      if (own !== generation) return;
+      show(button("button", "Stop", end));
+    }
+  } catch (error) {
+    content = [element("p.bad", reasonOf(error))];
+  }
+  end();
+}
+
+function openTopic() {
+  const topic = TOPICS[choice("topic")];
+  generation++;
+  if (!topic) update(byId("details"), logState(chosenNode()));
+  else if (topic.cost) update(byId("details"), button("button", topic.label, read), note(topic.cost));
+  else read();
+}
+
+/** @param {Member} node */
+export function inspect(node) {
+  inputById("node").value = node.id;
+  byId("node").focus();
+  openTopic();
+}
+
+/** @param {Member[]} current */
+export function showDetails(current) {
+  const before = inputById("node").value;
+  nodes = current;
+  const { id } = chosenNode();
+  update(byId("node"), ...nodes.map((node) => new Option(node.address, node.id)));
+  if (inputById("node").value !== id) inputById("node").value = id;
+  if (choice("topic") === "log" || id !== before) openTopic();
+}
+
+byId("node").onchange = byId("topic").onchange = openTopic;

@@ -1,0 +1,19 @@
+//! Decides if a load balancer should send clients to this server. It needs no worker, so a busy script does not delay it.
+
+use crate::base::clock;
+use crate::engine::Engine;
+use crate::replication::link_to_primary::LinkState;
+
+pub(super) fn why_not_ready(engine: &Engine) -> Option<&'static str> {
+    if engine.persistence.is_loading() {
+        Some("The server is loading its data.")
+    } else if engine.shutdown.is_scheduled() {
+        Some("The server is shutting down.")
+    } else if engine.replication.role.status().is_some_and(|status| status.link_state != LinkState::Connected) {
+        Some("The replica has no link to its primary.")
+    } else if engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(false) {
+        Some("The cluster is down.")
+    } else {
+        None
+    }
+}

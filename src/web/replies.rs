@@ -1,0 +1,54 @@
+//! Reads the replies that both the metrics and the page need. An error reply counts as an empty one.
+
+use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
+
+use crate::metrics::histogram::reported_bound_us;
+use crate::tool::cluster::client::Client;
+
+/// Number of latency buckets. The last one ends at about one second.
+pub(super) const BUCKET_COUNT: usize = 21;
+
+/// Iterates over the names and values in a reply to INFO.
+pub(super) fn info_fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
+    info.lines().filter_map(|line| line.split_once(':'))
+}
+
+/// Returns a value in a text of the form `name=value,name=value`, or an empty text.
+pub(super) fn item<'t>(text: &'t str, separator: char, name: &str) -> &'t str {
+    text.split(separator).find_map(|item| item.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default()
+}
+
+pub(super) fn entry_number(map: &OwnedFrame, name: &str) -> i64 {
+    Client::entry(map, name).and_then(Client::integer).unwrap_or(0)
+}
+
+pub(super) fn bucket_bounds_us() -> [u64; BUCKET_COUNT] {
+    std::array::from_fn(|power| reported_bound_us(1 << power))
+}
+
+pub(super) struct CommandHistogram<'r> {
+    pub command: &'r str,
+    pub calls: i64,
+    /// Number of calls up to each bound.
+    pub counts: [i64; BUCKET_COUNT],
+}
+
+/// Reads a reply to LATENCY HISTOGRAM. Adds the buckets that the reply leaves out, so that histograms can be summed.
+pub(super) fn histograms(reply: &OwnedFrame) -> impl Iterator<Item = CommandHistogram<'_>> {
+    Client::items(reply).chunks_exact(2).filter_map(|entry| {
+        let buckets = Client::items(Client::entry(&entry[1], "histogram_usec")?);
+        let counts = bucket_bounds_us().map(|bound| {
+            let last = buckets.chunks_exact(2).rfind(|bucket| Client::integer(&bucket[0]) <= Some(bound as i64));
+            last.and_then(|bucket| Client::integer(&bucket[1])).unwrap_or(0)
+        });
+        Some(CommandHistogram { command: entry[0].as_str()?, calls: entry_number(&entry[1], "calls"), counts })
+    })
+}
+
+/// Returns the outcome of an entry of CLUSTER GETSLOTMIGRATIONS, or `running`.
+pub(super) fn move_outcome(entry: &OwnedFrame) -> &'static str {
+    let state = Client::entry_text(entry, "state");
+    MOVE_OUTCOMES.into_iter().find(|outcome| *outcome == state).unwrap_or("running")
+}
+
+pub(super) const MOVE_OUTCOMES: [&str; 4] = ["running", "success", "failed", "cancelled"];

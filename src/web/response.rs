@@ -1,0 +1,52 @@
+//! Builds responses, with the headers that keep other web sites from embedding or reading them.
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::StatusCode;
+
+pub(super) type Response = hyper::Response<Full<Bytes>>;
+
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
+const CONTENT_POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'";
+
+pub(super) fn respond(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
+    hyper::Response::builder()
+        .status(status)
+        .header("content-type", content_type)
+        .header("cache-control", "no-store")
+        .header("content-security-policy", CONTENT_POLICY)
+        .header("cross-origin-opener-policy", "same-origin")
+        .header("cross-origin-resource-policy", "same-origin")
+        .header("x-content-type-options", "nosniff")
+        .body(Full::new(body.into()))
+        .expect("the headers are valid")
+}
+
+#[derive(Debug)]
+pub(super) struct HttpError {
+    pub status: StatusCode,
+    pub reason: String,
+}
+
+impl HttpError {
+    pub fn new(status: StatusCode, reason: impl Into<String>) -> HttpError {
+        HttpError { status, reason: reason.into() }
+    }
+
+    pub fn bad_request(reason: impl Into<String>) -> HttpError {
+        HttpError::new(StatusCode::BAD_REQUEST, reason)
+    }
+}
+
+/// Converts the error of a command or connection, which has the form `address: reason`.
+impl From<String> for HttpError {
+    fn from(reason: String) -> HttpError {
+        let status = match reason.split(' ').nth(1) {
+            Some("NOAUTH" | "WRONGPASS") => StatusCode::UNAUTHORIZED,
+            Some("NOPERM" | "DENIED") => StatusCode::FORBIDDEN,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        HttpError { status, reason }
+    }
+}

@@ -1,0 +1,141 @@
+//! Checks a request, and passes it to the function for its path.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Body, Incoming};
+use hyper::header::{AUTHORIZATION, HOST, HeaderValue, WWW_AUTHENTICATE};
+use hyper::http::request::Parts;
+use hyper::{Method, Request, StatusCode};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::response::{HttpError, Response, TEXT, respond};
+use super::visitor::{HttpPeer, Visitor};
+use super::{api, headers, metrics, probes};
+
+/// Time for the head of a request, and again for its body.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time limit for the work of one request. A move of slots can need minutes.
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(300);
+const BODY_BYTES_MAX: usize = 16 * 1024;
+/// A browser sends this header to another site only if that site allows it, which this server never does.
+const PAGE_HEADER: &str = "x-cairn-page";
+
+/// Limits the requests that run commands at the same time.
+static WORK_PERMITS: Semaphore = Semaphore::const_new(16);
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+/// Path, type and content of each file of the page.
+const FILES: [(&str, &str, &str); 13] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
+    ("/icon.svg", "image/svg+xml", include_str!("page/icon.svg")),
+    ("/page.css", STYLE, include_str!("page/page.css")),
+    ("/actions.js", SCRIPT, include_str!("page/actions.js")),
+    ("/api.js", SCRIPT, include_str!("page/api.js")),
+    ("/charts.js", SCRIPT, include_str!("page/charts.js")),
+    ("/details.js", SCRIPT, include_str!("page/details.js")),
+    ("/dom.js", SCRIPT, include_str!("page/dom.js")),
+    ("/format.js", SCRIPT, include_str!("page/format.js")),
+    ("/line_chart.js", SCRIPT, include_str!("page/line_chart.js")),
+    ("/main.js", SCRIPT, include_str!("page/main.js")),
+    ("/shards.js", SCRIPT, include_str!("page/shards.js")),
+    ("/slots.js", SCRIPT, include_str!("page/slots.js")),
+];
+
+pub(super) async fn answer(peer: Arc<HttpPeer>, request: Request<Incoming>) -> Response {
+    let (head, body) = request.into_parts();
+    route(peer, &head, body).await.unwrap_or_else(|HttpError { status, reason }| {
+        let mut response = respond(status, TEXT, reason + "\n");
+        // This header opens a dialog of the browser, but the page has its own.
+        if status == StatusCode::UNAUTHORIZED && !head.headers.contains_key(PAGE_HEADER) {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Cairn\""));
+        }
+        response
+    })
+}
+
+async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Response, HttpError> {
+    let forbidden = |reason| Err(HttpError::new(StatusCode::FORBIDDEN, reason));
+    // Browsers always send a host.
+    if let Some(host) = head.headers.get(HOST)
+        && !matches!(head.uri.path(), "/healthz" | "/readyz")
+        && !headers::is_own_host(host.as_bytes(), &peer.engine().config.load().metrics_hosts)
+    {
+        return forbidden("Add this host name to the directive metrics-hosts, or use the IP address.");
+    }
+    let (path, unknown) = (head.uri.path(), HttpError::new(StatusCode::NOT_FOUND, "There is no such page."));
+    if let Some(name) = path.strip_prefix("/api/") {
+        if head.method != Method::POST || !head.headers.contains_key(PAGE_HEADER) {
+            return forbidden("Only the page of this server may use this path.");
+        }
+        let (handler, input) = (api::find(name).ok_or(unknown)?, read_json(body).await?);
+        let output = run(peer, head, move |visitor| Ok(handler(visitor, &input)?.to_string())).await?;
+        return Ok(respond(StatusCode::OK, "application/json", output));
+    }
+    if head.method != Method::GET && head.method != Method::HEAD {
+        return Err(HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "Use GET."));
+    }
+    Ok(match path {
+        "/healthz" => respond(StatusCode::OK, TEXT, "ok\n"),
+        "/readyz" => match probes::why_not_ready(peer.engine()) {
+            None => respond(StatusCode::OK, TEXT, "ok\n"),
+            Some(reason) => return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
+        },
+        "/metrics" => {
+            let text = run(peer, head, |visitor| Ok(metrics::scrape(&mut visitor.client)?)).await?;
+            respond(StatusCode::OK, metrics::CONTENT_TYPE, text)
+        }
+        _ => {
+            let (_, content_type, content) = FILES.into_iter().find(|(known, ..)| *known == path).ok_or(unknown)?;
+            respond(StatusCode::OK, content_type, content)
+        }
+    })
+}
+
+async fn read_json(body: Incoming) -> Result<Value, HttpError> {
+    let too_large = HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, format!("A body can have {BODY_BYTES_MAX} bytes."));
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large);
+    }
+    match timeout(READ_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+        Ok(Ok(body)) => serde_json::from_slice(&body.to_bytes())
+            .map_err(|error| HttpError::bad_request(format!("The body is not JSON: {error}"))),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large),
+        Ok(Err(error)) => Err(HttpError::bad_request(error.to_string())),
+        Err(_) => Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, "The body has not arrived in time.")),
+    }
+}
+
+/// Logs the visitor in, and calls `work` on a thread that may block.
+async fn run(
+    peer: Arc<HttpPeer>,
+    head: &Parts,
+    work: impl FnOnce(&mut Visitor) -> Result<String, HttpError> + Send + 'static,
+) -> Result<String, HttpError> {
+    let invalid = || HttpError::new(StatusCode::UNAUTHORIZED, "Use basic authentication, with UTF-8.");
+    let login =
+        head.headers.get(AUTHORIZATION).map(|header| headers::parse_login(header.as_bytes()).ok_or_else(invalid));
+    let login = login.transpose()?;
+    let busy = |_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Too many requests are running.");
+    let (permit, is_working) =
+        (timeout(READ_TIMEOUT, WORK_PERMITS.acquire()).await.map_err(busy)?, peer.is_working.clone());
+    is_working.store(true, Ordering::Relaxed);
+    let job = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work(&mut peer.log_in(login)?)
+    });
+    let outcome = timeout(WORK_TIMEOUT, job).await;
+    is_working.store(false, Ordering::Relaxed);
+    match outcome {
+        Ok(Ok(result)) => result,
+        Ok(Err(_)) => Err(HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "Internal error. See the server log.")),
+        Err(_) => {
+            Err(HttpError::new(StatusCode::GATEWAY_TIMEOUT, "This takes too long. A move that has begun goes on."))
+        }
+    }
+}

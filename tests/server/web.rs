@@ -1,0 +1,178 @@
+//! `metrics-port`: metrics, probes, limits, and who gets in. tests/page has the tests with a browser.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use base64::prelude::*;
+use serde_json::{Value, json};
+
+use crate::support::{Network, Node, Reply, SILENT_TIMEOUT, Server, free_port, run_to_exit, start_cluster, wait_until};
+
+/// Returns the status and the body of the response.
+fn send(address: &str, request: &str) -> (u16, String) {
+    let (mut socket, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+    socket.set_read_timeout(Some(SILENT_TIMEOUT)).unwrap();
+    // The server can close the connection before it has read a bad request.
+    let _ = socket.write_all(request.as_bytes());
+    let _ = socket.read_to_string(&mut response);
+    let (head, body) = response.split_once("\r\n\r\n").expect("a response");
+    (head[9..12].parse().unwrap(), body.into())
+}
+
+fn login(user: &str) -> String {
+    if user.is_empty() { String::new() } else { format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(user)) }
+}
+
+fn get(address: &str, path: &str, user: &str) -> (u16, String) {
+    send(address, &format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n{}\r\n", login(user)))
+}
+
+fn post(address: &str, name: &str, user: &str, input: Value) -> Result<Value, u16> {
+    let (login, length) = (login(user), input.to_string().len());
+    let request =
+        format!("POST /api/{name} HTTP/1.0\r\nX-Cairn-Page: 1\r\n{login}Content-Length: {length}\r\n\r\n{input}");
+    match send(address, &request) {
+        (200, body) => Ok(serde_json::from_str(&body).unwrap()),
+        (status, _) => Err(status),
+    }
+}
+
+fn start(arguments: &[&str]) -> (Server, String) {
+    let port = free_port().to_string();
+    let server = Server::start_with(&[&["--metrics-port", &port], arguments].concat());
+    wait_until("the server names its page", || server.log().contains(&format!("http://127.0.0.1:{port}/")));
+    (server, format!("127.0.0.1:{port}"))
+}
+
+/// Adds a primary without slots to the cluster. Only this node has `metrics-port`.
+fn join(nodes: &[Node], arguments: &[&str]) -> (Server, String) {
+    let bus_port = free_port().to_string();
+    let (server, address) = start(&[&["--cluster-enabled", "yes", "--cluster-port", &bus_port], arguments].concat());
+    assert_eq!(get(&address, "/readyz", ""), (503, "The cluster is down.\n".into()));
+    let id = server.client().run("CLUSTER MYID");
+    for node in nodes {
+        node.run(&format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", server.port()));
+        wait_until("the nodes know each other", || {
+            node.run("CLUSTER NODES").text().contains(id.text())
+                && server.client().run("CLUSTER NODES").text().contains(&node.id())
+        });
+    }
+    wait_until("the node is ready", || get(&address, "/readyz", "").0 == 200);
+    (server, address)
+}
+
+#[test]
+fn metrics_follow_the_commands() {
+    let (server, address) = start(&[]);
+    let mut client = server.client();
+    assert!(get(&address, "/metrics", "").1.contains("redis_db_keys{db=\"db0\"} 0\n"));
+    for line in ["SET a 1 EX 1000", "GET a", "GET b", "SELECT 3", "SET a 1"] {
+        client.run(line);
+    }
+    client.command(&["EVAL", r#"return {err = 'A"\\} x'}"#, "0"]);
+    let (_, text) = get(&address, "/metrics", "");
+    for sample in [
+        "redis_keyspace_hits_total 1",
+        "cairn_log_refused_slots 0",
+        r#"redis_db_keys{db="db3"} 1"#,
+        r#"redis_db_keys_expiring{db="db0"} 1"#,
+        r#"redis_commands_total{cmd="get"} 2"#,
+        r#"redis_commands_latencies_usec_bucket{cmd="get",le="+Inf"} 2"#,
+        r#"redis_errors_total{err="A\"\\}"} 1"#,
+    ] {
+        assert!(text.lines().any(|line| line == sample), "{sample} in {text}");
+    }
+    wait_until("no scrape has kept its connection", || client.info("clients", "connected_clients") == "1");
+}
+
+#[test]
+fn users_have_their_acl_rules_and_probes_need_none() {
+    let (server, address) = start(&[]);
+    let mut client = server.client();
+    for line in [
+        "SET open 1",
+        "SET secret 1",
+        "ACL SETUSER nobody on >n",
+        "ACL SETUSER viewer on >v +info +scan +memory ~open",
+        "CONFIG SET requirepass p",
+    ] {
+        assert_eq!(client.run(line), Reply::ok());
+    }
+    for (user, status) in
+        [("", 401), (":wrong", 401), ("viewer", 401), ("nobody:n", 403), ("viewer:v", 200), (":p", 200)]
+    {
+        assert_eq!(get(&address, "/metrics", user).0, status, "{user}");
+        assert_eq!(post(&address, "overview", user, json!({})).err().unwrap_or(200), status, "{user}");
+    }
+    for name in ["slow", "clients", "hot-keys"] {
+        assert_eq!(post(&address, name, "viewer:v", json!({ "node": "" })), Err(403), "{name}");
+    }
+    let large = post(&address, "large-keys", "viewer:v", json!({ "node": "", "db": "0", "cursor": "0" })).unwrap();
+    assert!(large["measured"] == 1 && large["rows"][0]["key"] == "open", "{large}");
+    assert_eq!(get(&address, "/readyz", "").0, 200);
+    client.run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
+    assert_eq!((get(&address, "/readyz", "").0, get(&address, "/healthz", "").0), (503, 200));
+}
+
+#[test]
+fn bad_requests_are_refused() {
+    let (server, address) = start(&["--metrics-hosts", "db.example"]);
+    let api = "POST /api/slow HTTP/1.1\r\nConnection: close\r\nX-Cairn-Page: 1\r\n";
+    for (request, status) in [
+        ("GET /metrics HTTP/1.0\r\nHost: db.example\r\n\r\n".into(), 200),
+        ("GET /metrics HTTP/1.0\r\nHost: other.example\r\n\r\n".into(), 403),
+        ("POST /api/overview HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}".into(), 403),
+        ("OPTIONS /api/overview HTTP/1.0\r\n\r\n".into(), 403),
+        ("GET /../Cargo.toml HTTP/1.0\r\n\r\n".into(), 404),
+        ("DELETE / HTTP/1.0\r\n\r\n".into(), 405),
+        ("*1\r\n$4\r\nPING\r\n".into(), 400),
+        (format!("GET / HTTP/1.0\r\nLong: {}\r\n\r\n", "x".repeat(100_000)), 431),
+        (format!("{api}Content-Length: 1000000000\r\n\r\n"), 413),
+        (format!("{api}Transfer-Encoding: chunked\r\n\r\n5000\r\n{}\r\n", " ".repeat(0x5000)), 413),
+        (format!("{api}Content-Length: 9000\r\n\r\n{}", "[".repeat(9000)), 400),
+        (format!("{api}Content-Length: 2\r\n\r\n[]"), 400),
+    ] {
+        assert_eq!(send(&address, &request).0, status, "{request:.80}");
+    }
+    let _idle: Vec<_> = (0..100).map(|_| TcpStream::connect(&address).unwrap()).collect();
+    assert_eq!(send(&address, "GET /healthz HTTP/1.0\r\nHost: balancer.example\r\n\r\n").0, 200);
+    let (port, used) = (free_port().to_string(), server.port().to_string());
+    assert_eq!(run_to_exit(&["--port", &port, "--metrics-port", &used], "").code, Some(1));
+}
+
+#[test]
+fn another_machine_does_not_get_the_rights_of_loopback() {
+    Network::run(|_| {
+        let (_server, address) = start(&[]);
+        let from_outside = |address: &str| address.replace("127.0.0.1", "10.77.0.1");
+        assert!(TcpStream::connect(from_outside(&address)).is_err());
+        let nodes = start_cluster("c", 1);
+        let (server, address) = join(&nodes, &["--metrics-bind", "*"]);
+        let (status, reason) = get(&from_outside(&address), "/metrics", ":any");
+        assert!(status == 403 && reason.contains("protected mode"), "{reason}");
+        server.client().run("CONFIG SET protected-mode no");
+        assert_eq!(get(&from_outside(&address), "/metrics", "").0, 200);
+        let other = json!({ "node": nodes[0].id() });
+        assert_eq!(post(&from_outside(&address), "clients", "", other.clone()), Err(503));
+        assert!(post(&address, "clients", "", other).is_ok());
+    });
+}
+
+#[test]
+fn only_an_administrator_changes_the_cluster() {
+    let nodes = start_cluster("cc", 1);
+    let (server, address) = join(&nodes, &[]);
+    for server in [&server, &nodes[0].server, &nodes[1].server] {
+        server.client().run("ACL SETUSER viewer on >v +info +cluster|nodes +cluster|info +cluster|getslotmigrations");
+    }
+    let plan = post(&address, "plan", "viewer:v", json!({ "by": "slots" })).unwrap();
+    let first = &plan["moves"][0];
+    let batch = json!({ "source": first["source"], "target": first["target"], "slots": first["batches"][0] });
+    assert_eq!(post(&address, "move", "viewer:v", batch.clone()), Err(403));
+    assert_eq!(post(&address, "failover", "viewer:v", json!({ "node": nodes[1].id() })), Err(403));
+    assert_eq!(post(&address, "clients", "", json!({ "node": nodes[1].address() })), Err(404));
+    assert_eq!(post(&address, "move", "", batch.clone()), Ok(Value::Null));
+    assert_eq!(post(&address, "move", "", batch), Err(409));
+    let imported = r#"cairn_slot_migrations{operation="import",state="success"} 1"#;
+    wait_until("the metrics show the move", || get(&address, "/metrics", "").1.contains(imported));
+}
