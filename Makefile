@@ -7,6 +7,9 @@ TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
 QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
 PORT ?= 6379
+# As for the nodes of `cairn cluster up`. 0 turns the page off.
+METRICS_PORT ?= $(shell echo $$(( $(PORT) + 21000 > 65535 ? 0 : $(PORT) + 21000 )))
+SOAK_MINUTES ?= 30
 FUZZ_SECONDS ?= 30
 ROUNDS ?= 5
 SIM_SEEDS ?= 20000
@@ -24,7 +27,8 @@ STARTED := $(shell date +%s)
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
-    tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test
+    tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
+    dist deb web-tests package-tests soak
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -39,10 +43,17 @@ quick: setup-build ## Build binaries in target/quick, which rebuild quickly but 
 
 run: build ## Build and start a server on 127.0.0.1:6379 (PORT=...) with its data in ./data
 	@mkdir -p data
-	exec $(SERVER) --bind 127.0.0.1 --port $(PORT) --dir ./data
+	exec $(SERVER) --bind 127.0.0.1 --port $(PORT) --metrics-port $(METRICS_PORT) --dir ./data
 
 cluster: build ## Build and start a cluster of six nodes on the ports 7001 to 7006, with their data in ./cluster
 	$(TARGET_DIR)/release/cairn cluster up
+
+dist: ## Build a tar file with static programs in target/dist
+	@tests/setup.sh dist
+	packaging/dist
+
+deb: dist ## Build a Debian package in target/dist
+	packaging/deb
 
 check: lint ## Run the lint and the quick tests: the unit tests without the simulations
 	$(STAGE) 'Quick tests'
@@ -52,9 +63,12 @@ test: setup-test lint rust-tests compat clients fuzz ## Run everything that CI r
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
 	@tests/rust.sh report
 
-lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, and scripts
+lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, scripts, the page, and licences
 	$(STAGE) 'Lint'
 	tests/lint/run
+	tests/page/node_modules/.bin/biome ci --error-on-warnings
+	tests/page/node_modules/.bin/tsc --project tests/page
+	tests/lint/licences
 	cargo fmt --check
 	cargo fmt --check --manifest-path fuzz/Cargo.toml
 	cargo fmt --check --manifest-path tests/clients/rust/Cargo.toml
@@ -90,6 +104,23 @@ cluster-clients: quick setup-test ## Break a cluster while real clients write to
 tls-clients: quick setup-test ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
 	$(STAGE) 'Real clients with TLS'
 	tests/clients/tls $(QUICK_SERVER)
+
+web-tests: quick setup-test ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
+	@tests/setup.sh web
+	$(STAGE) 'Metrics and the page'
+	tests/isolated tests/monitoring/run $(TARGET_DIR)/quick
+	CAIRN_PROGRAMS=$(TARGET_DIR)/quick tests/isolated node tests/page/page.test.mjs
+
+package-tests: build deb setup-test ## As root, test the packages, cargo install and the commands of README.md
+	@tests/setup.sh packages
+	$(STAGE) 'Packages'
+	tests/packages/debian
+	tests/isolated tests/packages/readme
+	tests/packages/cargo-install
+
+soak: quick setup-test ## Keep a cluster under load for 30 minutes (SOAK_MINUTES=...), with a fault in each minute
+	$(STAGE) 'Soak test'
+	tests/clients/soak $(QUICK_SERVER) --minutes $(SOAK_MINUTES)
 
 cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks under load, which takes about 5 minutes
 	$(STAGE) 'Acknowledged writes in a cluster with failures'
@@ -140,7 +171,7 @@ bench-details: build ## Measure stalls, replication and clusters, which takes ov
 
 clean: ## Remove the files of builds and tests, but not ./data
 	cargo clean
-	rm -rf redis-tests/.work tests/clients/.work tests/lint/.work benches/.work fuzz/target fuzz/corpus fuzz/artifacts
+	rm -rf redis-tests/.work tests/clients/.work tests/lint/.work tests/page/.work tests/page/node_modules benches/.work fuzz/target fuzz/corpus fuzz/artifacts
 
 setup-build:
 	@tests/setup.sh build

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures the commands that Redis 7 lacks, and TLS, beside Redis 8.8 and Valkey 9.1.
 
-It prints the table of docs/newer-peers.md:
+It prints the table of docs/costs.md:
 
     python3 benches/newer.py target/release/cairn-server
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Checks that the machine has all tools to build (`build`), test (`test`, or `tls` for the suite with TLS), replicate with other servers (`peers`) or
+# Checks that the machine has all tools to build (`build`, `dist`), test (`test`, `tls`, `web`, `packages`), replicate with other servers (`peers`) or
 # measure (`bench`). If packages are missing, root installs them with apt-get. Other users get a message with the names of
 # the packages, and the script fails.
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|test|tls|peers|bench}
+purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|bench}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -28,6 +28,18 @@ if [[ $purpose == peers ]]; then
     need ps procps
     need git git
 fi
+if [[ $purpose == dist ]]; then
+    need python3 python3
+fi
+if [[ $purpose == web ]]; then
+    need chromium chromium
+    need promtool prometheus
+    need prometheus-redis-exporter prometheus-redis-exporter
+fi
+if [[ $purpose == packages ]]; then
+    need debootstrap debootstrap
+    need systemd-nspawn systemd-container
+fi
 if [[ $purpose == tls ]]; then
     echo 'if {[catch {package require tls}]} {exit 1}' | tclsh 2>/dev/null || packages+=(tcl-tls)
 fi
@@ -38,6 +50,7 @@ if [[ $purpose == test ]]; then
     need redis-benchmark redis-tools
     need shellcheck shellcheck
     need tclsh tcl
+    need curl curl
     need openssl openssl          # certificates for the tests of TLS
     need dpkg-source dpkg-dev
     need node nodejs
@@ -94,24 +107,30 @@ fi
 work=$PWD/tests/clients/.work
 conda=$(command -v micromamba || command -v mamba || command -v conda || true)
 
-# install_server NAME DIRECTORY PROGRAM VERSION: installs a server from conda-forge, unless it is installed.
-install_server() {
+# install_program NAME DIRECTORY PROGRAM VERSION: installs a program from conda-forge, unless it is installed.
+install_program() {
     if [[ -x $work/$2/bin/$3 ]]; then
         return
     elif [[ -n $conda ]]; then
         echo "Installing $1 $4 in $work/$2"
         "$conda" create --quiet --yes --prefix "$work/$2" --channel conda-forge "$3=$4"
     elif [[ $purpose == test && ${CI:-} != true ]]; then
-        echo "micromamba is missing, so $1 is not installed. The comparisons with $1 are left out."
+        echo "micromamba is missing, so $1 is not installed. The checks with $1 are left out."
     else
         echo "This target needs $1 $4 from conda-forge. Install micromamba, then run make again." >&2
         exit 1
     fi
 }
 
-if [[ $purpose != build && $purpose != tls ]]; then
-    install_server Valkey valkey valkey-server 9.1
-    install_server Redis redis8 redis-server 8.8
+if [[ $purpose =~ ^(test|peers|bench)$ ]]; then
+    install_program Valkey valkey valkey-server 9.1
+    install_program Redis redis8 redis-server 8.8
+fi
+if [[ $purpose == test ]]; then
+    install_program cargo-deny cargo-deny cargo-deny 0.19
+    if [[ ! tests/page/node_modules/.package-lock.json -nt tests/page/package-lock.json ]]; then
+        npm ci --prefix tests/page --no-audit --no-fund --ignore-scripts
+    fi
 fi
 
 release=3a857c1

@@ -71,7 +71,7 @@ class Node:
 
     def start(self):
         command = [self.cluster.server, "--port", self.port, "--protected-mode", "no", "--dir", self.folder,
-                   "--cluster-enabled", "yes"]
+                   "--cluster-enabled", "yes", *self.cluster.options]
         if self.cluster.has_network:
             # Lettuce knows a node by its hostname. It would close the connection to an IP address that it got with MOVED.
             command = ["ip", "netns", "exec", self.name, *command, "--cluster-announce-hostname", self.name,
@@ -119,8 +119,8 @@ def wait_until(what, timeout_s, is_true):
 
 
 class Cluster:
-    def __init__(self, server, has_network):
-        self.server, self.has_network = server, has_network
+    def __init__(self, server, has_network, options=()):
+        self.server, self.has_network, self.options = server, has_network, options
         self.folder = Path(tempfile.mkdtemp(prefix="cairn-cluster-"))
         self.subnet = 0
         self.nodes = [Node(self, number) for number in range(1, NODES + 1)]

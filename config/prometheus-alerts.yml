@@ -1,0 +1,69 @@
+# Alert rules for a Prometheus job with the name cairn. See docs/monitoring.md.
+groups:
+  - name: cairn
+    rules:
+      - alert: CairnDown
+        expr: up{job="cairn"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "The server does not answer, or refuses the user of Prometheus." }
+      - alert: CairnWritesRefused
+        expr: redis_aof_last_write_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "The disk is full or has an error. log_stop_reason in INFO has the reason." }
+      - alert: CairnSlotsDamaged
+        expr: cairn_log_refused_slots > 0
+        for: 0m
+        labels: { severity: critical }
+        annotations: { summary: "Data on the disk is damaged. INFO names the slots." }
+      - alert: CairnClusterDown
+        expr: redis_cluster_state == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "The node refuses commands. Run cairn cluster check." }
+      - alert: CairnCheckpointsFail
+        expr: cairn_log_checkpoint_status == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The journal grows. log_checkpoint_error in INFO has the reason." }
+      - alert: CairnDiskAlmostFull
+        expr: cairn_log_disk_free_bytes < 1e9 + cairn_log_live_bytes
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The disk has no space for a second copy of the data." }
+      - alert: CairnWritesDelayed
+        expr: cairn_log_write_delay_ms > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The disk is too slow for the writes, or almost full." }
+      - alert: CairnMemoryAlmostFull
+        expr: redis_memory_used_bytes > 0.9 * (redis_memory_max_bytes > 0) and on (instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "At maxmemory, the server refuses writes." }
+      - alert: CairnTooManyClients
+        expr: redis_connected_clients > 0.9 * redis_config_maxclients
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "At maxclients, the server refuses connections." }
+      - alert: CairnSnapshotFailed
+        expr: redis_rdb_last_bgsave_status == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The last snapshot has failed. See the server log." }
+      - alert: CairnReplicaLinkDown
+        expr: redis_master_link_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The replica gets no writes. See master_link_error in INFO." }
+      - alert: CairnReplicaLate
+        expr: redis_connected_slave_lag_seconds{slave_state="online"} > 10
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "A replica has not acknowledged writes for over 10 seconds." }
+      - alert: CairnMoveFailed
+        expr: delta(cairn_slot_migrations{operation="export",state="failed"}[15m]) > 0
+        for: 0m
+        labels: { severity: warning }
+        annotations: { summary: "A move of slots has failed. CLUSTER GETSLOTMIGRATIONS has the reason." }
