@@ -8,7 +8,7 @@ x-node: &node
   build: .
   environment: &environment
     REDISCLI_AUTH: ${CAIRN_PASSWORD:?Set CAIRN_PASSWORD}
-  restart: on-failure
+  restart: unless-stopped
   stop_grace_period: 5m
   mem_limit: 1g
   # With its name, a node is found again after its IP address has changed.
@@ -41,7 +41,7 @@ services:
       - sh
       - -c
       - >-
-        redis-cli -h node1 cluster info | grep -q cluster_slots_assigned:16384 && exit 0;
+        redis-cli -h node1 cluster info | grep -qE 'cluster_slots_assigned:16384|LOADING' && exit 0;
         redis-cli --cluster create --cluster-replicas 1 --cluster-yes
         $$(getent hosts node1 node2 node3 node4 node5 node6 | sed 's/ .*/:6379/')
 
