@@ -11,7 +11,7 @@
 //! table, and counts positions over all its strings. A position before the start of the current string belongs to an
 //! earlier string. So the table need not be cleared.
 //!
-//! The crate `lzf` is no replacement: it takes over ten times as long for a short string, and cannot decompress in parts.
+//! We do not use the crate `lzf`. It is more than ten times slower for short strings, and cannot decompress in parts.
 
 use std::cell::RefCell;
 

@@ -5,7 +5,7 @@
 //!                   |-------> the files in page/, `probes`
 //! ```
 //! Only the probes read the engine. All other data comes from commands, which run with the address and the user of the
-//! visitor. So ACL rules, protected mode and `rename-command` apply without any code here. No state outlives a request.
+//! visitor. So ACL rules, protected mode and `rename-command` apply without any code here. The server stores no sessions.
 
 mod api;
 pub mod headers;

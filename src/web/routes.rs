@@ -17,7 +17,7 @@ use super::response::{HttpError, Response, TEXT, respond};
 use super::visitor::{HttpPeer, Visitor};
 use super::{api, headers, metrics, probes};
 
-/// Time for the head of a request, and again for its body.
+/// Time limit for reading the head of a request. The body has the same limit.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the work of one request. A move of slots can need minutes.
 pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(300);

@@ -60,7 +60,7 @@ impl KeyEncoder for CommandEncoder {
 
 impl PersistenceService {
     /// Passes the commands that rebuild the slots, as they are now, to `write`. Returns a cursor at this moment of the
-    /// replication stream. `write` also gets the number of keys that the commands begin, and this cursor.
+    /// replication stream. `write` also gets the number of new keys in the commands, and this cursor.
     pub fn export_slots(
         &self,
         slots: &SlotSet,

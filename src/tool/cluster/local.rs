@@ -30,7 +30,7 @@ const PLAN_FILE: &str = "unfinished";
 /// A configuration file for all nodes. `--replica-acks` changes it, and users can add other directives.
 const DIRECTIVES_FILE: &str = "cairn.conf";
 
-/// `metrics-port` of a node is this much above its port, far from the ports and bus ports of other local clusters.
+/// Added to the port of a node to get its `metrics-port`. It is large, to avoid the ports of other local clusters.
 const METRICS_PORT_OFFSET: u16 = 21_000;
 
 /// The nodes of a new cluster. The first nodes become the primaries.
@@ -182,7 +182,7 @@ fn start_node(server: &Path, port: u16, dir: &Path) -> Result<(), String> {
     command.arg("--dir").arg(node_dir).args(["--logfile", "server.log"]);
     // Start each full sync at once, without waiting for more replicas.
     command.args(["--repl-diskless-sync-delay", "0"]);
-    // A node also works without its page.
+    // If the port for the page is in use, start the node without a page.
     if let Some(free) = port.checked_add(METRICS_PORT_OFFSET).filter(|port| TcpListener::bind((HOST, *port)).is_ok()) {
         command.args(["--metrics-port", &free.to_string(), "--metrics-bind", HOST]);
     }

@@ -64,7 +64,7 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
 /// Does one transfer with atomic moves. Prints nothing, and catches no signals.
 pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), String> {
     let [from, to] = [transfer.source, transfer.target].map(|node| Client::connect(&node.address, credentials));
-    // A move with MIGRATE can save discarded keys to a file, and its user must learn of that.
+    // A move with MIGRATE can save discarded keys to a file, and this function could not tell the user.
     if !can_move_atomically(&mut from?, &mut to?)? {
         return Err("These nodes must move slots key by key. Use: cairn cluster rebalance".into());
     }

@@ -18,7 +18,7 @@ use crate::tool::cluster::view::{self, NodeView};
 use crate::web::response::HttpError;
 use crate::web::visitor::Visitor;
 
-/// Smaller than a batch of the tool, so that the progress is visible and a request stays short.
+/// Number of slots that one request can move. Small batches keep requests short, and show the progress.
 const BATCH_SLOTS_MAX: usize = 256;
 
 pub(super) fn check(visitor: &mut Visitor, _: &Value) -> Output {

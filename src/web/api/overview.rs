@@ -11,7 +11,7 @@ use crate::tool::cluster::view::{self, NodeView};
 use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, move_outcome};
 use crate::web::visitor::Visitor;
 
-/// The page waits for the slowest node.
+/// Time limit for the reply of a node. It is short, because the page waits for all nodes.
 const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
 const SHOWN_FIELDS: [&str; 14] = [

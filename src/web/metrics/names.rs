@@ -4,7 +4,7 @@
 pub(super) fn metric_name(field: &str) -> Option<String> {
     let field = field.replace(|character: char| !character.is_ascii_alphanumeric(), "_");
     let name = match field.as_str() {
-        // These are texts that can consist of digits.
+        // These fields are text, even if their value looks like a number.
         "availability_zone" | "master_host" | "master_replid" | "master_replid2" | "run_id" => return None,
         text if text.starts_with("redis_") || text.ends_with("_serial") => return None,
         // These are older names of other fields.

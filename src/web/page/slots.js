@@ -67,7 +67,7 @@ function draw() {
       context.fillStyle = UNSERVED;
       unserved++;
     } else if (reading.by === "node") context.fillStyle = owner.colour;
-    // With the root, one huge slot does not give all others the same colour.
+    // With the square root, one huge slot does not give all others the same colour.
     else context.fillStyle = size ? RAMP[Math.round(Math.sqrt(size / largest) * (RAMP.length - 1))] : EMPTY;
     context.fillRect(x, y, cell * 0.88, cell * 0.88);
   }

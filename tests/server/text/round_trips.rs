@@ -150,7 +150,7 @@ pub const INFO: &str = "role:slave\nmaster_host:a\nmaster_link_status:up\nused_m
     cmdstat_get:calls=1,usec=2\nlatency_percentiles_usec_get:p50=1.5\nslave0:ip=::1,port=1,offset=7\ndb1:keys=3\n";
 pub const HTTP_HEADERS: &str = "127.0.0.1:9121\nBasic dXNlcjpwYXNzd29yZA==";
 
-/// Each line of the metrics has one name, closed labels and one number. Returns true if no sample is lost.
+/// Checks the syntax of each line of the metrics. Returns true if there are at least as many lines as for [`INFO`].
 pub fn metrics(info: &[u8]) -> bool {
     let text = cairn::web::metrics::of_info(&String::from_utf8_lossy(info));
     for line in text.split_terminator('\n').filter(|line| !line.starts_with("# TYPE ")) {
@@ -166,7 +166,7 @@ pub fn metrics(info: &[u8]) -> bool {
     text.lines().count() >= cairn::web::metrics::of_info(INFO).lines().count()
 }
 
-/// `text` has the values of Host and Authorization, each on a line. No foreign domain counts as the server's own.
+/// Checks that unknown domains are refused. The first line of `text` is the Host, and the second is the Authorization.
 pub fn http_headers(text: &[u8]) -> bool {
     use cairn::web::headers::{is_own_host, parse_login};
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

@@ -27,7 +27,7 @@ fn a_visitor_has_the_rights_of_its_own_certificate_on_all_nodes() {
         [status("", "https", "metrics"), status(viewer, "https", "metrics"), clients(viewer)],
         ["000", "200", "200"]
     );
-    // The other node needs a certificate, so the first one must not lend its own.
+    // The second node requires a certificate. A visitor without one must not reach it through the first node.
     own.run("CONFIG SET tls-auth-clients optional");
     assert_eq!([status("", "https", "metrics"), clients("")], ["200", "503"]);
     for client in [&mut own, &mut other] {
