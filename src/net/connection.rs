@@ -19,7 +19,6 @@ mod output_buffer;
 mod read;
 mod replica_sender;
 mod run;
-mod size_forecast;
 mod timer;
 mod write;
 
@@ -38,7 +37,6 @@ use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
 use self::replica_sender::ReplicaSender;
-use self::size_forecast::SizeForecast;
 use self::timer::{Timer, wake_at};
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
@@ -77,7 +75,6 @@ pub struct Connection {
     argument_at: usize,
     /// State of the parser for the first request in `input`.
     partial_request: PartialRequest,
-    size_forecast: SizeForecast,
     /// True if `input` has new requests, which the next poll runs.
     has_deferred_requests: bool,
     /// Replies that the next poll sends. If there are any, `unsent` is empty.
@@ -166,7 +163,6 @@ impl Connection {
             needed: 0,
             argument_at: 0,
             partial_request: PartialRequest::default(),
-            size_forecast: SizeForecast::default(),
             has_deferred_requests: false,
             deferred: None,
             unsent: OutputBuffer::default(),

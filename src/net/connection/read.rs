@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use tokio::io::ReadBuf;
 
@@ -31,12 +31,7 @@ impl Connection {
             self.run_buffered_input(cx, shared);
             return Poll::Ready(Ok(true));
         }
-        let forecast_bytes = self.size_forecast.buffer_bytes().filter(|_| self.input.is_empty());
-        if let Some(bytes) = forecast_bytes {
-            ready!(self.socket.poll_input(cx));
-            self.size_forecast.mark_used();
-            self.input = Vec::with_capacity(bytes);
-        } else if !self.prepare_large_read() && self.input.is_empty() {
+        if !self.prepare_large_read() && self.input.is_empty() {
             let mut buffer = std::mem::take(&mut shared.read_buffer);
             if buffer.is_empty() {
                 // A task has panicked while it used the buffer.
@@ -61,10 +56,6 @@ impl Connection {
         self.reserve_input(self.needed);
         let result = self.socket.poll_read_append(cx, &mut self.input);
         let free_bytes = self.input.capacity() - self.input.len();
-        if forecast_bytes.is_some() && self.input.len() < worker::READ_BUFFER_BYTES {
-            // The forecast was probably wrong. A waiting client must not keep the large buffer.
-            self.input = self.input.to_vec();
-        }
         if let Poll::Ready(Ok(count)) = result
             && count > 0
         {

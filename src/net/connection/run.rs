@@ -70,17 +70,15 @@ impl Connection {
         let mut input = std::mem::take(&mut self.input);
         let result = match self.run_lagging_input(cx, shared, &input) {
             Some(result) => result,
-            None if input.len() < SHARED_BYTES_MIN => self.run_requests(cx, shared, &input, true),
+            None if self.needed < SHARED_BYTES_MIN => self.run_requests(cx, shared, &input, true),
             None => {
                 let buffer = self.session.shared_input.insert(Arc::new(input)).clone();
                 let result = self.run_requests(cx, shared, &buffer, true);
                 self.session.shared_input = None;
                 match Arc::try_unwrap(buffer) {
                     Ok(unshared) => input = unshared,
-                    Err(buffer) => {
-                        self.size_forecast.note_kept_buffer(buffer.capacity());
-                        return self.keep_rest(shared, &buffer, &result);
-                    }
+                    // A key has kept the buffer.
+                    Err(buffer) => return self.keep_rest(shared, &buffer, &result),
                 }
                 result
             }
