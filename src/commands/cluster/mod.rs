@@ -158,7 +158,7 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
             "    Set the state of a slot.",
             "SHARDS",
             "    Return the shards with their slots and nodes.",
-            "SLOT-STATS (SLOTSRANGE <start slot> <end slot>|ORDERBY <metric> [LIMIT <limit>] [ASC|DESC])",
+            "SLOT-STATS (SLOTSRANGE <start slot> <end slot>|ORDERBY <metric> [LIMIT <limit>] [ASC|DESC] [SLOTSRANGE <start slot> <end slot>])",
             "    Return how much the slots are used.",
             "SLOTS",
             "    Return the ranges of slots with their nodes.",

@@ -1,6 +1,7 @@
 //! CLUSTER SLOT-STATS: the keys and the memory of each slot, and the CPU time and network traffic of requests for the slot.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 
 use super::{error, parse_slot, require_cluster};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
@@ -36,10 +37,18 @@ fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats]) {
     stats.iter_mut().for_each(|stats| stats.values[MEMORY_BYTES] = cx.keyspace.slot_memory_bytes(stats.slot));
 }
 
+fn parse_range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<u16>, ReplyError> {
+    let (first, last) = (parse_slot(first)?.number(), parse_slot(last)?.number());
+    if first > last {
+        return Err(error(format!("Start slot number {first} is greater than end slot number {last}")));
+    }
+    Ok(first..=last)
+}
+
 /// Returns the statistics of `slots`. Skips slots that belong neither to this node nor to its primary.
-fn stats_of(cx: &mut Cx<'_>, slots: impl Iterator<Item = SlotId>) -> Vec<SlotStats> {
+fn stats_of(cx: &mut Cx<'_>, slots: RangeInclusive<u16>) -> Vec<SlotStats> {
     let Some(topology) = cx.engine().cluster.topology() else { return Vec::new() };
-    let owned = slots.filter(|slot| topology.is_in_my_shard(*slot));
+    let owned = slots.filter_map(SlotId::new).filter(|slot| topology.is_in_my_shard(*slot));
     let is_counted = cx.config().cluster_slot_stats_enabled.counts_requests();
     let stats = owned.map(|slot| {
         let mut values = [cx.keyspace.slot_len_in_all_databases(slot) as u64, 0, 0, 0, 0];
@@ -56,18 +65,13 @@ fn stats_of(cx: &mut Cx<'_>, slots: impl Iterator<Item = SlotId>) -> Vec<SlotSta
     stats.collect()
 }
 
-/// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT limit] [ASC | DESC])
+/// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT limit] [ASC | DESC] [SLOTSRANGE first last])
 pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
     let mut order = None;
     let mut stats = match args {
         [_, _, word, first, last] if word.eq_ignore_ascii_case(b"slotsrange") => {
-            let (first, last) = (parse_slot(first)?, parse_slot(last)?);
-            if first > last {
-                let (first, last) = (first.number(), last.number());
-                return Err(error(format!("Start slot number {first} is greater than end slot number {last}")));
-            }
-            stats_of(cx, SlotId::all().filter(|slot| (first..=last).contains(slot)))
+            stats_of(cx, parse_range(first, last)?)
         }
         [_, _, word, metric, options @ ..] if word.eq_ignore_ascii_case(b"orderby") => {
             let named = METRICS.iter().position(|name| metric.eq_ignore_ascii_case(name.as_bytes()));
@@ -97,7 +101,7 @@ pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Vec<SlotStats>, ReplyError> {
     const INVALID_LIMIT: ReplyError =
         ReplyError::new("ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
-    let (mut limit, mut is_ascending) = (None, None);
+    let (mut limit, mut is_ascending, mut slots) = (None, None, None);
     let mut reader = ArgumentReader::from(options, 0);
     while !reader.is_done() {
         let is_repeated = if reader.accept_option("LIMIT") {
@@ -110,6 +114,8 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Ve
             is_ascending.replace(true).is_some()
         } else if reader.accept_word("DESC") {
             is_ascending.replace(false).is_some()
+        } else if reader.accept_option_with("SLOTSRANGE", 2) {
+            slots.replace(parse_range(reader.next_bytes(), reader.next_bytes())?).is_some()
         } else {
             reader.fail(ReplyError::Syntax);
             false
@@ -119,7 +125,7 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Ve
         }
     }
     reader.finish()?;
-    let mut stats = stats_of(cx, SlotId::all());
+    let mut stats = stats_of(cx, slots.unwrap_or(0..=SLOT_COUNT as u16 - 1));
     if metric == MEMORY_BYTES {
         add_memory(cx, &mut stats);
     }

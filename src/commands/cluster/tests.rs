@@ -149,6 +149,7 @@ fn slot_stats_are_sorted() {
     let mut order = |options: &str| slots_in(&server.run(&format!("CLUSTER SLOT-STATS ORDERBY key-count {options}")));
     assert_eq!(order("LIMIT 4"), [866, 5061, 12182, 0]);
     assert_eq!(order("desc limit 1"), [866]);
+    assert_eq!(order("SLOTSRANGE 5060 5062"), [5061, 5060, 5062]);
     assert_eq!(order("ASC LIMIT 2"), [0, 1]);
     assert_eq!(order("ASC")[16_381..], [12182, 866, 5061]);
     server.run("SETRANGE foo 10000 x");
@@ -167,6 +168,9 @@ fn slot_stats_are_sorted() {
         ("ORDERBY key-count LIMIT x", limit),
         ("ORDERBY key-count LIMIT 16385", limit),
         ("ORDERBY key-count LIMIT", "-ERR syntax error\r\n"),
+        ("ORDERBY key-count SLOTSRANGE 1", "-ERR syntax error\r\n"),
+        ("ORDERBY key-count SLOTSRANGE 1 16384", "-ERR Invalid or out of range slot\r\n"),
+        ("ORDERBY key-count SLOTSRANGE 1 2 SLOTSRANGE 1 2", repeated),
         ("ORDERBY key-count ASC DESC", repeated),
         ("ORDERBY key-count LIMIT 1 LIMIT 2", repeated),
         (

@@ -17,6 +17,8 @@ use crate::tool::ToolStatus;
 pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
 const LOAD_TIME: Duration = Duration::from_secs(5);
+/// A node reads many keys for the memory of a slot. With small requests, its other clients wait only for milliseconds.
+const MEMORY_SLOTS_PER_REQUEST: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Measure {
@@ -118,7 +120,25 @@ fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
 
 /// Returns the value of a metric for each slot of a primary.
 pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
-    let reply = Client::connect(&primary.address, credentials)?.run(&["CLUSTER", "SLOT-STATS", "ORDERBY", metric]);
+    let (mut client, words) =
+        (Client::connect(&primary.address, credentials)?, ["CLUSTER", "SLOT-STATS", "ORDERBY", metric]);
+    if Some(metric) != Measure::Memory.metric() {
+        return read_rows(&mut client, primary, &words, metric);
+    }
+    let mut rows = Vec::new();
+    for slots in primary.slots().collect::<Vec<u16>>().chunks(MEMORY_SLOTS_PER_REQUEST) {
+        let [first, last] = [slots[0], slots[slots.len() - 1]].map(|slot| slot.to_string());
+        match read_rows(&mut client, primary, &[&words[..], &["SLOTSRANGE", &first, &last]].concat(), metric) {
+            // Only Cairn can sort a range.
+            Err(error) if error.contains("syntax error") => return read_rows(&mut client, primary, &words, metric),
+            part => rows.extend(part?),
+        }
+    }
+    Ok(rows)
+}
+
+fn read_rows(client: &mut Client, primary: &NodeView, words: &[&str], metric: &str) -> Result<Vec<(u16, u64)>, String> {
+    let reply = client.run(words);
     let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
     let reply =
         reply.map_err(|error| format!("{error}\nThe node does not report the {metric} of its slots.{advice}"))?;
