@@ -102,6 +102,7 @@ impl Client {
             return Err(format!("{address} can be reached only from its own machine"));
         }
         stream.set_read_timeout(Some(timeout)).map_err(failed)?;
+        stream.set_write_timeout(Some(timeout)).map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let stream = tls.connect_blocking(split_address(address).0, stream).map_err(failed)?;
         let mut client = Client::new(address, Link::Network(stream));
@@ -116,6 +117,7 @@ impl Client {
     /// Uses a connection to the server of this process. `address` names the server in errors.
     pub fn in_process(address: &str, stream: UnixStream) -> io::Result<Client> {
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         Ok(Client::new(address, Link::InProcess(stream)))
     }
 

@@ -89,14 +89,18 @@ fn check_ports(config: &Config) -> Finding {
     let is_used = |port: u16, entry: &str| {
         bind_address(entry.trim_start_matches('-'), port, 1).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     };
-    match ports.into_iter().find(|(port, entries)| *port != 0 && entries.iter().any(|entry| is_used(*port, entry))) {
-        None => Finding::new("ports", "No process uses the ports."),
-        Some((port, _)) => Finding::new("ports", format!("A process uses the port {port}.")).warn_if(
-            true,
-            "Unless that is this server, the start fails.",
-            format!("sudo ss -ltnp sport = :{port}    # names the process. Stop it, or choose another port"),
-        ),
+    let used =
+        ports.into_iter().filter(|(port, entries)| *port != 0 && entries.iter().any(|entry| is_used(*port, entry)));
+    let used: Vec<String> = used.map(|(port, _)| port.to_string()).collect();
+    if used.is_empty() {
+        return Finding::new("ports", "No process uses the ports.");
     }
+    let filter = used.join(" or sport = :");
+    Finding::new("ports", format!("A process uses the port {}.", used.join(", and the port "))).warn_if(
+        true,
+        "Unless that is this server, the start fails.",
+        format!("sudo ss -ltnp sport = :{filter}    # names the process. Stop it, or choose another port"),
+    )
 }
 
 fn listens_beyond_loopback(config: &Config) -> bool {
