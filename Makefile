@@ -7,8 +7,9 @@ TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
 QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
 PORT ?= 6379
-# As for the nodes of `cairn cluster up`. 0 turns the page off.
-METRICS_PORT ?= $(shell echo $$(( $(PORT) + 21000 > 65535 ? 0 : $(PORT) + 21000 )))
+# As for the nodes of `cairn cluster up`, the page is off (0) if its port is too high or has a listener (state 0A).
+METRICS_PORT ?= $(shell port=$$(( $(PORT) + 21000 )); [ $$port -le 65535 ] \
+    && ! grep -qs ":$$(printf %04X $$port) [0:]* 0A" /proc/net/tcp /proc/net/tcp6 && echo $$port || echo 0)
 SOAK_MINUTES ?= 30
 FUZZ_SECONDS ?= 30
 ROUNDS ?= 5
@@ -140,9 +141,9 @@ replication-peers: ## Replicate with Redis, Valkey, Sentinel and the release 3a8
 	$(STAGE) 'Replication with other servers'
 	cargo test --locked --test server peers:: -- --ignored --test-threads 1
 
-fuzz: setup-test ## Run each fuzz target for 30 seconds (FUZZ_SECONDS=...)
+fuzz: setup-test ## Run each fuzz target for 30 seconds, one on each core (FUZZ_SECONDS=...)
 	$(STAGE) 'Fuzzing'
-	for target in $(FUZZ_TARGETS); do fuzz/run $$target $(FUZZ_SECONDS) || exit 1; done
+	printf '%s\n' $(FUZZ_TARGETS) | xargs -P $$(nproc) -I TARGET fuzz/run TARGET $(FUZZ_SECONDS)
 
 sim: setup-build ## Simulate crashes and disk errors of one node, and of clusters (SIM_SEEDS=... SIM_SECONDS=... CLUSTER_SEEDS=...)
 	$(STAGE) 'Simulation'
