@@ -16,7 +16,7 @@ from harness.server import Program, Server, pin_self, stop_all_at_exit
 KEYS = 10_000_000
 PORT, METRICS_PORT = 22001, 22002
 SCRAPES = 100
-ROUNDS = 15
+ROUNDS = 31
 
 
 def scrape(connection: HTTPConnection) -> None:
