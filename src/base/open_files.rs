@@ -55,6 +55,11 @@ impl Reserve {
         permanent + MIGRATE_CONNECTIONS as u64 + self.growth_files()
     }
 
+    /// Returns the limit of open files that a server with this reserve needs.
+    pub fn limit_for(self, maxclients: u32) -> u64 {
+        u64::from(maxclients) + self.files()
+    }
+
     /// Reserves the descriptors of the part "growth". [`is_protected`] then returns true for these descriptors.
     pub fn protect(self) {
         PROTECTED_FILES.store(self.growth_files(), Ordering::Relaxed);

@@ -132,7 +132,9 @@ impl Config {
     /// Returns the value of `maxmemory` for the start of a server.
     pub fn initial_maxmemory(&self) -> u64 {
         match self.maxmemory {
-            0 => memory_limit_bytes() / 100 * u64::from(self.maxmemory_default_percent),
+            0 if self.maxmemory_default_percent > 0 => {
+                memory_limit_bytes() / 100 * u64::from(self.maxmemory_default_percent)
+            }
             configured => configured,
         }
     }

@@ -300,7 +300,7 @@ fn warn_if_not_marked(first: &Path, marked: std::io::Result<()>) -> bool {
 
 /// Returns the number of keys in all databases.
 pub fn key_count(engine: &Engine) -> u64 {
-    SlotId::all().map(|slot| engine.keyspace.lock(slot).dbs().map(|(_, db)| db.len() as u64).sum::<u64>()).sum()
+    SlotId::all().map(|slot| engine.keyspace.lock(slot).key_count() as u64).sum()
 }
 
 /// Reads a data set into the keyspace, and propagates it. The caller must have called `begin_loading`. Updates the

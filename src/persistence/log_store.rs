@@ -104,7 +104,7 @@ struct KeyspaceKeyCounter(Arc<Engine>);
 
 impl LiveKeyCounter for KeyspaceKeyCounter {
     fn live_keys(&self, slot: SlotId) -> Option<u64> {
-        Some(self.0.keyspace.lock(slot).dbs().map(|(_, db)| db.len() as u64).sum())
+        Some(self.0.keyspace.lock(slot).key_count() as u64)
     }
 
     fn live_memory_bytes(&self, slot: SlotId) -> Option<u64> {

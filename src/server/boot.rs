@@ -376,7 +376,7 @@ fn worker_count(config: &Config) -> usize {
         return config.io_threads.min(CONFIGURED_WORKERS_MAX);
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let wanted = u64::from(config.maxclients) + Reserve::for_workers(cores).files();
+    let wanted = Reserve::for_workers(cores).limit_for(config.maxclients);
     let limit = open_files::raise_limit(wanted);
     if limit >= wanted {
         return cores;
@@ -390,7 +390,7 @@ fn worker_count(config: &Config) -> usize {
 
 /// Raises the limit of open files for `maxclients`. Returns the number of clients that the limit allows.
 fn adjust_maxclients(config: &Config, reserve: Reserve) -> u32 {
-    let wanted = u64::from(config.maxclients) + reserve.files();
+    let wanted = reserve.limit_for(config.maxclients);
     match open_files::raise_limit(wanted) {
         limit if limit < wanted => {
             let fitting = limit.saturating_sub(reserve.files()).max(1) as u32;

@@ -192,6 +192,11 @@ impl SlotData {
         std::iter::once((0, DbRef::Table(&self.db0))).chain(std::iter::from_fn(move || others.as_mut()?.next()))
     }
 
+    /// Returns the number of keys in all databases.
+    pub fn key_count(&self) -> usize {
+        self.dbs().map(|(_, db)| db.len()).sum()
+    }
+
     /// Iterates over the databases that have a hash table. [`SlotData::listed_keys`] has the keys of the others.
     #[inline]
     pub fn tables(&self) -> impl Iterator<Item = (DbIndex, DbRef<'_>)> {

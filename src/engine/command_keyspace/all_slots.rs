@@ -29,7 +29,7 @@ impl CommandKeyspace<'_> {
 
     /// Returns the number of keys in one slot, in all databases.
     pub fn slot_len_in_all_databases(&mut self, id: SlotId) -> usize {
-        self.slots.with_slot(id, |slot| slot.dbs().map(|(_, db)| db.len()).sum())
+        self.slots.with_slot(id, |slot| slot.key_count())
     }
 
     /// Returns the memory of one slot, in all databases. For a database with many keys, this is an estimate from some of

@@ -79,7 +79,7 @@ fn hint(subcommand: &str, dir: &Path) -> String {
 /// nodes inherit the limit of this process.
 fn check_open_files(nodes: usize) -> Result<(), String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let wanted = u64::from(Config::default().maxclients) + Reserve::for_workers(cores).files();
+    let wanted = Reserve::for_workers(cores).limit_for(Config::default().maxclients);
     let limit = open_files::raise_limit(wanted);
     if limit >= wanted {
         return Ok(());

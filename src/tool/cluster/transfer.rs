@@ -61,15 +61,16 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     Ok(ToolStatus::Intact)
 }
 
-/// Does one transfer with atomic moves. Prints nothing, and catches no signals.
+/// Does one transfer as one atomic move. Prints nothing, and catches no signals.
 pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), String> {
     let [from, to] = [transfer.source, transfer.target].map(|node| Client::connect(&node.address, credentials));
+    let (mut from, mut to) = (from?, to?);
     // A move with MIGRATE can save discarded keys to a file, and this function could not tell the user.
-    if !can_move_atomically(&mut from?, &mut to?)? {
+    if !can_move_atomically(&mut from, &mut to)? {
         return Err("These nodes must move slots key by key. Use: cairn cluster rebalance".into());
     }
-    let (pace, interrupt, progress) = (&Pace::default(), Interrupt::default(), ProgressBar::hidden());
-    Run { credentials, pace, interrupt, progress, began_ms: clock::steady_ms(), moved: 0 }.transfer(transfer)
+    require_working_replicas(&mut to, transfer.target)?;
+    move_atomically(&mut from, transfer.target, &transfer.slots, &Interrupt::default())
 }
 
 struct Run<'a> {

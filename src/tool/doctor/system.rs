@@ -21,7 +21,7 @@ const FAST_CLOCKS: [&str; 4] = ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page
 pub(super) fn check_limits(config: &Config) -> [Finding; 2] {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let workers = if config.io_threads > 0 { config.io_threads } else { cores };
-    let wanted = u64::from(config.maxclients) + Reserve::for_workers(workers).files();
+    let wanted = Reserve::for_workers(workers).limit_for(config.maxclients);
     let (files, file_bytes) = (open_files::raise_limit(wanted), getrlimit(Resource::Fsize).current);
     let size = file_bytes.map_or("any size".into(), |bytes| format!("{bytes} bytes"));
     [

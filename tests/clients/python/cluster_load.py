@@ -2,12 +2,11 @@
 
     cluster_load.py PREFIX TAGS HOST:PORT...
 """
-import json
 import os
 import sys
-import threading
 import time
 
+from load_threads import report_error, run, stopping
 from redis import Redis
 from redis.cluster import ClusterNode, RedisCluster
 
@@ -26,13 +25,11 @@ else:
     client = RedisCluster(startup_nodes=[ClusterNode(*node.split(":")) for node in nodes], dynamic_startup_nodes=False,
                           **options)
 acknowledged = {}
-longest_pauses_s = [0] * WORKERS
-stopping = threading.Event()
 
 
 def work(worker):
     own_tags = tags[worker * len(tags) // WORKERS:(worker + 1) * len(tags) // WORKERS]
-    index, failures, last_success = 0, 0, time.time()
+    index, failures = 0, 0
     while not stopping.is_set():
         # A failed write may still arrive later. So the next writes go to new keys.
         key = f"{prefix}:{{{own_tags[index % len(own_tags)]}}}:{failures}"
@@ -46,23 +43,13 @@ def work(worker):
                 raise ValueError(f"{key} is {found}, not {number}")
             operation = "set"
             client.set(key, number + 1)
-        except Exception as error:  # Every error is reported. The driver decides if it is expected.
+        except Exception as error:
             failures += 1
-            line = json.dumps({"time": time.time(), "operation": operation, "text": f"{type(error).__name__}: {error}"})
-            print(line + "\n", end="", flush=True)  # One write, so that lines of several threads do not mix.
-            time.sleep(0.1)
+            report_error(operation, error)
             continue
         acknowledged[key] = [number + 1, time.time()]
-        longest_pauses_s[worker] = max(longest_pauses_s[worker], time.time() - last_success)
-        last_success = time.time()
+        yield
         time.sleep(0.02)
 
 
-workers = [threading.Thread(target=work, args=[worker]) for worker in range(WORKERS)]
-for thread in workers:
-    thread.start()
-sys.stdin.read()
-stopping.set()
-for thread in workers:
-    thread.join()
-print(json.dumps({"acknowledged": acknowledged, "longest_pause_s": max(longest_pauses_s)}))
+run(work, WORKERS, acknowledged)

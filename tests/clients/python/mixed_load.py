@@ -3,12 +3,10 @@
 It has the arguments and the output of cluster_load.py, but does not check what it reads.
 """
 
-import json
 import random
 import sys
-import threading
-import time
 
+from load_threads import report_error, run, stopping
 from redis.cluster import ClusterNode, RedisCluster
 
 WORKERS = 4
@@ -27,30 +25,17 @@ LOOP += "local value = string.rep('x', n * 4) {} end"
 
 options = {"socket_timeout": 2, "socket_connect_timeout": 2, "dynamic_startup_nodes": False}
 client = RedisCluster(startup_nodes=[ClusterNode(*node.split(":")) for node in sys.argv[3:]], **options)
-stopping = threading.Event()
-longest_pauses_s = [0] * WORKERS
 
 
-def work(worker):
-    last_success = time.time()
+def work(_worker):
     while not stopping.wait(0.01):
         kind, change = random.choice(list(CHANGES.items()))
         try:
             client.eval(LOOP.format(change), 1, f"{kind}:{random.randrange(KEYS_PER_TYPE)}", random.randrange(60))
         except Exception as error:
-            line = json.dumps({"time": time.time(), "operation": kind, "text": f"{type(error).__name__}: {error}"})
-            print(line + "\n", end="", flush=True)
-            time.sleep(0.1)
+            report_error(kind, error)
             continue
-        longest_pauses_s[worker] = max(longest_pauses_s[worker], time.time() - last_success)
-        last_success = time.time()
+        yield
 
 
-workers = [threading.Thread(target=work, args=[worker]) for worker in range(WORKERS)]
-for thread in workers:
-    thread.start()
-sys.stdin.read()
-stopping.set()
-for thread in workers:
-    thread.join()
-print(json.dumps({"acknowledged": {}, "longest_pause_s": max(longest_pauses_s)}))
+run(work, WORKERS, {})

@@ -128,7 +128,7 @@ impl SlotExport {
 
     fn send_slots(&self, stream: &BlockingStream) -> io::Result<()> {
         let (slots, mut out) = (&self.establish.slots, SyncCommand::Signal(Signal::Ack).encode());
-        let key_count = |id| self.engine.keyspace.lock(id).dbs().map(|(_, db)| db.len() as u64).sum::<u64>();
+        let key_count = |id| self.engine.keyspace.lock(id).key_count() as u64;
         let mut progress = ExportProgress { sent_keys: 0, total_keys: slots.iter().map(key_count).sum() };
         let cursor = self.service.export_slots(slots, |commands, key_count, cursor| {
             progress.sent_keys += key_count as u64;
