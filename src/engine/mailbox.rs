@@ -26,7 +26,6 @@ use super::clients::ClientHandle;
 use crate::base::memory::{self, Gauge};
 use crate::metrics::WorkerStats;
 use crate::resp::Protocol;
-use crate::store::PrefetchRange;
 use crate::tls::BlockingStream;
 
 /// Messages up to this length are copied.
@@ -86,9 +85,6 @@ impl MessageBuffer {
         self.copied.push(type_byte);
         if rest.len() <= COPIED_BYTES_MAX {
             self.copied.extend_from_slice(rest);
-            // Prefetch the space for the next message. The processor cannot predict writes to hundreds of buffers.
-            let free = self.copied.spare_capacity_mut();
-            PrefetchRange::of(free.get(..=rest.len()).unwrap_or(free)).prefetch();
         } else {
             self.shared.push((self.copied.len(), rest.clone()));
             self.shared_bytes += rest.len();

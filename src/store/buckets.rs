@@ -591,7 +591,7 @@ pub struct PrefetchRange {
 
 impl PrefetchRange {
     #[inline]
-    pub fn of<T: ?Sized>(value: &T) -> PrefetchRange {
+    pub(super) fn of<T: ?Sized>(value: &T) -> PrefetchRange {
         let address = std::ptr::from_ref(value).addr();
         match size_of_val(value) {
             0 => PrefetchRange::default(),
