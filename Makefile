@@ -7,7 +7,7 @@ TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
 QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
 PORT ?= 6379
-# As for the nodes of `cairn cluster up`, the page is off (0) if its port is too high or has a listener (state 0A).
+# As for the nodes of `cairn cluster up`, the page is off (0) if its port is too high or taken. In /proc/net/tcp, 0A means LISTEN.
 METRICS_PORT ?= $(shell port=$$(( $(PORT) + 21000 )); [ $$port -le 65535 ] \
     && ! grep -qs ":$$(printf %04X $$port) [0:]* 0A" /proc/net/tcp /proc/net/tcp6 && echo $$port || echo 0)
 SOAK_MINUTES ?= 30

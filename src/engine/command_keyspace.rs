@@ -22,6 +22,7 @@ mod pending_effects;
 
 use std::ops::Range;
 
+pub use self::all_slots::MEMORY_SAMPLES;
 pub use self::known_keys::{KeyLocation, KnownKeys};
 pub use self::locked_slots::LockedSlots;
 pub use self::notifications::{KeyChange, KeyChanges, Notifications};

@@ -219,3 +219,11 @@ fn a_key_that_the_target_cannot_hold_is_named() {
     tool(&format!("finish-moves {}", nodes[0].address()));
     assert_eq!(nodes[1].run("GET bar"), Reply::bulk("1"));
 }
+
+#[test]
+fn redis_8_reports_the_memory_of_slots_which_valkey_lacks() {
+    let nodes = start_cluster_with("c8", 2, &["--cluster-slot-stats-enabled", "yes"]);
+    nodes[1].server.client().wait_for("SETRANGE foo 999999 x", &Reply::Integer(1_000_000));
+    let output = tool(&format!("rebalance {} --by memory --dry-run", nodes[0].address()));
+    assert!(output.contains("The slot 12182 alone has"), "{output}");
+}

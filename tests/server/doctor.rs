@@ -25,10 +25,10 @@ fn the_suggested_commands_mend_a_configuration() {
     };
     fs::write(&file, "no-such-directive 1").unwrap();
     assert!(doctor().code == 2 && doctor().out.contains("no-such-directive"));
-    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = other.local_addr().unwrap().port();
-    fs::write(&file, format!("port {port}\nprotected-mode no\nappendonly no")).unwrap();
-    assert!(doctor().out.contains(&format!("A process uses the port {port}.")));
+    let others = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let [port, web_port] = others.each_ref().map(|other| other.local_addr().unwrap().port());
+    fs::write(&file, format!("port {port}\nmetrics-port {web_port}\nprotected-mode no\nappendonly no")).unwrap();
+    assert!(doctor().out.contains(&format!("These ports are in use: {port}, {web_port}.")));
     let (file_count, commands) = (fs::read_dir(directory.path("")).unwrap().count(), remedies());
     assert_eq!((commands.len(), doctor().code), (3, 1));
     assert!(Command::new("sh").args(["-ec", &commands.join("\n")]).output().unwrap().status.success());

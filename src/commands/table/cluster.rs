@@ -187,6 +187,9 @@ pub static ROWS: &[CommandSpec] = &[
                                 string("metric"),
                                 integer("limit").token("LIMIT").optional(),
                                 one_of("order", &[word("asc", "ASC"), word("desc", "DESC")]).optional(),
+                                block("range", &[integer("start-slot"), integer("end-slot")])
+                                    .token("SLOTSRANGE")
+                                    .optional(),
                             ],
                         )
                         .token("ORDERBY"),

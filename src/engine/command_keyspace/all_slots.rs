@@ -22,7 +22,7 @@ const RANDOM_TRIES_MAX: usize = 16;
 const ENTRIES_PER_LOCK: usize = 500;
 
 /// Number of keys that are sampled for the memory of a database in a slot.
-const MEMORY_SAMPLES: u128 = 1024;
+pub const MEMORY_SAMPLES: u64 = 1024;
 
 impl CommandKeyspace<'_> {
     // ---- the whole database ---------------------------------------------------------------------------------------
@@ -37,14 +37,14 @@ impl CommandKeyspace<'_> {
     pub fn slot_memory_bytes(&mut self, id: SlotId) -> u64 {
         let hasher = self.shared_keyspace.hasher();
         let of_db = |db: DbRef<'_>| {
-            let (mut count, mut bytes, mut cursor) = (0, 0, 0);
+            let (mut count, mut bytes, mut cursor) = (0u64, 0, 0);
             while cursor < CURSOR_END && count < MEMORY_SAMPLES {
                 cursor = db.scan(cursor as u32, hasher, |entry| {
                     count += 1;
                     bytes += entry.memory_bytes() as u128;
                 });
             }
-            (bytes * db.len() as u128 / count.max(1)) as u64 + db.table_bytes() as u64
+            (bytes * db.len() as u128 / u128::from(count.max(1))) as u64 + db.table_bytes() as u64
         };
         self.slots.with_slot(id, |slot| slot.dbs().filter(|(_, db)| !db.is_empty()).map(|(_, db)| of_db(db)).sum())
     }

@@ -5,20 +5,19 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
-use super::client::Client;
+use super::client::{Client, in_parallel};
 use super::plan::{self, Plan, Shard};
 use super::transfer::{self, Pace, Transfer};
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::engine::command_keyspace::MEMORY_SAMPLES;
 use crate::tool::ToolStatus;
 
 pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
 const LOAD_TIME: Duration = Duration::from_secs(5);
-/// A node reads many keys for the memory of a slot. With small requests, its other clients wait only for milliseconds.
-const MEMORY_SLOTS_PER_REQUEST: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Measure {
@@ -120,25 +119,48 @@ fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
 
 /// Returns the value of a metric for each slot of a primary.
 pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
-    let (mut client, words) =
-        (Client::connect(&primary.address, credentials)?, ["CLUSTER", "SLOT-STATS", "ORDERBY", metric]);
+    let mut client = Client::connect(&primary.address, credentials)?;
     if Some(metric) != Measure::Memory.metric() {
-        return read_rows(&mut client, primary, &words, metric);
+        return read_rows(&mut client, primary, metric, &[]);
     }
     let mut rows = Vec::new();
-    for slots in primary.slots().collect::<Vec<u16>>().chunks(MEMORY_SLOTS_PER_REQUEST) {
-        let [first, last] = [slots[0], slots[slots.len() - 1]].map(|slot| slot.to_string());
-        match read_rows(&mut client, primary, &[&words[..], &["SLOTSRANGE", &first, &last]].concat(), metric) {
-            // Only Cairn can sort a range.
-            Err(error) if error.contains("syntax error") => return read_rows(&mut client, primary, &words, metric),
+    for range in memory_ranges(&read_rows(&mut client, primary, "key-count", &[])?) {
+        let [first, last] = range.map(|slot| slot.to_string());
+        match read_rows(&mut client, primary, metric, &["SLOTSRANGE", &first, &last]) {
+            // Redis and older versions of Cairn refuse SLOTSRANGE after ORDERBY.
+            Err(error) if error.contains("syntax error") => return read_rows(&mut client, primary, metric, &[]),
             part => rows.extend(part?),
         }
     }
     Ok(rows)
 }
 
-fn read_rows(client: &mut Client, primary: &NodeView, words: &[&str], metric: &str) -> Result<Vec<(u16, u64)>, String> {
-    let reply = client.run(words);
+/// Returns the first and the last slot of each request for memory sizes. Other clients wait while a node reads the keys
+/// of a request, so a request has only a few milliseconds of work.
+fn memory_ranges(key_counts: &[(u16, u64)]) -> Vec<[u16; 2]> {
+    const KEYS_PER_REQUEST: u64 = 64 * MEMORY_SAMPLES;
+    let (mut ranges, mut free_keys) = (Vec::<[u16; 2]>::new(), 0);
+    for &(slot, count) in key_counts {
+        let read_keys = count.min(MEMORY_SAMPLES);
+        match ranges.last_mut() {
+            Some([_, last]) if read_keys <= free_keys => *last = slot,
+            _ => {
+                ranges.push([slot, slot]);
+                free_keys = KEYS_PER_REQUEST;
+            }
+        }
+        free_keys -= read_keys;
+    }
+    ranges
+}
+
+fn read_rows(
+    client: &mut Client,
+    primary: &NodeView,
+    metric: &str,
+    options: &[&str],
+) -> Result<Vec<(u16, u64)>, String> {
+    let reply = client.run(&[&["CLUSTER", "SLOT-STATS", "ORDERBY", metric][..], options].concat());
     let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
     let reply =
         reply.map_err(|error| format!("{error}\nThe node does not report the {metric} of its slots.{advice}"))?;
@@ -160,8 +182,11 @@ fn measure(primaries: &[NodeView], credentials: &Credentials, by: Measure) -> Re
     let Some(metric) = by.metric() else {
         return Ok(primaries.iter().map(|primary| primary.slots().map(|slot| (slot, 1)).collect()).collect());
     };
-    let read =
-        || primaries.iter().map(|primary| read_metric(primary, credentials, metric)).collect::<Result<Vec<_>, _>>();
+    let read = || {
+        in_parallel(primaries, |primary| read_metric(primary, credentials, metric))
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+    };
     let mut sizes = read()?;
     if by == Measure::Load {
         std::thread::sleep(LOAD_TIME);
@@ -257,5 +282,13 @@ mod tests {
         for text in ["ab", "ab=", "ab=-1", "ab=nan", "ab=inf"] {
             assert!(parse_weight(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn only_many_keys_need_several_requests_for_their_memory() {
+        let ranges = |count| memory_ranges(&(0..130).map(|at| (at * 2, count)).collect::<Vec<_>>());
+        assert!(memory_ranges(&[]).is_empty());
+        assert_eq!([ranges(0), ranges(100)], [[[0, 258]]; 2]);
+        assert_eq!(ranges(1_000_000), [[0, 126], [128, 254], [256, 258]]);
     }
 }

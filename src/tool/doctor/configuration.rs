@@ -96,10 +96,10 @@ fn check_ports(config: &Config) -> Finding {
         return Finding::new("ports", "No process uses the ports.");
     }
     let filter = used.join(" or sport = :");
-    Finding::new("ports", format!("A process uses the port {}.", used.join(", and the port "))).warn_if(
+    Finding::new("ports", format!("These ports are in use: {}.", used.join(", "))).warn_if(
         true,
-        "Unless that is this server, the start fails.",
-        format!("sudo ss -ltnp sport = :{filter}    # names the process. Stop it, or choose another port"),
+        "Unless this server uses them, the start fails.",
+        format!("sudo ss -ltnp sport = :{filter}    # names the processes. Stop them, or choose other ports"),
     )
 }
 
