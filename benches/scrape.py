@@ -32,6 +32,10 @@ def p99_us(load: Load, server: Server, connection: HTTPConnection | None) -> flo
         if connection:
             scrape(connection)
 
+    if connection:
+        # The server closes a connection after a minute.
+        connection.close()
+        connection.connect()
     options = LoadOptions("get,set", 1, keys=KEYS, operations=20_000, rate=20_000, warmup_operations=2000)
     return float(load.run(server, options, during_run=during_run).latency_us["p99"])
 
