@@ -160,7 +160,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 	python3 benches/compare.py --server $(SERVER) --rounds $(ROUNDS) --only moves
 
-bench-quick: build ## Print the table of docs/benchmarks.md after one round
+bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes under 15 minutes
 	@tests/setup.sh bench
 	cargo build --release --locked --example cairn-load
 	python3 benches/peers.py $(SERVER) --rounds 1
