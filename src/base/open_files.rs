@@ -55,7 +55,7 @@ impl Reserve {
         permanent + MIGRATE_CONNECTIONS as u64 + self.growth_files()
     }
 
-    /// Returns the limit of open files that a server with this reserve needs.
+    /// Returns how many open files a server needs: this reserve, and one for each client.
     pub fn limit_for(self, maxclients: u32) -> u64 {
         u64::from(maxclients) + self.files()
     }

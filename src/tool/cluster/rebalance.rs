@@ -135,8 +135,8 @@ pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) 
     Ok(rows)
 }
 
-/// Returns the first and the last slot of each request for memory sizes. Other clients wait while a node reads the keys
-/// of a request, so a request has only a few milliseconds of work.
+/// Divides the slots into ranges, one for each request. Returns the first and the last slot of each range.
+/// Other clients wait while a node measures the memory of a range. So the number of keys in a range is limited.
 fn memory_ranges(key_counts: &[(u16, u64)]) -> Vec<[u16; 2]> {
     const KEYS_PER_REQUEST: u64 = 64 * MEMORY_SAMPLES;
     let (mut ranges, mut free_keys) = (Vec::<[u16; 2]>::new(), 0);

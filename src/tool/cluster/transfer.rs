@@ -61,7 +61,7 @@ pub fn run(transfers: &[Transfer<'_>], credentials: &Credentials, pace: &Pace) -
     Ok(ToolStatus::Intact)
 }
 
-/// Does one transfer as one atomic move. Prints nothing, and catches no signals.
+/// Moves all slots of `transfer` in one atomic move. Prints nothing, and catches no signals.
 pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result<(), String> {
     let [from, to] = [transfer.source, transfer.target].map(|node| Client::connect(&node.address, credentials));
     let (mut from, mut to) = (from?, to?);
