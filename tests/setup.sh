@@ -16,6 +16,8 @@ need() { command -v "$1" >/dev/null || packages+=("$2"); }
 
 need cc build-essential
 need make build-essential
+need pkg-config pkg-config
+pkg-config --exists openssl 2>/dev/null || packages+=(libssl-dev)
 if [[ $purpose == bench ]]; then
     need redis-server redis-server
     need python3 python3
