@@ -27,7 +27,7 @@ use crate::store::DbIndex;
 
 const CROSS_SLOT: ReplyError = ReplyError::new("CROSSSLOT Keys in request don't hash to the same slot");
 const TRY_AGAIN: ReplyError = ReplyError::new("TRYAGAIN Multiple keys request during rehashing of slot");
-const DOWN: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down");
+pub(super) const DOWN: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down");
 const DOWN_FOR_WRITES: ReplyError = ReplyError::new("CLUSTERDOWN The cluster is down and only accepts read commands");
 const NOT_SERVED: ReplyError = ReplyError::new("CLUSTERDOWN Hash slot not served");
 /// The request must wait for MIGRATE, and is then checked again. No client gets this error.
