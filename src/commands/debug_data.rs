@@ -16,13 +16,15 @@ use crate::store::set::SetRef;
 use crate::store::slot::NO_EXPIRY_MS;
 use crate::store::{DbIndex, Entry, EntryRef, StringEncoding, ValueType, digest, redis_digest};
 
-/// Calls `read` with the entry of `key`, even if it has expired. Returns `None` if there is no entry.
-fn with_entry<R>(cx: &mut Cx<'_>, key: &[u8], read: impl FnOnce(EntryRef<'_>) -> R) -> Option<R> {
+/// Calls `read` with the entry of `key`, even if it has expired. Fails if there is no entry, or its slot is refused.
+fn with_entry<R>(cx: &mut Cx<'_>, key: &[u8], read: impl FnOnce(EntryRef<'_>) -> R) -> Result<R, ReplyError> {
     let (location, db) = (cx.keyspace.locate(key), cx.keyspace.db);
-    cx.keyspace.slots.with_slot(location.slot, |slot| {
+    let found = cx.keyspace.slots.with_slot(location.slot, |slot| {
         let db = slot.db(db)?;
         db.find(location.hash, key).map(|at| read(db.entry(at)))
-    })
+    });
+    cx.engine().slots.require_intact(location.slot)?;
+    found.ok_or(ReplyError::NoSuchKey)
 }
 
 /// DEBUG OBJECT key
@@ -40,7 +42,7 @@ pub fn object(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
             clock.idle_seconds(entry.lru())
         )
     });
-    cx.reply.simple(&line.ok_or(ReplyError::NoSuchKey)?);
+    cx.reply.simple(&line?);
     Ok(())
 }
 
@@ -56,17 +58,15 @@ pub fn string_lengths(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
                 value_bytes - value
             )
         })
-    });
-    let line = line.ok_or(ReplyError::NoSuchKey)?;
+    })?;
     cx.reply.simple(&line.ok_or(ReplyError::new("ERR Not an sds encoded string."))?);
     Ok(())
 }
 
 /// DEBUG LISTPACK key and DEBUG QUICKLIST key. Redis prints the bytes of the value; Cairn only logs its size.
 pub fn log_size(cx: &mut Cx<'_>, key: &[u8], encoding: &str, name: &str) -> CommandResult {
-    let found = with_entry(cx, key, |entry| (entry.encoding_name() == encoding).then(|| entry.memory_bytes()));
-    let bytes = found.ok_or(ReplyError::NoSuchKey)?;
-    let bytes = bytes.ok_or_else(|| ReplyError::Text(format!("ERR Not a {encoding} encoded object.").into()))?;
+    let found = with_entry(cx, key, |entry| (entry.encoding_name() == encoding).then(|| entry.memory_bytes()))?;
+    let bytes = found.ok_or_else(|| ReplyError::Text(format!("ERR Not a {encoding} encoded object.").into()))?;
     tracing::info!("{name} of key {}: {bytes} bytes", user_data::shown(key));
     cx.reply.simple(&format!("{name} structure printed on stdout"));
     Ok(())
@@ -91,6 +91,7 @@ pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
             }
         });
     }
+    cx.engine().slots.require_all_intact()?;
     cx.reply.simple(&whole.to_string());
     Ok(())
 }
@@ -109,8 +110,11 @@ pub fn redis_digests(cx: &mut Cx<'_>, keys: &[&[u8]]) -> CommandResult {
 fn reply_digests(cx: &mut Cx<'_>, keys: &[&[u8]], digest: fn(EntryRef<'_>) -> String) -> CommandResult {
     cx.reply.array(keys.len());
     for key in keys {
-        let digest = with_entry(cx, key, digest);
-        cx.reply.simple(&digest.unwrap_or_else(|| "0".repeat(40)));
+        let digest = match with_entry(cx, key, digest) {
+            Err(ReplyError::NoSuchKey) => "0".repeat(40),
+            found => found?,
+        };
+        cx.reply.simple(&digest);
     }
     Ok(())
 }
@@ -121,6 +125,7 @@ pub fn populate(cx: &mut Cx<'_>, count: &[u8], rest: &[&[u8]]) -> CommandResult 
     let prefix = rest.first().copied().unwrap_or(b"key");
     let size = rest.get(1).map_or(Ok(0), |size| parse_count(size))?;
     let index = cx.keyspace.db;
+    cx.engine().slots.require_all_intact()?;
     copy_check::begin_local_write(cx);
     for number in 0..count {
         let key = [prefix, b":", number.to_string().as_bytes()].concat();
@@ -181,6 +186,7 @@ pub fn table_stats(cx: &mut Cx<'_>, db: &[u8]) -> CommandResult {
             soonest_ms = soonest_ms.min(db.earliest_expiry_ms());
         });
     }
+    cx.engine().slots.require_all_intact()?;
     let soonest = if soonest_ms == NO_EXPIRY_MS { "never".to_owned() } else { soonest_ms.to_string() };
     cx.reply.verbatim(
         "txt",
@@ -203,7 +209,7 @@ pub fn collection_stats(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
         _ => None,
     });
     let not_one = ReplyError::new("ERR The value stored at the specified key is not represented using an hash table");
-    cx.reply.verbatim("txt", &stats.ok_or(ReplyError::NoSuchKey)?.ok_or(not_one)?);
+    cx.reply.verbatim("txt", &stats?.ok_or(not_one)?);
     Ok(())
 }
 

@@ -3,6 +3,8 @@
 //! These commands visit one slot after the other and lock only the slot that they visit. So they do not block other
 //! clients for long. A cursor of SCAN is a slot and a position in hash order. All tables keep their keys in hash order.
 //! So SCAN returns a key exactly once if the key exists during the whole scan.
+//!
+//! A refused (damaged) slot seems empty. So these commands fail if their reply could lack a key of such a slot.
 
 use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
 use crate::base::glob;
@@ -47,6 +49,12 @@ pub(super) fn slot_of_pattern(pattern: &[u8]) -> Option<SlotId> {
     let (prefix, whole) = glob::literal_prefix(pattern);
     let is_known = whole || hashed_part(&prefix).len() < prefix.len();
     is_known.then(|| SlotId::of_key(&prefix))
+}
+
+/// Fails if a refused slot could have keys of the reply. `only` is the result of [`slot_of_pattern`].
+fn require_complete(cx: &Cx<'_>, only: Option<SlotId>) -> CommandResult {
+    let slots = &cx.engine().slots;
+    only.map_or_else(|| slots.require_all_intact(), |slot| slots.require_intact(slot))
 }
 
 /// The keys for one reply of SCAN or CLUSTERSCAN.
@@ -101,6 +109,7 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         };
         position = page.scan_slot(cx, &options, id, from);
     }
+    require_complete(cx, only)?;
     if position.is_none() {
         number += 1;
     }
@@ -134,6 +143,7 @@ pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Some(id) => walk(id),
         None => db_slots.with_keys.iter().for_each(walk),
     }
+    require_complete(cx, only)?;
     cx.reply.array(found);
     cx.reply.raw(&keys);
     Ok(())
@@ -142,6 +152,7 @@ pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// RANDOMKEY
 pub fn randomkey(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let key = cx.keyspace.random_key();
+    require_complete(cx, None)?;
     cx.reply.bulk_or_null(key.as_deref());
     Ok(())
 }
@@ -149,6 +160,7 @@ pub fn randomkey(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 /// DBSIZE
 pub fn dbsize(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let count = cx.keyspace.key_count();
+    require_complete(cx, None)?;
     cx.reply.integer(count as i64);
     Ok(())
 }

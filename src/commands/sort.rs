@@ -6,6 +6,7 @@
 
 use super::arguments::ArgumentReader;
 use crate::base::double::parse_double;
+use crate::base::key_slot::SlotId;
 use crate::engine::notify;
 use crate::execution::acl_check::may_read_all_keys;
 use crate::execution::context::{CommandResult, Cx};
@@ -53,28 +54,30 @@ impl<'a> SortPattern<'a> {
         item: &[u8],
         copied_bytes: &mut usize,
     ) -> Result<Option<Vec<u8>>, ReplyError> {
-        let value = self.look_up(cx, item);
+        let value = self.look_up(cx, item)?;
         *copied_bytes += value.as_ref().map_or(0, Vec::len);
         cx.reply.check_room(*copied_bytes).map(|()| value)
     }
 
-    /// Returns the value that the pattern finds for an item.
-    fn look_up(&self, cx: &mut Cx<'_>, item: &[u8]) -> Option<Vec<u8>> {
+    /// Returns the value that the pattern finds for an item. Fails if its key is in a refused slot.
+    fn look_up(&self, cx: &mut Cx<'_>, item: &[u8]) -> Result<Option<Vec<u8>>, ReplyError> {
         let (before, after, field) = match self {
-            SortPattern::Item => return Some(item.to_vec()),
-            SortPattern::Constant => return None,
+            SortPattern::Item => return Ok(Some(item.to_vec())),
+            SortPattern::Constant => return Ok(None),
             SortPattern::Key { before, after, field } => (before, after, field),
         };
-        let now_ms = cx.keyspace.now_ms;
-        let entry = cx.keyspace.read(&[before, item, after].concat())?;
-        match (field, entry.value_type()) {
+        let (now_ms, key) = (cx.keyspace.now_ms, [before, item, after].concat());
+        let Some(entry) = cx.keyspace.read(&key) else {
+            return cx.engine().slots.require_intact(SlotId::of_key(&key)).map(|()| None);
+        };
+        Ok(match (field, entry.value_type()) {
             (None, ValueType::String) => Some(entry.value().to_vec()),
             (Some(field), ValueType::Hash) => {
-                let found = HashRef::new(entry).get(field).filter(|found| !found.is_expired(now_ms))?;
-                Some(found.value.to_vec())
+                let found = HashRef::new(entry).get(field).filter(|found| !found.is_expired(now_ms));
+                found.map(|found| found.value.to_vec())
             }
             _ => None,
-        }
+        })
     }
 }
 

@@ -8,13 +8,14 @@
 //! In cluster mode, `cluster.rs` marks the slots that this node does not own.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
 use super::clients::ClientHandle;
 use super::state::Engine;
 use crate::base::key_slot::SlotId;
+use crate::resp::ReplyError;
 use crate::store::blocked_clients::ReadyKey;
 use crate::store::{Keyspace, SlotGuard, SlotState};
 
@@ -22,6 +23,8 @@ use crate::store::{Keyspace, SlotGuard, SlotState};
 pub struct Slots {
     /// The reason for each refused slot, sorted by slot.
     refused: Mutex<Vec<(SlotId, String)>>,
+    /// True if `refused` is not empty. It changes while `refused` is locked.
+    has_refused: AtomicBool,
     migrating: Mutex<Migrating>,
     /// Number of migrations that have ended.
     migration_generation: AtomicU64,
@@ -47,16 +50,21 @@ impl Slots {
         if let Err(at) = refused.binary_search_by_key(&id, |(other, _)| *other) {
             refused.insert(at, (id, reason));
         }
+        self.has_refused.store(true, Ordering::Release);
     }
 
     /// Serves all refused slots again. Called before another log is loaded.
     pub fn accept_all(&self, keyspace: &Keyspace) {
-        let refused = std::mem::take(&mut *self.refused.lock());
+        let refused = {
+            let mut refused = self.refused.lock();
+            self.has_refused.store(false, Ordering::Release);
+            std::mem::take(&mut *refused)
+        };
         refused.iter().for_each(|(id, _)| keyspace.lock(*id).set_state(SlotState::REFUSED, false));
     }
 
     pub fn has_refused(&self) -> bool {
-        !self.refused.lock().is_empty()
+        self.has_refused.load(Ordering::Acquire)
     }
 
     pub fn refused(&self) -> Vec<(SlotId, String)> {
@@ -67,7 +75,21 @@ impl Slots {
     pub fn refusal(&self, id: SlotId) -> Option<String> {
         let refused = self.refused.lock();
         let at = refused.binary_search_by_key(&id, |(other, _)| *other).ok()?;
-        Some(format!("MISCONF Slot {} is refused: {}", id.number(), refused[at].1))
+        Some(refusal_text(&refused[at]))
+    }
+
+    /// Fails if the slot is refused. Such a slot seems empty, so each command that reads a slot without a key of its
+    /// arguments must call this.
+    pub fn require_intact(&self, id: SlotId) -> Result<(), ReplyError> {
+        let text = self.has_refused().then(|| self.refusal(id)).flatten();
+        text.map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
+    }
+
+    /// Like [`Slots::require_intact`], for all slots. A slot can be refused while a command visits other slots. So call
+    /// this after the visit.
+    pub fn require_all_intact(&self) -> Result<(), ReplyError> {
+        let text = self.has_refused().then(|| self.refused.lock().first().map(refusal_text)).flatten();
+        text.map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
     }
 
     // ---- migrating slots ----------------------------------------------------------------------------------------
@@ -106,6 +128,10 @@ impl Slots {
     pub fn is_migration_over(&self, generation: u64) -> bool {
         self.migration_generation.load(Ordering::Acquire) != generation
     }
+}
+
+fn refusal_text((id, reason): &(SlotId, String)) -> String {
+    format!("MISCONF Slot {} is refused: {reason}", id.number())
 }
 
 /// Slots whose keys are migrating to another server. When this value is dropped, the slots are served again. The thread

@@ -197,40 +197,39 @@ impl<'e> BatchRunner<'e> {
 
     #[cold]
     fn reject_refused(self, slot: SlotId) -> NotRun {
-        NotRun::Rejected(refusal_error(self.engine, slot).unwrap_or(ReplyError::new("MISCONF")))
+        NotRun::Rejected(self.engine.slots.require_intact(slot).err().unwrap_or(ReplyError::new("MISCONF")))
     }
 
-    /// Like [`BatchRunner::check_slots`], for a command that has locked all slots. Rejects it if it names a key in a
-    /// refused (damaged) slot. If any slot is refused, also rejects commands that change all slots, such as FLUSHALL.
+    /// Like [`BatchRunner::check_slots`], for a command or a transaction that has locked all slots.
     #[cold]
     fn check_all_slots(self, cx: &Cx<'_>, args: &[&[u8]]) -> Result<(), NotRun> {
-        let slots = &self.engine.slots;
-        if !slots.has_refused() {
+        if !self.engine.slots.has_refused() {
             return Ok(());
         }
-        let queue = cx.session.transaction.iter().flat_map(|transaction| &transaction.queue);
-        let mut commands = queue.clone().map(|queued| registry::by_id(CommandId(queued.command))).chain([cx.command]);
-        if commands.any(|command| command.has(ALL_SLOTS) && command.has(WRITE)) {
-            return Err(NotRun::Rejected(ReplyError::new(
-                "MISCONF Some slots are refused; flushing or swapping databases would lose them. INFO persistence lists \
-                 them.",
-            )));
-        }
-        let mut slots_of_keys = SmallVec::new();
-        keys::add_slots(cx.command, args, &mut slots_of_keys);
-        for queued in queue {
+        check_refused_slots(self.engine, cx.command, args).map_err(NotRun::Rejected)?;
+        cx.session.transaction.iter().flat_map(|transaction| &transaction.queue).try_for_each(|queued| {
             let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-            keys::add_slots(registry::by_id(CommandId(queued.command)), &args, &mut slots_of_keys);
-        }
-        match slots_of_keys.iter().find_map(|slot| refusal_error(self.engine, *slot)) {
-            Some(error) => Err(NotRun::Rejected(error)),
-            None => Ok(()),
-        }
+            check_refused_slots(self.engine, registry::by_id(CommandId(queued.command)), &args)
+                .map_err(NotRun::Rejected)
+        })
     }
 }
 
-fn refusal_error(engine: &Engine, slot: SlotId) -> Option<ReplyError> {
-    engine.slots.refusal(slot).map(|text| ReplyError::Text(text.into()))
+/// Rejects a command that names a key in a refused (damaged) slot. If any slot is refused, also rejects commands that
+/// change all slots, such as FLUSHALL. The caller has locked all slots.
+pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[u8]]) -> Result<(), ReplyError> {
+    if !engine.slots.has_refused() {
+        return Ok(());
+    }
+    if command.has(ALL_SLOTS) && command.has(WRITE) {
+        return Err(ReplyError::new(
+            "MISCONF Some slots are refused; flushing or swapping databases would lose them. INFO persistence lists \
+             them.",
+        ));
+    }
+    let mut slots = SmallVec::new();
+    keys::add_slots(command, args, &mut slots);
+    slots.iter().try_for_each(|slot| engine.slots.require_intact(*slot))
 }
 
 /// Replies that a script is busy. Returns true, because the command has failed.

@@ -52,9 +52,10 @@ pub fn forget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     administer(cx, |state| state.forget_node(&id))
 }
 
-/// Returns true if this node has keys in any database. The command must have locked all slots.
+/// Returns true if this node has keys in any database. A refused slot counts, because its keys are on the disk. The
+/// command must have locked all slots.
 fn has_keys(cx: &mut Cx<'_>) -> bool {
-    SlotId::all().any(|slot| cx.keyspace.slot_len_in_all_databases(slot) > 0)
+    cx.engine().slots.has_refused() || SlotId::all().any(|slot| cx.keyspace.slot_len_in_all_databases(slot) > 0)
 }
 
 /// Removes the keys and the function libraries of this replica, and stops the replication. The command must have locked

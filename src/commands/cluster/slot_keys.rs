@@ -22,7 +22,7 @@ fn keys_in_slot(keyspace: &mut CommandKeyspace<'_>, slot: SlotId, count: usize) 
 
 /// Returns an error if the slot is refused. It would seem to be empty, and tools would move it without its keys.
 pub(super) fn require_intact(cx: &Cx<'_>, slot: SlotId) -> CommandResult {
-    cx.engine().slots.refusal(slot).map_or(Ok(()), |text| Err(ReplyError::Text(text.into())))
+    cx.engine().slots.require_intact(slot)
 }
 
 /// CLUSTER COUNTKEYSINSLOT slot: counts the keys in the selected database.

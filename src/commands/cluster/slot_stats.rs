@@ -45,9 +45,10 @@ fn parse_range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<u16>, ReplyEr
     Ok(first..=last)
 }
 
-/// Returns the statistics of `slots`. Skips slots that belong neither to this node nor to its primary.
-fn stats_of(cx: &mut Cx<'_>, slots: RangeInclusive<u16>) -> Vec<SlotStats> {
-    let Some(topology) = cx.engine().cluster.topology() else { return Vec::new() };
+/// Returns the statistics of `slots`. Skips slots that belong neither to this node nor to its primary. Fails if
+/// one of the others is refused.
+fn stats_of(cx: &mut Cx<'_>, slots: RangeInclusive<u16>) -> Result<Vec<SlotStats>, ReplyError> {
+    let Some(topology) = cx.engine().cluster.topology() else { return Ok(Vec::new()) };
     let owned = slots.filter_map(SlotId::new).filter(|slot| topology.is_in_my_shard(*slot));
     let is_counted = cx.config().cluster_slot_stats_enabled.counts_requests();
     let stats = owned.map(|slot| {
@@ -60,7 +61,7 @@ fn stats_of(cx: &mut Cx<'_>, slots: RangeInclusive<u16>) -> Vec<SlotStats> {
                 usage.output_bytes.get(),
             ]);
         }
-        SlotStats { slot, values }
+        cx.engine().slots.require_intact(slot).map(|()| SlotStats { slot, values })
     });
     stats.collect()
 }
@@ -71,7 +72,7 @@ pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let mut order = None;
     let mut stats = match args {
         [_, _, word, first, last] if word.eq_ignore_ascii_case(b"slotsrange") => {
-            stats_of(cx, parse_range(first, last)?)
+            stats_of(cx, parse_range(first, last)?)?
         }
         [_, _, word, metric, options @ ..] if word.eq_ignore_ascii_case(b"orderby") => {
             let named = METRICS.iter().position(|name| metric.eq_ignore_ascii_case(name.as_bytes()));
@@ -125,7 +126,7 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Ve
         }
     }
     reader.finish()?;
-    let mut stats = stats_of(cx, slots.unwrap_or(0..=SLOT_COUNT as u16 - 1));
+    let mut stats = stats_of(cx, slots.unwrap_or(0..=SLOT_COUNT as u16 - 1))?;
     if metric == MEMORY_BYTES {
         add_memory(cx, &mut stats);
     }

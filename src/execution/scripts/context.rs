@@ -20,6 +20,7 @@ use crate::execution::call::run_handler;
 use crate::execution::context::Cx;
 use crate::execution::keys::{self, KeyPositions, KeyRefs};
 use crate::execution::registry::Command;
+use crate::execution::slot_locks::check_refused_slots;
 use crate::execution::spec::{SCANS_SLOTS, WRITE};
 use crate::execution::{copy_check, effects, redirect, statistics};
 use crate::resp::reply::ReplyFits;
@@ -136,7 +137,11 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
     #[inline]
     fn lock_keys(&mut self, command: &'static Command, args: &[&[u8]]) -> Result<(), CallResult> {
         match command.key_positions {
-            _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => self.lock_all_slots(),
+            _ if command.has(SCANS_SLOTS) || command.needs_all_slots(args) => {
+                self.lock_all_slots()?;
+                check_refused_slots(self.cx.engine(), command, args)
+                    .map_err(|error| self.refuse_command(Some(command), error.text().into_owned()))
+            }
             KeyPositions::None => Ok(()),
             KeyPositions::One(at) => self.lock_slot(command, SlotId::of_key(args[usize::from(at)])),
             KeyPositions::Variable => {
