@@ -10,7 +10,7 @@ use std::fs;
 use std::io;
 use std::sync::OnceLock;
 
-use rustix::stdio;
+use rustix::process::Pid;
 use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// Returns the size of a memory page. It is 4 KiB on x86-64, and up to 64 KiB on ARM and POWER.
@@ -89,23 +89,14 @@ pub fn group_id(name: &[u8]) -> io::Result<u32> {
     }
 }
 
-/// Moves the server to the background: forks, ends the parent process and continues in the child without a terminal. A
-/// fork copies only the calling thread, so call this before any other thread starts.
-pub fn daemonize() -> io::Result<()> {
+/// Forks. Returns the id of the child in the parent, and `None` in the child. A fork copies only the calling thread, so
+/// call this before any other thread starts.
+pub fn fork() -> io::Result<Option<Pid>> {
     // SAFETY: no other thread runs yet, so the child gets a complete process.
     match unsafe { libc::fork() } {
-        -1 => return Err(io::Error::last_os_error()),
-        0 => {}
-        _ => std::process::exit(0),
+        -1 => Err(io::Error::last_os_error()),
+        id => Ok(Pid::from_raw(id)),
     }
-    rustix::process::setsid()?;
-    // A chroot may have no /dev/null.
-    if let Ok(null) = fs::File::options().read(true).write(true).open("/dev/null") {
-        stdio::dup2_stdin(&null)?;
-        stdio::dup2_stdout(&null)?;
-        stdio::dup2_stderr(&null)?;
-    }
-    Ok(())
 }
 
 // ---- system values ------------------------------------------------------------------------------------------------

@@ -2,7 +2,7 @@
 //!
 //! Order of the start: configuration, working directory, daemon, server log, sockets, threads, pid file, data set, and
 //! then the message "Ready to accept connections". If a step fails, the process prints the reason and exits with code
-//! 1.
+//! 1. This also holds for the process that has started a daemon: it waits until the daemon is ready.
 //!
 //! Another server may already run with the same configuration. So the start leaves the Unix socket, the pid file and
 //! temporary files alone until it has the ports, and knows that the log is unused.
@@ -16,6 +16,7 @@ use super::arguments::{self, StartMode};
 use super::daemon::{self, PidFile};
 use super::oom_score::OomScore;
 use super::shutdown::{self, Signals};
+use super::starting_daemon::StartingDaemon;
 use super::title::Title;
 use super::{cron, logging, tls_reload};
 use crate::acl::Users;
@@ -95,7 +96,8 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
     let config = &loaded.config;
     std::env::set_current_dir(&config.dir)
         .map_err(|error| format!("Can't chdir to '{}': {error}", config.dir.display()))?;
-    daemon::daemonize_if_configured(config).map_err(|error| format!("Can't run as a daemon: {error}"))?;
+    let starting =
+        daemon::daemonize_if_configured(config).map_err(|error| format!("Can't run as a daemon: {error}"))?;
     logging::start(config).map_err(|error| format!("Can't open the log file '{}': {error}", config.logfile))?;
     tracing::info!(
         "Cairn {CAIRN_VERSION} is starting. It is compatible with Redis {REDIS_VERSION}. bits={}, pid={}",
@@ -114,10 +116,15 @@ fn serve(loaded: LoadedConfig, lookup: CommandLookup) -> Result<i32, String> {
         .enable_all()
         .build()
         .map_err(|error| format!("Can't start the runtime: {error}"))?;
-    runtime.block_on(run(loaded, lookup, title))
+    runtime.block_on(run(loaded, lookup, title, starting))
 }
 
-async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Result<i32, String> {
+async fn run(
+    loaded: LoadedConfig,
+    lookup: CommandLookup,
+    title: Title,
+    starting: Option<StartingDaemon>,
+) -> Result<i32, String> {
     // Handle signals before other processes can notice that the server has started.
     let mut signals = Signals::watch()?;
     let config = loaded.config.clone();
@@ -240,6 +247,9 @@ async fn run(loaded: LoadedConfig, lookup: CommandLookup, title: Title) -> Resul
         tracing::info!("To watch it: {url}");
     }
     daemon::notify_supervisor(&config, "STATUS=Ready to accept connections\nREADY=1\n");
+    if let Some(daemon) = starting {
+        daemon.report_ready();
+    }
 
     shutdown::wait_and_shut_down(&engine, &service, &mut signals).await?;
     // Tell the supervisor only after the shutdown has succeeded. If the shutdown fails, the server continues, and the

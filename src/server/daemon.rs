@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use super::starting_daemon::StartingDaemon;
 use crate::base::process;
 use crate::config::Config;
 use crate::config::choices::Supervised;
@@ -41,8 +42,8 @@ impl ServiceManager {
 
 /// Makes the process a daemon, if `daemonize` is `yes` and there is no service manager. Call this before any thread
 /// starts.
-pub fn daemonize_if_configured(config: &Config) -> io::Result<()> {
-    if config.daemonize && ServiceManager::find(config).is_none() { process::daemonize() } else { Ok(()) }
+pub fn daemonize_if_configured(config: &Config) -> io::Result<Option<StartingDaemon>> {
+    (config.daemonize && ServiceManager::find(config).is_none()).then(StartingDaemon::fork).transpose()
 }
 
 /// The pid file. Dropping the value removes the file, unless it names another process by then.

@@ -8,5 +8,6 @@ mod idle;
 pub mod logging;
 mod oom_score;
 mod shutdown;
+mod starting_daemon;
 mod title;
 mod tls_reload;

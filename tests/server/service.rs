@@ -96,6 +96,31 @@ fn systemd_gets_its_messages_at_a_path_and_at_an_abstract_name() {
 }
 
 #[test]
+fn the_start_of_a_daemon_reports_its_result() {
+    let (empty, damaged, running) = (DataDirectory::new(), DataDirectory::new(), Server::start());
+    fs::write(damaged.path("dump.rdb"), "REDIS0009 is damaged").unwrap();
+    let (port, used_port) = (free_port(), running.port().to_string());
+    let start = |arguments: &[&str]| {
+        let own = ["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir", &text_of(&empty, "")];
+        run_to_exit(&[&own[..], &["--daemonize", "yes", "--pidfile", "pid"], arguments].concat(), "")
+    };
+    for (arguments, reason) in [
+        (["--port", &used_port], "Failed listening on port"),
+        (["--logfile", "missing/log"], "Can't open the log file"),
+        (["--aclfile", "missing.acl"], "missing.acl"),
+        (["--dir", &text_of(&damaged, "")], "dump.rdb"),
+    ] {
+        let exit = start(&arguments);
+        assert!(exit.code == Some(1) && exit.output.contains(reason), "{reason}: {}", exit.output);
+    }
+    let exit = start(&[]);
+    let mut client = Client::connect(("127.0.0.1", port)).expect("the daemon is ready");
+    let reply = client.run("SET key 1");
+    client.try_command(&["SHUTDOWN", "NOSAVE"]);
+    assert_eq!((exit.code, exit.output.as_str(), reply), (Some(0), "", Reply::ok()));
+}
+
+#[test]
 fn without_a_service_manager_the_server_becomes_a_daemon() {
     for mode in ["auto", "systemd", "upstart"] {
         let (directory, port) = (DataDirectory::new(), free_port());
