@@ -19,6 +19,13 @@ pub fn is_writable(directory: &Path) -> bool {
     rustix::fs::access(directory, Access::WRITE_OK | Access::EXEC_OK).is_ok()
 }
 
+/// Returns true if a file system or a bind mount is mounted at this directory.
+pub fn is_mount_point(directory: &Path) -> bool {
+    // No rename of "." succeeds. But Linux first checks if both names are in the same mount.
+    fs::rename(directory.join("."), directory.join("../."))
+        .is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
+}
+
 /// Syncs an open directory. Succeeds on file systems that cannot sync directories, such as SMB shares.
 pub fn sync(directory: &File) -> io::Result<()> {
     match directory.sync_all() {

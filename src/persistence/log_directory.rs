@@ -11,6 +11,9 @@
 //! old data set or the new one. After the first rename, the old directory is removed, and `cairn-log.complete` is
 //! renamed to `cairn-log`. If a crash prevents this, the server does it when it starts again.
 //!
+//! Some directories cannot be removed or renamed, such as a mounted volume. Then the three directories are inside
+//! `cairn-log`, with the name `inner-log`. Until one of them is current, `cairn-log` itself holds the current log.
+//!
 //! Each of these directories has a lock file. A process that writes a new log holds the lock of the old one, too.
 
 use std::fs;
@@ -20,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::LOG_DIRECTORY;
-use super::offline_log::check_replaceable;
+use super::offline_log::{check_replaceable, contains_log};
 use crate::base::directory;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
@@ -28,6 +31,24 @@ use crate::log::storage::Storage;
 
 /// Older versions of Cairn wrote imports directly to the log. This file marks such a log as incomplete.
 pub const UNFINISHED_FILE_NAME: &str = "moving-in";
+/// Name of a log inside a directory that must stay.
+const INNER_NAME: &str = "inner-log";
+/// The name of each file of a log begins with one of these words, and goes on with a number or one of [`ENDINGS`].
+const FILE_NAME_STARTS: [&str; 12] = [
+    "backlog",
+    "functions",
+    "journal",
+    "last-loss-file",
+    "lock",
+    "manifest",
+    "replicated-at",
+    "replication",
+    "reported-loss",
+    "slots",
+    "spare",
+    "stream-positions",
+];
+const ENDINGS: [&str; 4] = ["", ".new", ".old", "-marks"];
 
 /// A directory that is locked by this process.
 #[derive(Clone)]
@@ -60,7 +81,10 @@ impl LockedDirectory {
 /// The path of a log. Finds the directory that is current.
 #[derive(Clone, Debug)]
 pub struct LogDirectory {
+    /// The name that a new log gets in the end.
     path: PathBuf,
+    /// The directory that contains `path`, if it is the given directory, which must stay.
+    outer: Option<PathBuf>,
 }
 
 impl LogDirectory {
@@ -73,7 +97,11 @@ impl LogDirectory {
     pub fn at(path: &Path) -> LogDirectory {
         let target = fs::read_link(path).ok();
         let target = target.map(|target| path.parent().unwrap_or(Path::new("")).join(target));
-        LogDirectory { path: target.unwrap_or_else(|| path.to_path_buf()) }
+        let given = LogDirectory { path: target.unwrap_or_else(|| path.to_path_buf()), outer: None };
+        if given.complete_path().exists() || !must_stay(&given.path) {
+            return given;
+        }
+        LogDirectory { path: given.path.join(INNER_NAME), outer: Some(given.path) }
     }
 
     fn with_suffix(&self, suffix: &str) -> PathBuf {
@@ -93,12 +121,16 @@ impl LogDirectory {
     /// Returns the path of the current log. It need not exist.
     pub fn active_path(&self) -> PathBuf {
         let complete = self.complete_path();
-        if complete.exists() { complete } else { self.path.clone() }
+        match &self.outer {
+            _ if complete.exists() => complete,
+            Some(outer) if !self.path.exists() => outer.clone(),
+            _ => self.path.clone(),
+        }
     }
 
-    /// Returns true if there is a directory, even if its log is damaged.
+    /// Returns true if there is a log, even a damaged one. An empty directory is no log.
     pub fn exists(&self) -> bool {
-        self.active_path().exists()
+        contains_log(&self.active_path()).unwrap_or(true)
     }
 
     /// Fails if a server uses the log. Changes nothing.
@@ -124,7 +156,7 @@ impl LogDirectory {
             if self.active_path() != path {
                 continue;
             }
-            if path != self.path {
+            if path == self.complete_path() {
                 tracing::warn!("The server stopped while it replaced the log. The new log is used.");
                 match self.remove_old() {
                     Ok(()) => locked.path = self.path.clone(),
@@ -163,16 +195,15 @@ impl LogDirectory {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(with_path(&self.path, error)),
             _ => {}
         }
+        if let Some(outer) = &self.outer {
+            remove_log_files(outer).map_err(|error| with_path(outer, error))?;
+        }
         directory::rename(&self.complete_path(), &self.path).map_err(|error| with_path(&self.path, error))
     }
 
     /// Starts a new log. `old` is the current directory, if there is one. `old` stays locked until the new log is
     /// activated or dropped.
     pub fn create_new(&self, old: Option<LockedDirectory>) -> Result<NewLog, String> {
-        let device = |path: Option<&Path>| path.and_then(|path| fs::metadata(path).ok()).map(|found| found.dev());
-        if self.path.exists() && device(Some(&self.path)) != device(Some(directory::parent_of(&self.path))) {
-            return Err(with_path(&self.path, "a new log cannot replace the root of a file system"));
-        }
         if old.as_ref().is_some_and(|old| !old.lock.is_at(&self.active_path())) {
             return Err(with_path(&self.path, "somebody has removed or replaced the log"));
         }
@@ -187,8 +218,8 @@ impl LogDirectory {
     /// Like [`LogDirectory::create_new`], but fails if a log already exists.
     pub fn create_first(&self) -> Result<NewLog, String> {
         let old = self.lock()?;
-        if old.is_some() {
-            check_replaceable(&self.path)?;
+        if let Some(old) = &old {
+            check_replaceable(&old.path)?;
         }
         self.create_new(old)
     }
@@ -234,6 +265,34 @@ impl Drop for NewLog {
     }
 }
 
+/// Returns true if a new log must not replace this directory. A log has no subdirectories, so these are either inner
+/// logs or belong to somebody else, as `lost+found` does.
+fn must_stay(path: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(path) else { return false };
+    let (parent, device) = (path.join(".."), |path: &Path| fs::metadata(path).ok().map(|found| found.dev()));
+    entries.flatten().any(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        || device(path) != device(&parent)
+        || directory::is_mount_point(path)
+        || !directory::is_writable(&parent)
+}
+
+/// Removes the files of a log from a directory that stays. Keeps all other files.
+fn remove_log_files(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(is_log_file) && entry.file_type()?.is_file() {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn is_log_file(name: &str) -> bool {
+    let is_number = |text: &str| text.len() >= 4 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_ending = |end: &str| ENDINGS.contains(&end) || end.strip_prefix('-').is_some_and(is_number);
+    FILE_NAME_STARTS.iter().any(|start| name.strip_prefix(start).is_some_and(is_ending))
+}
+
 /// Removes the files of an incomplete import that an older version of Cairn has written directly to the log.
 fn remove_unfinished(path: &Path) -> Result<(), String> {
     let marker_file = path.join(UNFINISHED_FILE_NAME);
@@ -244,7 +303,8 @@ fn remove_unfinished(path: &Path) -> Result<(), String> {
     let remove = || {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
-            if entry.file_name() != directory_lock::FILE_NAME && entry.file_name() != UNFINISHED_FILE_NAME {
+            let name = entry.file_name();
+            if name != directory_lock::FILE_NAME && name != UNFINISHED_FILE_NAME && !entry.file_type()?.is_dir() {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -340,6 +400,33 @@ mod tests {
             drop(directory.lock().unwrap().unwrap());
             assert_eq!((text(&directory), names(&data)), ("new".to_owned(), vec!["cairn-log".to_owned()]));
         }
+        fs::remove_dir_all(&data).unwrap();
+    }
+
+    #[test]
+    fn a_directory_that_must_stay_gets_its_new_logs_inside() {
+        let (data, _) = data_directory("inner");
+        let (outer, directory) = (data.join(LOG_DIRECTORY), || LogDirectory::in_data_directory(&data));
+        fs::create_dir_all(outer.join("lost+found")).unwrap();
+        assert!(!directory().exists());
+        drop(directory().create_first().unwrap());
+        for name in ["manifest", "journal-000000000000000a", "backlog-marks", "journal-notes", "text"] {
+            fs::write(outer.join(name), "outer").unwrap();
+        }
+        // A crash leaves an incomplete log, and later a complete one.
+        fs::create_dir(outer.join("inner-log.building")).unwrap();
+        assert_eq!((directory().lock().unwrap().unwrap().path, directory().exists()), (outer.clone(), true));
+        fs::create_dir(outer.join("inner-log.complete")).unwrap();
+        fs::write(outer.join("inner-log.complete/text"), "first").unwrap();
+        assert_eq!(text(&directory()), "first");
+        let old = directory().lock().unwrap();
+        assert_eq!(text(&directory()), "first");
+        let new = directory().create_new(old).unwrap();
+        write(&new, "second");
+        assert!(directory().lock().err().unwrap().contains("in use"));
+        new.activate().unwrap();
+        assert_eq!((text(&directory()), names(&data)), ("second".to_owned(), vec!["cairn-log".to_owned()]));
+        assert_eq!(names(&outer), ["inner-log", "journal-notes", "lost+found", "text"]);
         fs::remove_dir_all(&data).unwrap();
     }
 

@@ -105,7 +105,7 @@ pub fn contains_log(path: &Path) -> io::Result<bool> {
 }
 
 /// Checks that a new log may replace this directory. Fails if the directory contains a log or unrelated files. An
-/// incomplete import may be replaced.
+/// incomplete import may be replaced. Subdirectories, such as `lost+found`, do not count, because they stay.
 pub fn check_replaceable(path: &Path) -> Result<(), String> {
     let failed = |error: io::Error| format!("{}: {error}", path.display());
     if contains_log(path).map_err(failed)? {
@@ -116,7 +116,7 @@ pub fn check_replaceable(path: &Path) -> Result<(), String> {
     }
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
-        if name != directory_lock::FILE_NAME {
+        if name != directory_lock::FILE_NAME && !path.join(&name).is_dir() {
             return Err(format!("{} contains {}, which is not part of a log", path.display(), name.display()));
         }
     }

@@ -33,7 +33,7 @@ use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer};
-use super::{LOG_DIRECTORY, discarded_writes, functions, offline_log, restore};
+use super::{discarded_writes, functions, offline_log, restore};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -167,7 +167,7 @@ impl PersistenceService {
             ),
         };
         let progress_logger = LoadProgressLogger::start(engine);
-        let log_path = directory.join(LOG_DIRECTORY);
+        let log_path = LogDirectory::in_data_directory(directory).active_path();
         if !config.appendonly && offline_log::contains_log(&log_path).unwrap_or(false) {
             tracing::warn!("The log in {} is not read, because appendonly is off.", log_path.display());
         }

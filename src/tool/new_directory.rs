@@ -1,7 +1,10 @@
-//! A directory that a command fills. It must be empty or missing.
+//! A directory that a command fills. It must be empty or missing. A new volume counts as empty, also as its
+//! `cairn-log`.
 
 use std::path::Path;
 use std::{fs, io};
+
+use crate::persistence::LOG_DIRECTORY;
 
 pub(super) struct NewDirectory<'p> {
     path: &'p Path,
@@ -10,9 +13,9 @@ pub(super) struct NewDirectory<'p> {
 
 impl NewDirectory<'_> {
     pub fn require_empty(path: &Path) -> Result<NewDirectory<'_>, String> {
-        match fs::read_dir(path).map(|mut entries| entries.next()) {
-            Ok(None) => Ok(NewDirectory { path, was_missing: false }),
-            Ok(Some(_)) => Err(format!("{} is not empty", path.display())),
+        match is_empty(path) {
+            Ok(true) => Ok(NewDirectory { path, was_missing: false }),
+            Ok(false) => Err(format!("{} is not empty", path.display())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(NewDirectory { path, was_missing: true }),
             Err(error) => Err(format!("{}: {error}", path.display())),
         }
@@ -24,4 +27,14 @@ impl NewDirectory<'_> {
             let _ = fs::remove_dir(self.path);
         }
     }
+}
+
+fn is_empty(path: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(path)? {
+        let name = entry?.file_name();
+        if name != "lost+found" && (name != LOG_DIRECTORY || !is_empty(&path.join(name))?) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

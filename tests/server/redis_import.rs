@@ -3,12 +3,13 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use crate::restart::refused_start;
 use crate::support::{
     Client, DataDirectory, Dataset, Random, Reply, Server, assert_same, check, encode_command, read_dataset,
-    seed_from_environment, split_line, wait_until,
+    seed_from_environment, server_binary, split_line, wait_until,
 };
 use crate::tool::{Directory, cairn};
 
@@ -474,6 +475,36 @@ fn imported_files_without_their_log_are_no_empty_data_set() {
     let manifest = directory.path("appendonlydir/appendonly.aof.manifest");
     fs::rename(manifest.with_extension("manifest.before-cairn"), &manifest).unwrap();
     check(&mut Server::start_on(&directory, &[]).client(), "GET key => \"value\"");
+}
+
+/// The volume is a bind mount in a namespace of the server. So the test sees its files in the directory `volume`.
+#[test]
+fn an_empty_volume_as_the_log_takes_an_import_and_a_full_sync() {
+    let (directory, volume) = (DataDirectory::new(), DataDirectory::new());
+    let mut redis = Server::start_redis_on(&directory, &[]);
+    check(&mut redis.client(), "SET key imported => +OK\nSAVE => +OK");
+    redis.kill();
+    fs::create_dir(directory.path("cairn-log")).unwrap();
+    let start = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount", "sh", "-ec", r#"mount --bind "$0" "$1"; shift; exec "$@""#]);
+        command.args([volume.path(""), directory.path("cairn-log"), server_binary()]);
+        let server = Server::start_command(command, None, &["--dir", directory.path("").to_str().unwrap()]);
+        server.client().wait_for("DBSIZE", &Reply::Integer(1));
+        server
+    };
+    let mut server = start();
+    check(&mut server.client(), "GET key => \"imported\"");
+    server.kill();
+    fs::remove_file(directory.path("dump.rdb")).unwrap();
+    let (mut server, primary) = (start(), Server::start_with(&["--repl-diskless-sync-delay", "0"]));
+    check(&mut server.client(), "GET key => \"imported\"");
+    check(&mut primary.client(), "SET key synced => +OK");
+    server.client().run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    crate::replication::wait_for_link(&mut server.client());
+    server.kill();
+    cairn(&["check", volume.path("").to_str().unwrap()]).expect(0, "1 slots, ");
+    check(&mut start().client(), "GET key => \"synced\"");
 }
 
 /// Cairn's last snapshot has the data of its log, so it does not replace what redis-server has written since.
