@@ -7,6 +7,11 @@ use rustix::process::{Resource, getrlimit};
 
 use super::{memory, process};
 
+/// The files of a control group that have a limit, each with the text before the number. Only `memory.stat` of cgroup
+/// v1 includes the parents that a container cannot see.
+const LIMIT_FILES: [(&str, &str); 3] =
+    [("memory.max", ""), ("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")];
+
 /// Returns the smallest of these, in bytes: the memory of the machine, the limits of the process's control group and
 /// its parents (cgroup v1 and v2), and the room that RLIMIT_AS and RLIMIT_DATA leave for the heap. Reads several files.
 pub fn memory_limit_bytes() -> u64 {
@@ -36,20 +41,32 @@ fn mapping_limit(resource: Resource, status: &str, field: &str) -> Option<u64> {
 /// Returns the smallest memory limit of the control groups in `cgroups` and their parents. `cgroups` and `mounts` have
 /// the formats of /proc/self/cgroup and /proc/self/mountinfo.
 fn cgroup_limit(cgroups: &str, mounts: &str) -> Option<u64> {
-    let files = mounts.lines().filter_map(|mount| limit_files(cgroups, mount)).flatten();
-    // In cgroup v2, a group without a limit has the word "max".
-    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+    let groups = mounts.lines().filter_map(|mount| group_directories(cgroups, mount)).flatten();
+    let limits = groups.flat_map(|group| {
+        // In cgroup v2, a group without a limit has the word "max".
+        LIMIT_FILES.map(|(file, label)| {
+            let text = fs::read_to_string(group.join(file)).ok()?;
+            text.lines().find_map(|line| line.strip_prefix(label)?.trim().parse::<u64>().ok())
+        })
+    });
+    limits.flatten().min()
 }
 
-/// Returns the files with the memory limits below one mount, or `None` if the mount has no memory controller.
-fn limit_files(cgroups: &str, mount: &str) -> Option<Vec<PathBuf>> {
+/// Returns a path of /proc/self/mountinfo without its escapes.
+fn unescape(path: &str) -> PathBuf {
+    path.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\").into()
+}
+
+/// Returns the directories of the process's group and of its visible parents below one mount. Returns `None` if the
+/// mount has no memory controller.
+fn group_directories(cgroups: &str, mount: &str) -> Option<Vec<PathBuf>> {
     let (location, source) = mount.split_once(" - ")?;
     let (mut location, mut source) = (location.split(' '), source.split(' '));
-    let (root, mount_point) = (location.nth(3)?, Path::new(location.next()?));
+    let (root, mount_point) = (unescape(location.nth(3)?), unescape(location.next()?));
     let has = |list: &str, name| list.split(',').any(|item| item == name);
-    let (controller, file) = match (source.next()?, source.nth(1)?) {
-        ("cgroup2", _) => ("", "memory.max"),
-        ("cgroup", options) if has(options, "memory") => ("memory", "memory.limit_in_bytes"),
+    let controller = match (source.next()?, source.nth(1)?) {
+        ("cgroup2", _) => "",
+        ("cgroup", options) if has(options, "memory") => "memory",
         _ => return None,
     };
     let group = cgroups.lines().find_map(|line| {
@@ -58,7 +75,7 @@ fn limit_files(cgroups: &str, mount: &str) -> Option<Vec<PathBuf>> {
     })?;
     // A container often mounts only its own group. The top of the mount is then the closest group that is visible.
     let relative = group.strip_prefix(root).unwrap_or(Path::new(""));
-    Some(relative.ancestors().map(|folder| mount_point.join(folder).join(file)).collect())
+    Some(relative.ancestors().map(|folder| mount_point.join(folder)).collect())
 }
 
 #[cfg(test)]
@@ -75,6 +92,8 @@ mod tests {
             ("v2/free/memory.max", "max\n"),
             ("v1/memory.limit_in_bytes", "5000\n"),
             ("v1/job/memory.limit_in_bytes", "4000\n"),
+            ("a task/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("a task/memory.stat", "rss 1\nhierarchical_memory_limit 6000\nhierarchical_memsw_limit 7000\n"),
         ] {
             fs::create_dir_all(top.join(file).parent().unwrap()).unwrap();
             fs::write(top.join(file), text).unwrap();
@@ -91,6 +110,8 @@ mod tests {
             ("4:memory:/docker/1", mount("/docker/1", "v1", v1), Some(5000)),
             ("4:memory:/docker/1/job", mount("/docker/1", "v1", v1), Some(4000)),
             ("4:memory:/job", mount("/", "v1", "cgroup cgroup rw,cpu"), None),
+            ("4:memory:/task/1", mount("/task/1", "a\\040task", v1), Some(6000)),
+            ("4:memory:/a\\x2db/job", mount("/a\\134x2db", "v1", v1), Some(4000)),
             ("", String::new(), None),
         ] {
             assert_eq!(cgroup_limit(cgroups, &mounts), limit, "{cgroups}");
