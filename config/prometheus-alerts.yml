@@ -8,10 +8,10 @@ groups:
         labels: { severity: critical }
         annotations: { summary: "The server does not answer, or refuses the user of Prometheus." }
       - alert: CairnWritesRefused
-        expr: redis_aof_last_write_status == 0
+        expr: cairn_writes_refused{reason!~"READONLY|LOADING|CLUSTERDOWN"} == 1
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "The disk is full or has an error. log_stop_reason in INFO has the reason." }
+        annotations: { summary: "Writes fail or wait. write_error in INFO has the reason." }
       - alert: CairnSlotsDamaged
         expr: cairn_log_refused_slots > 0
         for: 0m

@@ -18,6 +18,7 @@ use crate::config::choices::{Choice, Supervised};
 use crate::engine::clients::flag;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::engine::pubsub::SubscriptionKind;
+use crate::execution::admission::Admission;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
@@ -401,6 +402,10 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
             ["log_checkpoint_error", "log_settle_error"],
             log.checkpoint_error.as_deref().unwrap_or("none"),
         );
+    }
+    match (Admission { worker: cx.worker }).probe_write() {
+        Ok(()) => text.field("write_error", "none"),
+        Err(error) => text.field("write_error", error.text()),
     }
     let refused = engine.slots.refused();
     text.field("log_refused_slots", refused.len());

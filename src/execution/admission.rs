@@ -1,6 +1,8 @@
 //! Checks if a command may run or be queued. Reasons to reject it are permissions, memory, the log, replicas and the
 //! state of the server.
 
+mod probe;
+
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
@@ -42,6 +44,14 @@ pub enum Caller<'a> {
     Script(&'a ScriptLimits),
     /// A blocked client. Its command runs again, with the current permissions of the user.
     BlockedClient(&'a BlockedCall),
+}
+
+/// Why the state of the server is checked.
+#[derive(Clone, Copy)]
+enum Purpose {
+    Run,
+    /// No command will run. The caller may be in a transaction, so the check evicts no key and reserves no log space.
+    Probe,
 }
 
 /// What a running script may do.
@@ -104,25 +114,7 @@ impl Admission<'_> {
                 transaction.queued_db = parse_i64(args[1]).and_then(|db| db.try_into().ok());
             }
         }
-        // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
-        if self.worker.config().maxmemory > 0 && !session.must_obey() && !self.worker.engine.scripting.busy.is_busy() {
-            self.check_memory(session, command)?;
-        }
-        if command.has(WRITE | RUNS_QUEUE)
-            && let Some(sink) = self.worker.effect_sink()
-        {
-            self.reserve_log_space(sink, session, command, args)?;
-        }
-        if self.worker.config().min_replicas_to_write > 0
-            && command.has(WRITE | RUNS_QUEUE)
-            && is_write(session, command)
-            && !session.must_obey()
-        {
-            check_good_replicas(self.worker)?;
-        }
-        if self.worker.engine.persistence.restrictions() & !restriction::DELAYS_REQUESTS != 0 {
-            self.check_server_state(session, command, args)?;
-        }
+        self.check_resources(Purpose::Run, session, command, args)?;
         if session.in_pubsub_mode && !command.has(ALLOWED_IN_PUBSUB) {
             let name = command.full_name.as_str();
             let text = format!(
@@ -242,6 +234,45 @@ impl Admission<'_> {
 
     // ---- the state of the server --------------------------------------------------------------------------------
 
+    /// Checks all that does not depend on the rights of the client: memory, the log, replicas and the state of the
+    /// server. Add each new reason to reject writes here, because [`Admission::probe_write`] then reports it.
+    #[inline(always)]
+    fn check_resources(
+        self,
+        purpose: Purpose,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Result<(), ReplyError> {
+        // A busy script may hold any slot, so no key can be evicted. `check_server_state` then rejects most commands.
+        if self.worker.config().maxmemory > 0
+            && (!session.must_obey() || session.slot_import.is_some())
+            && !self.worker.engine.scripting.busy.is_busy()
+        {
+            self.check_memory(purpose, session, command)?;
+        }
+        if command.has(WRITE | RUNS_QUEUE)
+            && let Some(sink) = self.worker.effect_sink()
+        {
+            match purpose {
+                Purpose::Run => self.reserve_log_space(sink, session, command, args)?,
+                Purpose::Probe if sink.is_running() => {}
+                Purpose::Probe => return Err(ReplyError::log_write_error(sink.stop_reason())),
+            }
+        }
+        if self.worker.config().min_replicas_to_write > 0
+            && command.has(WRITE | RUNS_QUEUE)
+            && is_write(session, command)
+            && !session.must_obey()
+        {
+            check_good_replicas(self.worker)?;
+        }
+        if self.worker.engine.persistence.restrictions() & !restriction::DELAYS_REQUESTS != 0 {
+            self.check_server_state(session, command, args)?;
+        }
+        Ok(())
+    }
+
     /// Reserves log space for the largest effects that the request can have. If this fails, the request is rejected
     /// before it changes anything.
     #[inline]
@@ -340,10 +371,11 @@ impl Admission<'_> {
 
     /// Evicts keys if memory is above `maxmemory`. If memory is still above the limit, rejects commands that need
     /// memory.
-    fn check_memory(self, session: &Session, command: &Command) -> Result<(), ReplyError> {
-        match command.has(READONLY) {
-            true => self.worker.evict_for_read(),
-            false => self.worker.evict(),
+    fn check_memory(self, purpose: Purpose, session: &Session, command: &Command) -> Result<(), ReplyError> {
+        match purpose {
+            Purpose::Run if command.has(READONLY) => self.worker.evict_for_read(),
+            Purpose::Run => self.worker.evict(),
+            Purpose::Probe => {}
         }
         if self.worker.is_out_of_memory() && needs_memory(session, command) {
             return Err(ReplyError::new(OUT_OF_MEMORY));

@@ -4,7 +4,7 @@
 //! `listener` --> `routes` --> `metrics`, `api` --> `visitor` --commands--> this server, other nodes
 //!                   |-------> the files in page/, `probes`
 //! ```
-//! Only the probes read the engine. All other data comes from commands, which run with the address and the user of the
+//! Only the probes and `metrics/limits.rs` read the engine. All other data comes from commands, which run with the address and the user of the
 //! visitor. So ACL rules, protected mode and `rename-command` apply without any code here. The server stores no sessions.
 
 mod api;

@@ -87,7 +87,8 @@ async fn route(peer: Arc<HttpPeer>, head: &Parts, body: Incoming) -> Result<Resp
             Some(reason) => return Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, reason)),
         },
         "/metrics" => {
-            let text = run(peer, head, |visitor| Ok(metrics::scrape(&mut visitor.client)?)).await?;
+            let own = peer.clone();
+            let text = run(peer, head, move |visitor| Ok(metrics::scrape(&mut visitor.client, own.engine())?)).await?;
             respond(StatusCode::OK, metrics::CONTENT_TYPE, text)
         }
         _ => {

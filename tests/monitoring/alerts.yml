@@ -4,7 +4,7 @@ tests:
   - interval: 1m
     input_series:
       - { series: 'up{job="cairn"}', values: 1+0x10 0+0x10 }
-      - { series: 'redis_aof_last_write_status', values: 1+0x10 0+0x10 }
+      - { series: 'cairn_writes_refused{reason="OOM"}', values: 0+0x10 1+0x10 }
       - { series: 'cairn_log_refused_slots', values: 0+0x10 1+0x10 }
       - { series: 'redis_cluster_state', values: 1+0x10 0+0x10 }
       - { series: 'cairn_log_checkpoint_status', values: 1+0x10 0+0x10 }
@@ -20,6 +20,8 @@ tests:
       - { series: 'redis_master_link_up', values: 1+0x10 0+0x10 }
       - { series: 'redis_connected_slave_lag_seconds{slave_state="online"}', values: 1+0x10 20+0x10 }
       - { series: 'cairn_slot_migrations{operation="export",state="failed"}', values: 1+0x10 2+0x10 }
+      # A replica refuses writes.
+      - { series: 'cairn_writes_refused{instance="replica",reason="READONLY"}', values: 1+0x20 }
       # A cache may be full.
       - { series: 'redis_memory_used_bytes{instance="cache"}', values: 99+0x20 }
       - { series: 'redis_memory_max_bytes{instance="cache"}', values: 100+0x20 }

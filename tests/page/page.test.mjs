@@ -198,6 +198,10 @@ test("a server without a cluster asks for its password", async () => {
       await see(where, text);
     }
     await capture("standalone");
+    cli(6379, "--no-auth-warning", "-a", "sé:cret", "CONFIG", "SET", "maxmemory", "1");
+    await see("#state", "Needs attention");
+    await see("#problems", "Raise maxmemory");
+    await see("#details", "refused: OOM");
   } finally {
     server.kill("SIGKILL");
   }

@@ -128,6 +128,7 @@ fn assert_refused(server: &Server, key: &str, complete: &Dataset) {
         let error = client.run(&command).error();
         assert!(error.starts_with(if command.contains(key) { &start } else { "MISCONF " }), "{command} => {error}");
     }
+    assert_nothing_leaves_out(&mut client, key, &start);
     let mut expected = complete.clone();
     expected.retain(|(_, key), _| slot_of(std::str::from_utf8(key).expect("ASCII")) != slot);
     let found: Dataset = expected
@@ -144,6 +145,31 @@ fn assert_refused(server: &Server, key: &str, complete: &Dataset) {
     assert!(!client.info("persistence", &format!("log_refused_slot_{slot}")).is_empty());
     let log = server.log();
     assert!(log.contains(&slot.to_string()), "the log does not name slot {slot}:\n{log}");
+}
+
+/// Asserts that commands fail with the text `start` if they would treat the slot of the key as empty.
+fn assert_nothing_leaves_out(client: &mut Client, key: &str, start: &str) {
+    assert_eq!(client.run(&format!("RPUSH names {key}")), Reply::Integer(1));
+    for command in [
+        "KEYS *",
+        &format!("KEYS {key}"),
+        "SCAN 0",
+        "SCAN 16383 COUNT 1",
+        "DBSIZE",
+        "RANDOMKEY",
+        "SORT names BY *",
+        "SORT_RO names ALPHA GET *",
+    ] {
+        assert!(client.run(command).error().starts_with(start), "{command}");
+        let script =
+            [&["EVAL", "return redis.call(unpack(ARGV))", "0"], &Vec::from_iter(command.split(' '))[..]].concat();
+        assert!(client.command(&script).error().contains(start), "{command} in a script");
+    }
+    for call in ["'FLUSHALL'", "'SWAPDB', 0, 1", &format!("'SORT', '{key}', 'BY', '*'")] {
+        assert!(client.command(&["EVAL", &format!("redis.call({call})"), "0"]).error().contains("MISCONF"), "{call}");
+    }
+    check(client, "KEYS names => [\"names\"]\nKEYS {names}* => []\nDEL names => :1");
+    assert!(client.info("persistence", "write_error").starts_with(start));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `metrics-port`: metrics, probes, limits, and who gets in. tests/page has the tests with a browser.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
@@ -7,6 +8,7 @@ use base64::prelude::*;
 use serde_json::{Value, json};
 
 use crate::support::{Network, Node, Reply, SILENT_TIMEOUT, Server, free_port, run_to_exit, start_cluster, wait_until};
+use crate::tool::cairn;
 
 /// Returns the status and the body of the response.
 fn send(address: &str, request: &str) -> (u16, String) {
@@ -74,6 +76,11 @@ fn metrics_follow_the_commands() {
     for sample in [
         "redis_keyspace_hits_total 1",
         "cairn_log_refused_slots 0",
+        "redis_evicted_clients 0",
+        "redis_evicted_clients_total 0",
+        "redis_commandlog_large_reply_max_len 128",
+        r#"redis_config_client_output_buffer_limit_bytes{class="pubsub",limit="soft"} 8388608"#,
+        r#"redis_db_keys{db="db15"} 0"#,
         r#"redis_db_keys{db="db3"} 1"#,
         r#"redis_db_keys_expiring{db="db0"} 1"#,
         r#"redis_commands_total{cmd="get"} 2"#,
@@ -83,6 +90,60 @@ fn metrics_follow_the_commands() {
         assert!(text.lines().any(|line| line == sample), "{sample} in {text}");
     }
     wait_until("no scrape has kept its connection", || client.info("clients", "connected_clients") == "1");
+}
+
+#[test]
+fn replicas_with_one_address_have_different_series() {
+    let (server, address) = start(&["--repl-diskless-sync-delay", "1000"]);
+    let mut replicas = [server.client(), server.client()];
+    replicas.iter_mut().for_each(|replica| replica.send_line("PSYNC ? -1"));
+    wait_until("both replicas have a series", || {
+        let (_, text) = get(&address, "/metrics", "");
+        let series: Vec<&str> = text.lines().map(|line| line.rsplit_once(' ').unwrap().0).collect();
+        assert_eq!(series.iter().collect::<BTreeSet<_>>().len(), series.len(), "{text}");
+        series.iter().filter(|one| one.starts_with("cairn_replica_lag_bytes{")).count() == 2
+    });
+}
+
+#[test]
+fn the_page_and_the_metrics_show_why_writes_fail() {
+    let (server, address) = start(&[]);
+    let mut client = server.client();
+    let assert_shown = |code: Option<&str>| {
+        let overview = post(&address, "overview", "", json!({})).unwrap();
+        assert_eq!(overview["nodes"][0]["figures"]["writeProblem"]["code"].as_str(), code);
+        let (_, text) = get(&address, "/metrics", "");
+        let refused = text.lines().filter_map(|line| line.strip_prefix("cairn_writes_refused{reason=\""));
+        assert_eq!(Vec::from_iter(refused.filter_map(|rest| rest.strip_suffix("\"} 1"))), Vec::from_iter(code));
+        assert!(text.contains(&format!("\ncairn_writes_accepted {}\n", u8::from(code.is_none()))));
+    };
+    for (cause, code, remedy) in [
+        ("CONFIG SET maxmemory 1", "OOM", "CONFIG SET maxmemory 0"),
+        ("CONFIG SET maxmemory 1 maxmemory-policy volatile-lru", "OOM", "CONFIG SET maxmemory 0"),
+        ("CONFIG SET min-replicas-to-write 1", "NOREPLICAS", "CONFIG SET min-replicas-to-write 0"),
+        ("CONFIG SET replica-acks 1 replica-acks-timeout 1", "NOACKS", "CONFIG SET replica-acks 0"),
+    ] {
+        assert_eq!(client.run(cause), Reply::ok());
+        assert_shown(Some(code));
+        assert!(client.run("SET key 1").error().starts_with(code), "{cause}");
+        assert_eq!(client.run(remedy), Reply::ok());
+        assert_shown(None);
+        assert_eq!(client.run("SET key 1"), Reply::ok());
+    }
+    assert_eq!(client.run("CLIENT PAUSE 600000 WRITE"), Reply::ok());
+    assert_shown(Some("PAUSED"));
+}
+
+#[test]
+fn the_check_of_a_cluster_names_a_node_that_refuses_writes() {
+    let nodes = start_cluster("cc", 1);
+    let check = || cairn(&["cluster", "check", &nodes[1].address()]);
+    for (cause, code) in [("maxmemory 1", "OOM"), ("maxmemory 0 min-replicas-to-write 2", "NOREPLICAS")] {
+        assert_eq!(nodes[0].run(&format!("CONFIG SET {cause}")), Reply::ok());
+        check().expect(2, &format!("{} refuses writes: {code}", nodes[0].address()));
+    }
+    nodes[0].run("CONFIG SET min-replicas-to-write 0");
+    wait_until("the check finds no problem", || check().code == 0);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::client::Client;
 use super::handovers::{self, StuckHandover};
 use super::view::{self, NodeReport, NodeView};
+use super::write_error::WriteError;
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
@@ -221,10 +222,6 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             Ok(own) if !node.has("myself") && owners(&own.view) != owners(nodes) => {
                 report(format!("{name} sees other owners of slots than {any_node}."), Remedy::Wait)
             }
-            Ok(own) if Client::field(&own.info, "aof_last_write_status") == "err" => report(
-                format!("{name} cannot write to its disk."),
-                act("Check its free disk space and its server log."),
-            ),
             Ok(own) if !matches!(Client::field(&own.info, "log_refused_slots").as_str(), "" | "0") => report(
                 format!("{name} has damaged slots and does not serve them. Full syncs from this node fail."),
                 act(
@@ -237,6 +234,15 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
                 act(refusal.as_deref().filter(|_| !own.info.contains("cairn_version:")).unwrap_or(LINK_DOWN_ADVICE)),
             ),
             Ok(_) => {}
+        }
+        // Damaged slots and a cluster that is down have their own findings. A primary without slots gets no writes.
+        let is_new = |error: &WriteError| match error.code() {
+            "CLUSTERDOWN" => false,
+            "NOREPLICAS" => node.slot_count() > 0,
+            _ => !error.is_about_damage(),
+        };
+        if let Some(error) = own.as_ref().ok().and_then(|own| WriteError::of(&own.info)).filter(is_new) {
+            report(error.describe(name), act(error.remedy()));
         }
     }
     problems
@@ -312,6 +318,9 @@ mod tests {
         let chain = [&nodes[..], &[node("c", "slave", Some("b"), &[])]].concat();
         assert_eq!(found(&chain), ["c:1 is a replica of b:1, which is a replica itself."]);
         assert_eq!(found_with(&nodes, "master_link_status:down"), ["b:1 does not receive the writes of its primary."]);
+        assert!(found_with(&nodes, "write_error:READONLY text").is_empty());
+        assert_eq!(found_with(&nodes, "write_error:OOM text"), ["b:1 refuses writes: OOM text"]);
+        assert_eq!(found_with(&nodes, "aof_last_write_status:err").len(), 1);
         nodes[1].flags = vec!["slave".into(), "fail".into()];
         assert_eq!(
             found(&nodes),

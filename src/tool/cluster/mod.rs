@@ -15,6 +15,7 @@ pub(crate) mod rebalance;
 mod status;
 pub(crate) mod transfer;
 pub(crate) mod view;
+pub(crate) mod write_error;
 
 use std::path::PathBuf;
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::client::Client;
 use super::handovers;
 use super::view::{self, NodeReport, NodeView};
+use super::write_error::WriteError;
 use super::{Credentials, NodeArguments};
 use crate::base::key_slot::SLOT_COUNT;
 use crate::tool::ToolStatus;
@@ -88,6 +89,8 @@ impl Status {
                 notes.push(format!("{} replies CLUSTERDOWN.", node.address));
             } else if report.needs_acks() && Client::field(&report.info, "connected_slaves") == "0" {
                 notes.push(format!("{} has replica-acks and no replica, so it acknowledges no writes.", node.address));
+            } else if let Some(error) = WriteError::of(&report.info) {
+                notes.push(error.describe(&node.address));
             }
         }
         let nodes = nodes.into_iter().zip(reports).collect();

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::Output;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
+use crate::tool::cluster::write_error::WriteError;
 use crate::web::replies::{self, BUCKET_COUNT, entry_number, info_fields, move_outcome};
 use crate::web::visitor::Visitor;
 
@@ -16,7 +17,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The page gets the fields of INFO that begin with one of these.
 const SHOWN_FIELDS: [&str; 14] = [
     "aof_enabled",
-    "aof_last_write_status",
     "cairn_version",
     "connected_clients",
     "db",
@@ -29,6 +29,7 @@ const SHOWN_FIELDS: [&str; 14] = [
     "server_time_usec",
     "slave",
     "total_commands_processed",
+    "write_error",
 ];
 /// The latency leaves out these commands, which monitoring and replication send.
 const BACKGROUND_COMMANDS: [&str; 9] =
@@ -83,11 +84,15 @@ fn read_figures(client: &mut Client, is_cluster: bool) -> Result<Value, String> 
     let commands = [["LATENCY", "HISTOGRAM"], ["CLUSTER", "GETSLOTMIGRATIONS"]];
     let answers = client.run_all(&commands[..if is_cluster { 2 } else { 1 }])?;
     let moves = answers.get(1).map_or(&[][..], Client::items).iter().filter_map(running_export);
+    let write_problem = WriteError::of(&text).map(
+        |error| json!({ "code": error.code(), "what": error.describe(client.address()), "remedy": error.remedy() }),
+    );
     Ok(Value::from_iter([
         ("info", Value::from(info)),
         ("keys", view::key_count(&text).into()),
         ("latency", latency_counts(&answers[0]).into()),
         ("moves", moves.collect()),
+        ("writeProblem", write_problem.into()),
     ]))
 }
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use super::exposition::{Exposition, Kind};
-use super::names::metric_name;
+use super::names::{metric_name, second_name};
 use crate::web::replies::{info_fields, item};
 
-const INSTANCE_LABELS: [&str; 10] = [
+const INSTANCE_LABELS: [&str; 11] = [
     "cairn_version",
+    "master_replid",
     "maxmemory_policy",
     "os",
     "process_id",
@@ -18,6 +19,11 @@ const INSTANCE_LABELS: [&str; 10] = [
     "run_id",
     "tcp_port",
 ];
+/// These labels exist only if INFO has the field.
+const OPTIONAL_INSTANCE_LABELS: [&str; 2] = ["valkey_release_stage", "valkey_version"];
+/// These codes of `write_error` always have a series, so that a board shows 0 instead of no data.
+const WRITE_ERROR_CODES: [&str; 8] =
+    ["CLUSTERDOWN", "LOADING", "MISCONF", "NOACKS", "NOREPLICAS", "OOM", "PAUSED", "READONLY"];
 /// These fields of a replica have the address of its primary as labels.
 const LINK_FIELDS: [&str; 4] =
     ["master_link_status", "master_last_io_seconds_ago", "master_sync_in_progress", "slave_repl_offset"];
@@ -47,6 +53,10 @@ impl<'t> Info<'t> {
         // INFO leaves out an empty database. Boards should show 0 keys instead of no data.
         fields.entry("db0").or_default();
         Info(fields)
+    }
+
+    pub fn has(&self, field: &str) -> bool {
+        self.0.contains_key(field)
     }
 
     fn text(&self, field: &str) -> &'t str {
@@ -79,6 +89,9 @@ impl<'t> Info<'t> {
                 self.add_replica(out, value);
             } else if let Some((number, name)) = parse_number(value).zip(metric_name(field)) {
                 out.add(&name, if LINK_FIELDS.contains(&field) { &link } else { &[] }, number);
+                if let Some(name) = second_name(field) {
+                    out.add(&format!("redis_{name}"), &[], number);
+                }
             }
         }
         if self.text("role") == "slave" {
@@ -87,10 +100,15 @@ impl<'t> Info<'t> {
         if let Some(error) = self.0.get("log_checkpoint_error") {
             out.add("cairn_log_checkpoint_status", &[], u8::from(*error == "none"));
         }
+        if let Some(error) = self.0.get("write_error") {
+            add_write_error(out, error);
+        }
         let started_s = self.number("server_time_usec") / 1e6 - self.number("uptime_in_seconds");
         out.add("redis_start_time_seconds", &[], started_s.floor());
         out.add("redis_config_maxmemory", &[], self.number("maxmemory"));
-        out.add("redis_instance_info", &INSTANCE_LABELS.map(|name| (name, self.text(name))), 1);
+        let labels =
+            INSTANCE_LABELS.into_iter().chain(OPTIONAL_INSTANCE_LABELS.into_iter().filter(|name| self.has(name)));
+        out.add("redis_instance_info", &Vec::from_iter(labels.map(|name| (name, self.text(name)))), 1);
         out.add("redis_up", &[], 1);
     }
 
@@ -112,6 +130,14 @@ impl<'t> Info<'t> {
         out.add("redis_connected_slave_lag_seconds", &labels, item_number(text, "lag"));
         out.add("redis_connected_slave_offset_bytes", &labels, offset);
         out.add("cairn_replica_lag_bytes", &labels, (self.number("master_repl_offset") - offset).max(0.0));
+    }
+}
+
+fn add_write_error(out: &mut Exposition, error: &str) {
+    let current = error.split(' ').next().filter(|code| *code != "none");
+    out.add("cairn_writes_accepted", &[], u8::from(current.is_none()));
+    for code in WRITE_ERROR_CODES.into_iter().chain(current.filter(|code| !WRITE_ERROR_CODES.contains(code))) {
+        out.add("cairn_writes_refused", &[("reason", code)], u8::from(current == Some(code)));
     }
 }
 

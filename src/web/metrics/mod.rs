@@ -4,6 +4,7 @@
 
 mod exposition;
 mod info;
+mod limits;
 mod names;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
@@ -11,6 +12,7 @@ use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 use self::exposition::{Exposition, Kind};
 use self::info::Info;
 use super::replies::{self, CommandHistogram, MOVE_OUTCOMES, entry_number, move_outcome};
+use crate::engine::Engine;
 use crate::tool::cluster::client::Client;
 
 pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -22,10 +24,11 @@ pub fn of_info(text: &str) -> String {
     out.finish()
 }
 
-pub(super) fn scrape(client: &mut Client) -> Result<String, String> {
+pub(super) fn scrape(client: &mut Client, engine: &Engine) -> Result<String, String> {
     let text = client.text(&["INFO", "all"])?;
     let (info, mut out) = (Info::parse(&text), Exposition::default());
     info.add_to(&mut out);
+    limits::add_to(&mut out, engine, &info);
     let mut commands: Vec<&[&str]> =
         vec![&["LATENCY", "HISTOGRAM"], &["LATENCY", "LATEST"], &["SLOWLOG", "LEN"], &["SLOWLOG", "GET", "1"]];
     if info.number("cluster_enabled") > 0.0 {

@@ -64,3 +64,43 @@ pub(super) fn metric_name(field: &str) -> Option<String> {
     };
     Some(format!("redis_{name}"))
 }
+
+/// Returns the name that redis_exporter 1.88 has for a field, without `redis_`, if [`metric_name`] differs from it. Both
+/// names stay, because boards use them.
+pub(super) fn second_name(field: &str) -> Option<&'static str> {
+    Some(match field {
+        "acl_access_denied_auth" => "acl_access_denied_auth_total",
+        "acl_access_denied_channel" => "acl_access_denied_channel_total",
+        "acl_access_denied_cmd" => "acl_access_denied_cmd_total",
+        "acl_access_denied_key" => "acl_access_denied_key_total",
+        "allocator_muzzy" => "allocator_muzzy_bytes",
+        "client_output_buffer_limit_disconnections" => "client_output_buffer_limit_disconnections_total",
+        "client_query_buffer_limit_disconnections" => "client_query_buffer_limit_disconnections_total",
+        "current_eviction_exceeded_time" => "current_eviction_exceeded_time_ms",
+        "eventloop_cycles" => "eventloop_cycles_total",
+        "eventloop_duration_cmd_sum" => "eventloop_duration_cmd_sum_usec_total",
+        "eventloop_duration_sum" => "eventloop_duration_sum_usec_total",
+        "evicted_clients" => "evicted_clients_total",
+        "evicted_scripts" => "evicted_scripts_total",
+        "expire_cycle_cpu_milliseconds" => "expire_cycle_cpu_time_ms_total",
+        "expired_subkeys" => "expired_subkeys_total",
+        "maxclients" => "max_clients",
+        "mem_aof_buffer" => "mem_aof_buffer_bytes",
+        "mem_cluster_links" => "mem_cluster_links_bytes",
+        "mem_overhead_db_hashtable_rehashing" => "mem_overhead_db_hashtable_rehashing_bytes",
+        "mem_replication_backlog" => "mem_replication_backlog_bytes",
+        "mem_total_replication_buffers" => "mem_total_replication_buffers_bytes",
+        "rdb_last_load_keys_expired" => "rdb_last_load_expired_keys",
+        "rdb_last_load_keys_loaded" => "rdb_last_load_loaded_keys",
+        "rdb_saves" => "rdb_saves_total",
+        "repl_backlog_size" => "config_repl_backlog_size",
+        "reply_buffer_expands" => "reply_buffer_expands_total",
+        "reply_buffer_shrinks" => "reply_buffer_shrinks_total",
+        "total_eviction_exceeded_time" => "eviction_exceeded_time_ms_total",
+        "total_net_repl_input_bytes" => "net_repl_input_bytes_total",
+        "total_net_repl_output_bytes" => "net_repl_output_bytes_total",
+        "used_active_time_main_thread" => "active_time_main_thread_seconds_total",
+        "used_memory_vm_total" => "memory_used_vm_total",
+        _ => return None,
+    })
+}

@@ -18,15 +18,20 @@ const chosenNode = () => nodes.find((node) => node.id === inputById("node").valu
 /** @param {string} text */
 const note = (text) => element("p.muted", text);
 
+/** @param {Record<string, string>} info */
+function writeState({ write_error, log_stop_reason, log_write_delay_ms }) {
+  if (write_error && write_error !== "none") return `refused: ${write_error}`;
+  // An older version reports only the state of its log.
+  if (!write_error) return log_stop_reason && log_stop_reason !== "no" ? `refused: ${log_stop_reason}` : "unknown";
+  return Number(log_write_delay_ms) > 0 ? `delayed by ${log_write_delay_ms} ms` : "accepted";
+}
+
 /** @param {Member} node */
 function logState({ figures, error }) {
   if (!figures) return element("p.bad", error ?? "");
   const { info } = figures;
-  if (info.aof_enabled !== "1") return note("The log is off. A crash loses the changes since the last snapshot.");
   if (!info.cairn_version) return note("This node does not run Cairn.");
-  const delay = info.log_write_delay_ms === "0" ? "accepted" : `delayed by ${info.log_write_delay_ms} ms`;
-  const facts = {
-    Writes: info.log_stop_reason === "no" ? delay : `refused: ${info.log_stop_reason}`,
+  const logFacts = {
     Journal: bytes(Number(info.log_journal_bytes)),
     "Slot logs": bytes(Number(info.log_slot_log_bytes)),
     "Free on the disk": bytes(Number(info.log_disk_free_bytes)),
@@ -34,6 +39,8 @@ function logState({ figures, error }) {
     "Checkpoint error": info.log_checkpoint_error,
     "Damaged slots": info.log_refused_slots,
   };
+  const withoutLog = { Log: "off: a crash loses the changes since the last snapshot" };
+  const facts = { Writes: writeState(info), ...(info.aof_enabled === "1" ? logFacts : withoutLog) };
   return element(
     "dl",
     ...Object.entries(facts).map(([name, text]) => element("div", element("dt", name), element("dd", text))),

@@ -41,7 +41,8 @@ function show() {
     what: `${address} cannot reach ${silent.map((node) => node.address).join(", ")}.`,
     remedy: `The figures leave these nodes out. ${silent[0]?.error}`,
   };
-  const problems = silent.length ? [unreached, ...findings] : findings;
+  const found = isCluster ? findings : nodes.flatMap((node) => node.figures?.writeProblem ?? []);
+  const problems = silent.length ? [unreached, ...found] : found;
   if (state === "fail") showState("bad", "Cluster down");
   else if (problems.length || nodes.some(faultOf)) showState("warn", "Needs attention");
   else showState("good", "Healthy");

@@ -39,8 +39,8 @@ export function faultOf({ role, figures }) {
   if (role === "failed" || role === "joining") return role;
   if (!figures || role === "silent") return "not reachable";
   if (figures.info.loading === "1") return "loading";
-  if (figures.info.aof_last_write_status === "err") return "cannot write";
   if (Number(figures.info.log_refused_slots) > 0) return "damaged slots";
+  if (figures.writeProblem) return `cannot write: ${figures.writeProblem.code}`;
   if (figures.info.master_sync_in_progress === "1") return "syncing";
   return figures.info.master_link_status === "down" ? "link down" : "";
 }

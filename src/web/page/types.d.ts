@@ -14,6 +14,8 @@ interface Figures {
   /** The number of calls up to each of `boundsUs`, and then the number of all calls. */
   latency: number[];
   moves: Move[];
+  /** Null if the node accepts writes, or refuses them only because it is a replica. */
+  writeProblem: (Problem & { code: string }) | null;
 }
 
 /** A node has either `figures` or an `error`. */

@@ -153,8 +153,10 @@ pub const HTTP_HEADERS: &str = "127.0.0.1:9121\nBasic dXNlcjpwYXNzd29yZA==";
 /// Checks the syntax of each line of the metrics. Returns true if there are at least as many lines as for [`INFO`].
 pub fn metrics(info: &[u8]) -> bool {
     let text = cairn::web::metrics::of_info(&String::from_utf8_lossy(info));
+    let mut seen = std::collections::BTreeSet::new();
     for line in text.split_terminator('\n').filter(|line| !line.starts_with("# TYPE ")) {
         let (series, value) = line.rsplit_once(' ').unwrap();
+        assert!(seen.insert(series), "{series} occurs twice");
         let unescaped = series.replace("\\\\", "").replace("\\\"", "");
         let outside_quotes: String = unescaped.split('"').step_by(2).collect();
         assert!(outside_quotes.chars().all(|one| one.is_ascii_alphanumeric() || "_{=,}".contains(one)), "{line}");
