@@ -3,7 +3,8 @@
 //!
 //! The kernel may read a lent page until the receiver has its bytes, and does not report when it has finished. So a lent
 //! page must never change again. Before the allocator gets such a buffer back, its pages are removed from the process.
-//! The kernel keeps them while it needs them, and the next use of these addresses gets new pages.
+//! The kernel keeps them while it needs them, and the next use of these addresses gets new pages. Some emulators and sandboxes
+//! only pretend to remove pages. So this is tested once, before the first loan.
 //!
 //! `MSG_ZEROCOPY` would report the end, but it copies for a receiver on the same host.
 //! The process must ignore SIGPIPE, because `splice` cannot suppress this signal.
@@ -11,10 +12,11 @@
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
-use std::io::{self, IoSlice, PipeReader, PipeWriter, Write};
+use std::io::{self, IoSlice, PipeReader, PipeWriter, Read, Write};
 use std::ops::{Deref, Range, RangeInclusive};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr::null_mut;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use super::{open_files, process};
@@ -29,6 +31,38 @@ const PIPE_BYTES: libc::c_int = 256 << 10;
 
 /// True after the system has refused a call, as some sandboxes do.
 static IS_OFF: AtomicBool = AtomicBool::new(false);
+
+/// True if lent bytes stay unchanged when their memory is used again.
+static IS_SAFE: LazyLock<bool> = LazyLock::new(|| {
+    let is_safe = lent_pages_survive(remove_pages).unwrap_or(false);
+    if !is_safe {
+        tracing::info!("Large values are copied to the sockets, because this system cannot lend memory pages.");
+    }
+    is_safe
+});
+
+/// Lends a page to a pipe, calls `remove` and overwrites the page. Returns true if the pipe still has the old bytes.
+fn lent_pages_survive(remove: fn(&mut [u8]) -> bool) -> io::Result<bool> {
+    let ((reader, writer), page_bytes) = (io::pipe()?, process::page_bytes());
+    let (pipe, mut buffer) = (Pipe { reader, writer }, vec![1u8; 2 * page_bytes]);
+    let start = split_at_pages(&buffer).0.len();
+    let page = &mut buffer[start..start + page_bytes];
+    if pipe.lend(&[IoSlice::new(page)]) != page_bytes || !remove(page) {
+        return Ok(false);
+    }
+    page.fill(2);
+    std::hint::black_box(page);
+    let mut received = vec![0; page_bytes];
+    (&pipe.reader).read_exact(&mut received)?;
+    Ok(received.iter().all(|byte| *byte == 1))
+}
+
+/// Removes whole pages of the heap from the process. Returns false if the system refuses.
+fn remove_pages(pages: &mut [u8]) -> bool {
+    assert_eq!(split_at_pages(pages).1.len(), pages.len(), "only whole pages can be removed");
+    // SAFETY: these are whole pages of private memory, and they are borrowed uniquely. They read as zeros afterwards.
+    unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) == 0 }
+}
 
 /// Makes all later sends copy their bytes. Call this directly after the failed system call, because it logs `errno`.
 #[cold]
@@ -59,7 +93,7 @@ impl LendableBuffer {
     /// Call this once for each send of `range`. Returns `None` if the bytes should be copied.
     pub fn lend(&self, range: Range<usize>) -> Option<Loan<'_>> {
         let (head, pages, tail) = split_at_pages(&self.bytes[range]);
-        if !LENT_BYTES.contains(&pages.len()) || IS_OFF.load(Ordering::Relaxed) {
+        if !LENT_BYTES.contains(&pages.len()) || IS_OFF.load(Ordering::Relaxed) || !*IS_SAFE {
             return None;
         }
         let count = |sends: u8| (sends <= COPIED_SENDS).then_some(sends + 1);
@@ -93,9 +127,7 @@ impl Drop for LendableBuffer {
         }
         let (before, pages, _) = split_at_pages(&self.bytes);
         let range = before.len()..before.len() + pages.len();
-        let pages = &mut self.bytes[range];
-        // SAFETY: these are whole pages of private memory, and they are borrowed uniquely. They read as zeros afterwards.
-        if unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) } != 0 {
+        if !remove_pages(&mut self.bytes[range]) {
             turn_off("madvise");
             // The memory is locked. Never free it, or a client could receive the bytes of another key.
             std::mem::forget(std::mem::take(&mut self.bytes));
@@ -207,7 +239,6 @@ fn moved_bytes(result: isize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
     use std::net::{TcpListener, TcpStream};
     use std::os::fd::AsFd;
 
@@ -249,9 +280,21 @@ mod tests {
         for (byte, mut receiver, sent) in receivers {
             let mut received = Vec::new();
             receiver.read_to_end(&mut received).unwrap();
-            assert_eq!(sent == 0, IS_OFF.load(Ordering::Relaxed));
+            assert_eq!(sent == 0, IS_OFF.load(Ordering::Relaxed) || !*IS_SAFE);
             assert!(received == vec![byte; sent], "{byte}");
         }
+    }
+
+    #[test]
+    fn a_system_that_does_not_remove_pages_is_recognised() {
+        let only_write_zeros = |pages: &mut [u8]| {
+            pages.fill(0);
+            true
+        };
+        for remove in [|_: &mut [u8]| true, |_: &mut [u8]| false, only_write_zeros] {
+            assert!(!lent_pages_survive(remove).unwrap());
+        }
+        assert!(lent_pages_survive(remove_pages).unwrap() || IS_OFF.load(Ordering::Relaxed));
     }
 
     #[test]
