@@ -109,7 +109,7 @@ fn payload_error(error: PayloadError) -> ReplyError {
 pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let options = RestoreOptions::parse(args)?;
     let key = args[1];
-    if !options.replace && cx.keyspace.exists(key) {
+    if cx.keyspace.exists(key) && !options.replace {
         return Err(TARGET_EXISTS);
     }
     let mut reader = ArgumentReader::from(&args[..3], 2);
@@ -156,7 +156,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             if let Some(feature) = Feature::of_entry(entry.view()) {
                 cx.engine().begin_newer_write(feature, cx.session)?;
             }
-            lazyfree::free_entry(cx.keyspace.put(entry));
+            lazyfree::free_entry(cx.keyspace.put_with_clock(entry));
             cx.keyspace.notify(GENERIC, "restore", key);
             let expiry = expiry_ms.filter(|_| !options.absolute_ttl).map(DecimalText::new);
             if let Some(commands) = rebuild_effect {

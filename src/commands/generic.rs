@@ -98,7 +98,7 @@ pub fn with_database<'a, R>(
 
 /// Stores `entry` as a new key. Replaces the key if it exists.
 fn put_new_key(keyspace: &mut CommandKeyspace<'_>, entry: Entry, key: &[u8]) {
-    if let Some(replaced) = keyspace.put(entry) {
+    if let Some(replaced) = keyspace.put_with_clock(entry) {
         lazyfree::free_entry(replaced);
         keyspace.notify(NEW, "new", key);
     }
@@ -174,7 +174,7 @@ pub fn move_key(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let moves = cx.keyspace.exists(key) && !with_database(&mut cx.keyspace, db, |space| space.exists(key));
     if moves && let Some(mut entry) = cx.keyspace.remove(key) {
         entry.set_lru(cx.keyspace.new_key_lru());
-        with_database(&mut cx.keyspace, db, |space| space.put(entry));
+        with_database(&mut cx.keyspace, db, |space| space.put_with_clock(entry));
         cx.keyspace.changes -= 1;
         cx.keyspace.notify(GENERIC, "move_from", key);
         with_database(&mut cx.keyspace, db, |space| space.notify(GENERIC, "move_to", key));

@@ -37,7 +37,7 @@ pub fn watch(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !cx.session.watched_key_changed() {
         for key in &args[1..] {
             // This usually removes an expired key, whose later removal would count as a change.
-            let existed = cx.keyspace.exists(key);
+            let existed = cx.keyspace.exists_no_touch(key);
             let session = &mut cx.session;
             cx.keyspace.slots.with_slot(SlotId::of_key(key), |slot| session.watch(slot, key, existed));
         }

@@ -15,6 +15,7 @@ mod all_slots;
 mod collections;
 mod counts;
 mod field_expiry;
+mod key_uses;
 mod known_keys;
 mod locked_slots;
 mod notifications;
@@ -23,6 +24,7 @@ mod pending_effects;
 use std::ops::Range;
 
 pub use self::all_slots::MEMORY_SAMPLES;
+use self::key_uses::CountedKeys;
 pub use self::known_keys::{KeyLocation, KnownKeys};
 pub use self::locked_slots::LockedSlots;
 pub use self::notifications::{KeyChange, KeyChanges, Notifications};
@@ -103,9 +105,10 @@ pub struct CommandKeyspace<'a> {
     pub wall_ms: u64,
     /// The time in microseconds that TIME returns in a transaction or script. Set by the first TIME.
     pub exec_time_us: Option<u64>,
-    /// False if reads must not change access clocks (CLIENT NO-TOUCH).
+    /// False if lookups must not change access clocks (CLIENT NO-TOUCH).
     updates_lru: bool,
     access_clock: AccessClock,
+    counted_keys: CountedKeys,
     /// Number of changes to the data set so far.
     pub changes: u64,
     /// The effect that the current command propagates if it changes data.
@@ -143,6 +146,7 @@ impl<'a> CommandKeyspace<'a> {
             exec_time_us: None,
             updates_lru,
             access_clock: clock,
+            counted_keys: CountedKeys::default(),
             changes: 0,
             effect: Effect::default(),
             on_expired: OnExpired::Remove,
@@ -160,7 +164,7 @@ impl<'a> CommandKeyspace<'a> {
         used_ms: u64,
     ) -> CommandKeyspace<'a> {
         let clock = keyspace.access_clock(used_ms);
-        let mut view = CommandKeyspace::new(keyspace, stats, db, used_ms, clock, false, None);
+        let mut view = CommandKeyspace::new(keyspace, stats, db, used_ms, clock, true, None);
         view.disable_expiry();
         view
     }
@@ -215,9 +219,21 @@ impl<'a> CommandKeyspace<'a> {
         self.find_for(Intent::Read, key)
     }
 
-    /// Finds a key in its table. If the key has expired, applies `on_expired` and returns no position.
+    /// Finds a key, and records its use.
     #[inline(always)]
     fn find_for(&mut self, intent: Intent, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
+        let (location, at) = self.find_no_touch(intent, key);
+        if self.note_lookup(location)
+            && let Some(at) = at
+        {
+            self.record_use(location, at);
+        }
+        (location, at)
+    }
+
+    /// Finds a key in its table. If the key has expired, applies `on_expired` and returns no position.
+    #[inline(always)]
+    fn find_no_touch(&mut self, intent: Intent, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
         let location = self.locate(key);
         let (index, now_ms) = (self.db, self.now_ms);
         let db = self.slots.slot(location.slot).db_or_empty(index);
@@ -279,7 +295,7 @@ impl<'a> CommandKeyspace<'a> {
         self.slot_for(location.slot, || Change::Items { db, hash: location.hash }).db_mut(db)
     }
 
-    /// Returns an entry without any change of statistics or access time.
+    /// Returns an entry without counting a hit or a miss.
     pub fn peek(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let (location, at) = self.find(key);
         at.map(|at| self.entry(location, at))
@@ -289,14 +305,18 @@ impl<'a> CommandKeyspace<'a> {
         self.find(key).1.is_some()
     }
 
-    /// Finds a key and counts a hit or a miss.
+    /// Like [`Self::exists`], but does not update the access time.
+    pub fn exists_no_touch(&mut self, key: &[u8]) -> bool {
+        self.find_no_touch(Intent::Read, key).1.is_some()
+    }
+
+    /// Counts the result of a lookup as a hit or a miss, and returns the entry.
     #[inline(always)]
-    fn find_counted(&mut self, key: &[u8]) -> Option<(KeyLocation, EntryPosition)> {
-        let (location, at) = self.find(key);
+    fn count_lookup(&mut self, key: &[u8], location: KeyLocation, at: Option<EntryPosition>) -> Option<EntryRef<'_>> {
         match at {
             Some(at) => {
                 self.stats.keyspace_hits.add(1);
-                Some((location, at))
+                Some(self.entry(location, at))
             }
             None => {
                 self.stats.keyspace_misses.add(1);
@@ -309,15 +329,15 @@ impl<'a> CommandKeyspace<'a> {
     /// Returns an entry for a command that reads it. Counts a hit or a miss, and updates the access time.
     #[inline]
     pub fn read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let (location, at) = self.find_counted(key)?;
-        Some(self.access_entry(location, at, true))
+        let (location, at) = self.find(key);
+        self.count_lookup(key, location, at)
     }
 
     /// Returns an entry for a command that only shows information about the key. Counts a hit or a miss, but does not
     /// update the access time.
     pub fn read_no_touch(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let (location, at) = self.find_counted(key)?;
-        Some(self.entry(location, at))
+        let (location, at) = self.find_no_touch(Intent::Read, key);
+        self.count_lookup(key, location, at)
     }
 
     /// Updates the access time of a key, even if the client uses CLIENT NO-TOUCH. Returns false if the key does not
@@ -327,17 +347,6 @@ impl<'a> CommandKeyspace<'a> {
         let found = self.read(key).is_some();
         self.updates_lru = before;
         found
-    }
-
-    /// Updates the access time of an entry, and returns the entry.
-    #[inline(always)]
-    fn access_entry(&mut self, location: KeyLocation, at: EntryPosition, is_read: bool) -> EntryRef<'_> {
-        // The access time is not part of the data set, so slot observers (such as a snapshot) are not notified.
-        let db = self.slots.slot(location.slot).db_mut(self.db);
-        db.update_lru(at, |before| {
-            let is_counted = self.updates_lru && !(is_read && self.shared_keyspace.access_clocks_ignore_reads());
-            if is_counted { self.access_clock.after_access(before, random::below) } else { before }
-        })
     }
 
     /// Returns a string for a command that reads it.
@@ -351,7 +360,7 @@ impl<'a> CommandKeyspace<'a> {
 
     /// Returns the large string that [`Self::read_string`] has just returned, without a copy.
     pub fn share_string(&mut self, key: &[u8]) -> SharedString {
-        let (index, (location, at)) = (self.db, self.find(key));
+        let (index, (location, at)) = (self.db, self.find_no_touch(Intent::Read, key));
         // The bytes do not change, so slot observers are not notified.
         self.slots.slot(location.slot).db_mut(index).update(at.expect("the slot is still locked"), Entry::share_value)
     }
@@ -361,7 +370,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn string_for_change(&mut self, key: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        let entry = self.access_entry(location, at, false);
+        let entry = self.entry(location, at);
         if entry.is_string() { Ok(Some(entry.value())) } else { Err(ReplyError::WrongType) }
     }
 
@@ -369,6 +378,7 @@ impl<'a> CommandKeyspace<'a> {
 
     #[inline(always)]
     fn signal_modified_key(&mut self, location: KeyLocation, key: &[u8]) {
+        self.record_change(location, key);
         self.count_changes(location, 1);
         self.signal_clients(location, key);
     }
@@ -456,15 +466,16 @@ impl<'a> CommandKeyspace<'a> {
         create: impl FnOnce(V, Option<u64>, u32) -> Entry,
         replace: impl FnOnce(&mut Entry, V),
     ) -> Option<ValueType> {
-        let (location, at) = self.find_for(Intent::Write, key);
-        let clock = self.access_clock;
+        let (location, at) = self.find_no_touch(Intent::Write, key);
+        let (clock, is_use) = (self.access_clock, self.note_lookup(location));
         let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
             Some(at) => db.update(at, |entry| {
                 old_type = Some(entry.view().value_type());
-                // Read the access clock first. Later, the CPU would have to wait for the writes to the header.
-                let lru = clock.after_access(entry.view().lru(), random::below);
+                // Read the access clock first, and write it last. A read of the header would wait for earlier writes.
+                let before = entry.view().lru();
+                let lru = if is_use { clock.after_access(before, random::below) } else { before };
                 replace(entry, value);
                 match expiry {
                     Expiry::Clear => entry.set_expiry(None),
@@ -504,11 +515,7 @@ impl<'a> CommandKeyspace<'a> {
         }
         let value = rewrite(old.map(|entry| entry.value()))?;
         match at {
-            Some(at) => db.update(at, |entry| {
-                let lru = clock.after_access(entry.view().lru(), random::below);
-                entry.set_value(value.as_ref(), encoding);
-                entry.set_lru(lru);
-            }),
+            Some(at) => db.update(at, |entry| entry.set_value(value.as_ref(), encoding)),
             None => {
                 db.insert(location.hash, Entry::new_string(key, value.as_ref(), None, encoding, clock.for_new_key()));
                 self.notify(notify::NEW, "new", key);
@@ -572,11 +579,21 @@ impl<'a> CommandKeyspace<'a> {
         Some(entry)
     }
 
-    /// Inserts an entry under its key. Returns the entry that it replaces.
-    pub fn put(&mut self, entry: Entry) -> Option<Entry> {
+    /// Stores an entry as the new value of its key. An existing key keeps its access clock. Returns the old entry.
+    pub fn put(&mut self, mut entry: Entry) -> Option<Entry> {
+        // With LRM, this change is a use, and `entry` has the current time.
+        if !self.shared_keyspace.access_clocks_ignore_reads() {
+            let lru = self.peek(entry.view().key()).map_or(entry.view().lru(), EntryRef::lru);
+            entry.set_lru(lru);
+        }
+        self.put_with_clock(entry)
+    }
+
+    /// Like [`Self::put`], but the key gets the access clock of `entry`.
+    pub fn put_with_clock(&mut self, entry: Entry) -> Option<Entry> {
         let expiries_ms = [entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms()];
         let (key, new_type) = (entry.view().key().to_vec(), entry.view().value_type());
-        let (location, at) = self.find_for(Intent::Write, &key);
+        let (location, at) = self.find_no_touch(Intent::Write, &key);
         let mut db = self.db_for_change(location);
         let replaced = at.map(|at| db.remove(at));
         db.insert(location.hash, entry);
@@ -587,7 +604,8 @@ impl<'a> CommandKeyspace<'a> {
             Some(old) => self.notify_replaced(&key, old.view().value_type(), new_type),
             None => self.notify(notify::NEW, "new", &key),
         }
-        self.signal_modified_key(location, &key);
+        self.count_changes(location, 1);
+        self.signal_clients(location, &key);
         replaced
     }
 
@@ -617,7 +635,7 @@ impl<'a> CommandKeyspace<'a> {
     pub fn expire_if_needed(&mut self, db: DbIndex, key: &[u8]) -> bool {
         let index = std::mem::replace(&mut self.db, db);
         let had_effects = !self.pending_effects.is_empty();
-        self.find(key);
+        self.find_no_touch(Intent::Read, key);
         self.db = index;
         !had_effects && !self.pending_effects.is_empty()
     }

@@ -11,6 +11,7 @@ use super::{copy_check, effects, key_events};
 pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
     let start = cx.reply.len();
     let db = cx.keyspace.db;
+    cx.keyspace.begin_command();
     let guard = PanicGuard::new(cx, args);
     let mut result = (guard.cx.command.spec.handler)(guard.cx, args);
     let changes = guard.cx.keyspace.changes - guard.changes_before;

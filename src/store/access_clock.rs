@@ -47,6 +47,12 @@ impl AccessClock {
         AccessClock { seconds: seconds & CLOCK_MASK, minutes: (now_ms / 60_000) as u16, lfu_config }
     }
 
+    /// Returns true for LFU.
+    #[inline]
+    pub fn counts_accesses(self) -> bool {
+        self.lfu_config.is_some()
+    }
+
     /// Returns the access clock of a key that is created now.
     #[inline]
     pub fn for_new_key(self) -> u32 {

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 
-use super::{DbIndex, DbRef};
+use super::{DbIndex, DbRef, ListedKeys};
 use crate::base::memory;
 
 /// If there are more threads than stripes, some threads share a stripe.
@@ -28,6 +28,12 @@ pub struct DbCounts {
     pub table_bytes: u64,
 }
 
+/// Returns true if a random bucket of a table with these counts would rarely have a key with an expiry.
+#[inline]
+pub fn has_few_expiries(keys: u64, expiring_keys: u64) -> bool {
+    expiring_keys * 16 < keys
+}
+
 impl DbCounts {
     /// Returns the counts of a database inside one slot.
     #[inline]
@@ -35,6 +41,18 @@ impl DbCounts {
         let keys = db.len() as u64;
         let visible_keys = if is_hidden { 0 } else { keys };
         DbCounts { keys, visible_keys, expiring_keys: db.expiring_count() as u64, table_bytes: db.table_bytes() as u64 }
+    }
+
+    /// Returns true if eviction must weigh the slot again after a change from these counts to `after`. In a hash table,
+    /// this is rare: the weight depends on its buckets, unless few keys have an expiry. A list changes its size with
+    /// each key.
+    #[inline]
+    pub(super) fn is_resized(self, after: DbCounts) -> bool {
+        let (fewest_expiries, most_keys) = (self.expiring_keys.min(after.expiring_keys), self.keys.max(after.keys));
+        self.table_bytes != after.table_bytes
+            || self.visible_keys.min(after.visible_keys) == 0
+            || self.expiring_keys.max(after.expiring_keys) > 0
+                && (has_few_expiries(most_keys, fewest_expiries) || most_keys <= ListedKeys::DB_KEYS_MAX as u64)
     }
 
     #[inline]

@@ -18,6 +18,8 @@ use crate::base::key_slot::{SLOT_COUNT, SlotId};
 pub struct Keyspace {
     slots: Box<[Slot]>,
     pub occupied: Box<OccupiedSlots>,
+    /// The slots whose size has changed since eviction has last weighed them.
+    pub resized: Box<OccupiedSlots>,
     db_slots: Box<[DbSlots]>,
     pub counts: KeyCounts,
     hasher: KeyHasher,
@@ -93,6 +95,7 @@ impl Keyspace {
         Keyspace {
             slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
             occupied: Box::new(OccupiedSlots::new()),
+            resized: Box::new(OccupiedSlots::new()),
             db_slots: DbSlots::groups(database_count),
             counts: KeyCounts::new(),
             hasher,

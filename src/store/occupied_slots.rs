@@ -42,7 +42,7 @@ impl OccupiedSlots {
     }
 
     /// The caller must hold the lock of the slot.
-    pub(super) fn remove(&self, id: SlotId) {
+    pub fn remove(&self, id: SlotId) {
         if self.contains(id) {
             let (word, bit) = self.word_and_bit(id);
             word.fetch_and(!bit, Ordering::SeqCst);

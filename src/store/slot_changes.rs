@@ -60,6 +60,9 @@ impl<'k> SlotGuard<'k> {
         }
         keyspace.slots_of(index).record(id, before, after);
         if before != after {
+            if before.is_resized(after) {
+                keyspace.resized.insert(id);
+            }
             keyspace.counts.record(&mut self.open_change, index, before, after);
         }
     }

@@ -1,7 +1,9 @@
 //! Tests of maxmemory: which commands fail when the memory is full, which still work, and which keys are evicted.
 
 mod defrag;
+mod hit_rate;
 mod jobs;
+mod key_uses;
 mod large_slots;
 mod overhead;
 

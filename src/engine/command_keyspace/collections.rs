@@ -2,7 +2,6 @@
 //! collection is empty.
 
 use super::{CommandKeyspace, Intent, KeyLocation};
-use crate::base::random;
 use crate::engine::notify;
 use crate::resp::ReplyError;
 use crate::store::entry_table::EntryPosition;
@@ -31,7 +30,7 @@ impl CommandKeyspace<'_> {
     ) -> Result<Option<EntryRef<'_>>, ReplyError> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
-        of_type(self.access_entry(location, at, false), value_type).map(Some)
+        of_type(self.entry(location, at), value_type).map(Some)
     }
 
     /// Returns the entry of a key that the command has already looked up. Takes `&self`, so that a command can read
@@ -105,23 +104,13 @@ impl CommandKeyspace<'_> {
         let (location, at) = self.find(key);
         let Some(at) = at else { return Ok(None) };
         of_type(self.entry(location, at), ValueType::Stream)?;
-        let (changes, result) = self.update_entry(location, at, |entry| change(entry.downcast_large_mut::<Stream>()));
+        let (changes, result) =
+            self.db_for_item_change(location).update(at, |entry| change(entry.downcast_large_mut::<Stream>()));
         if changes > 0 {
+            self.record_change(location, key);
             self.count_changes(location, changes);
         }
         Ok(Some(result))
-    }
-
-    /// Lets `change` edit an entry, and updates its access time.
-    #[inline]
-    fn update_entry<R>(&mut self, location: KeyLocation, at: EntryPosition, change: impl FnOnce(&mut Entry) -> R) -> R {
-        let (clock, updates_lru) = (self.access_clock, self.updates_lru);
-        self.db_for_item_change(location).update(at, |entry| {
-            if updates_lru {
-                entry.set_lru(clock.after_access(entry.view().lru(), random::below));
-            }
-            change(entry)
-        })
     }
 
     #[inline]
@@ -133,7 +122,7 @@ impl CommandKeyspace<'_> {
         change: impl FnOnce(&mut Entry) -> (u64, R),
     ) -> R {
         let ((changes, result), is_empty) =
-            self.update_entry(location, at, |entry| (change(entry), entry.view().is_empty_collection()));
+            self.db_for_item_change(location).update(at, |entry| (change(entry), entry.view().is_empty_collection()));
         if is_empty {
             lazyfree::free_entry(self.db_for_change(location).remove(at));
         }

@@ -14,7 +14,7 @@ impl CommandKeyspace<'_> {
     /// if the hash is empty afterwards. Does nothing if `on_expired` keeps the fields.
     #[cold]
     pub fn expire_fields<N: AsRef<[u8]>>(&mut self, intent: Intent, key: &[u8], names: &[N]) {
-        let (location, Some(at)) = self.find(key) else { return };
+        let (location, Some(at)) = self.find_no_touch(Intent::Read, key) else { return };
         if names.is_empty()
             || !self.on_expired.removes(intent)
             || !self.pending_effects.can_delete_expired(hdel_effect_bytes(key, names))

@@ -1,10 +1,12 @@
 //! Divides the keys of a slot into *draws*: small groups that eviction samples together. Each key that the policy can
-//! evict is in one draw. The *weight* of a slot is the number of its draws.
+//! evict is in one draw. The *weight* of a slot is the number of its draws. It may change only if the slot enters
+//! `Keyspace::resized`.
 
 use std::ops::Range;
 
 use crate::base::random;
 use crate::store::expiry_ranges::RANGE_ENTRIES;
+use crate::store::key_counts::has_few_expiries;
 use crate::store::{DbIndex, DbRef, ListedKeys, SlotData};
 
 /// Larger draws would be faster. But databases often have equal key names, and such keys have similar scores.
@@ -77,5 +79,5 @@ fn table_weight(db: DbRef<'_>, is_volatile: bool) -> u32 {
 /// Returns true if a random bucket of this table would rarely have a key that can be evicted.
 #[inline]
 fn is_sparse(db: DbRef<'_>, is_volatile: bool) -> bool {
-    is_volatile && db.expiring_count() * 16 < db.len()
+    is_volatile && has_few_expiries(db.len() as u64, db.expiring_count() as u64)
 }

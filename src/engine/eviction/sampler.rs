@@ -6,7 +6,6 @@
 use smallvec::SmallVec;
 
 use super::draw::Draw;
-use super::slot_weights::DRAWS_PER_SLOT_MAX;
 use super::{EvictionResult, EvictionRun};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
@@ -17,8 +16,9 @@ use crate::store::slot::NO_EXPIRY_MS;
 use crate::store::{DbIndex, DbMut, PrefetchRange, SlotGuard};
 
 const SLOTS_PER_BATCH: usize = 16;
-/// After this many batches without a key, the search counts the slots again. The second time, it gives up.
-const EMPTY_BATCHES_MAX: u32 = 4;
+const DRAWS_PER_SLOT_MAX: usize = 4;
+/// After this many batches without a key, the search gives up.
+const EMPTY_BATCHES_MAX: u32 = 8;
 /// Unused samples count for this long. Then the next victim needs new samples, which can find newer keys.
 const SAMPLE_AGE_MS_MAX: u64 = 10;
 
@@ -48,8 +48,7 @@ impl Sampler {
         }
         self.unused_samples = self.unused_samples.saturating_sub(wanted);
         self.pool.pop_best().ok_or_else(|| {
-            let weights = run.engine.memory.slot_weights.current();
-            if weights.is_empty() && weights.has_policy_of(run) {
+            if run.engine.memory.slot_weights.is_empty(&run.engine.keyspace, run.is_volatile()) {
                 EvictionResult::Failed
             } else {
                 EvictionResult::Running
@@ -58,35 +57,20 @@ impl Sampler {
     }
 
     fn sample(&mut self, run: &EvictionRun<'_>, wanted: u32) {
-        let weights = &run.engine.memory.slot_weights;
-        if weights.current().is_outdated(run) {
-            weights.count(run, false);
-        }
-        let (mut empty_batches, mut has_counted) = (0, false);
-        while self.unused_samples < wanted {
+        run.engine.memory.slot_weights.update(&run.engine.keyspace);
+        let mut empty_batches = 0;
+        while self.unused_samples < wanted && empty_batches < EMPTY_BATCHES_MAX {
             let before = self.unused_samples;
             self.sample_batch(run);
             empty_batches += u32::from(self.unused_samples == before);
-            if empty_batches == EMPTY_BATCHES_MAX {
-                if has_counted {
-                    break;
-                }
-                // Keys were removed since the last count, or there is nothing to evict.
-                weights.count(run, true);
-                (empty_batches, has_counted) = (0, true);
-            }
         }
         self.pool.sort();
         self.sampled_ms = run.now_ms;
     }
 
     fn sample_batch(&mut self, run: &EvictionRun<'_>) {
-        let (keyspace, weights) = (&run.engine.keyspace, run.engine.memory.slot_weights.current());
-        let (Some(slots), draws_per_slot) = (weights.random_slots::<SLOTS_PER_BATCH>(), weights.draws_per_slot())
-        else {
-            return;
-        };
-        drop(weights);
+        let (keyspace, is_volatile) = (&run.engine.keyspace, run.is_volatile());
+        let Some(slots) = run.engine.memory.slot_weights.random_slots::<SLOTS_PER_BATCH>(is_volatile) else { return };
         slots.iter().for_each(|id| keyspace.slot(*id).prefetch());
         // A lock instruction waits for earlier prefetches. So lock all chosen slots first, and prefetch afterwards.
         let mut locked = SmallVec::<[(SlotId, SlotGuard<'_>); SLOTS_PER_BATCH]>::new();
@@ -96,9 +80,12 @@ impl Sampler {
                 Some(locked.len() - 1)
             })
         });
-        let (locked, is_volatile) = (&mut locked[..], run.is_volatile());
+        let locked = &mut locked[..];
         locked.iter().for_each(|(_, slot)| slot.extra_range().prefetch());
         locked.iter().flat_map(|(_, slot)| slot.other_db_ranges()).for_each(PrefetchRange::prefetch);
+        // If a slot has many tables, computing its weight is slow. Several draws share this cost.
+        let table_count: usize = locked.iter().map(|(_, slot)| slot.tables().count()).sum();
+        let draws_per_slot = (table_count / locked.len().max(1) / 3).clamp(1, DRAWS_PER_SLOT_MAX);
         let mut draws = SmallVec::<[(usize, Draw<'_>); SLOTS_PER_BATCH * DRAWS_PER_SLOT_MAX]>::new();
         for at in places.into_iter().flatten() {
             for draw in Draw::random(&locked[at].1, is_volatile, draws_per_slot) {
@@ -176,16 +163,33 @@ mod tests {
     }
 
     #[test]
-    fn eviction_does_not_fail_while_another_thread_counts_the_keys() {
+    fn eviction_does_not_fail_while_another_thread_holds_the_slot_of_a_new_key() {
         let mut server = TestServer::new();
         server.run("SET key value");
         let engine = &*server.engine;
-        let counting = engine.memory.slot_weights.next.lock();
+        let slot = engine.keyspace.lock(SlotId::of_key(b"key"));
         std::thread::scope(|scope| {
-            scope.spawn(|| assert_eq!(evict(engine, MaxmemoryPolicy::AllkeysLru, 1), 1));
-            std::thread::sleep(std::time::Duration::from_millis(50));
-            drop(counting);
+            scope.spawn(|| {
+                let weights = &engine.memory.slot_weights;
+                weights.update(&engine.keyspace);
+                assert!(!weights.is_empty(&engine.keyspace, false));
+            });
         });
+        drop(slot);
+        assert_eq!(evict(engine, MaxmemoryPolicy::AllkeysLru, 1), 1);
+    }
+
+    #[test]
+    fn keys_are_found_directly_after_their_write() {
+        for prefix in ["new", "{tag}"] {
+            let mut server = TestServer::new();
+            (0..401).for_each(|number| drop(server.run(&format!("SET old{number} v EX 2000"))));
+            assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileTtl, 1), 1);
+            (0..800).for_each(|number| drop(server.run(&format!("SET {prefix}{number} v EX 1000"))));
+            assert_eq!(evict(&server.engine, MaxmemoryPolicy::VolatileTtl, 300), 300);
+            let left = (0..401).filter(|number| server.run(&format!("EXISTS old{number}")) == ":1\r\n").count();
+            assert!(left > 390, "{prefix}: {left}");
+        }
     }
 
     #[test]

@@ -1,122 +1,116 @@
 //! Chooses random slots for eviction, so that each key has about the same chance to be sampled.
 //!
-//! The weights of all slots (`draw.rs`) are added up once a second, so a choice needs only a binary search.
+//! The weights of the slots (`draw.rs`) are the leaves of a tree, and each other node has the sum of its children. So a
+//! choice and an update each visit one path. Writers only add a slot to [`Keyspace::resized`]. Eviction updates the
+//! weights of these slots before it samples, so it also finds the newest keys.
+//!
+//! A leaf changes only under the lock of its slot. Readers take no lock. During an update, they may choose an empty slot.
 
-use std::hint::select_unpredictable;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-
-use super::EvictionRun;
 use super::draw::slot_weight;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random;
+use crate::store::Keyspace;
 
-const AGE_MS_MAX: u64 = 1000;
-pub(super) const DRAWS_PER_SLOT_MAX: usize = 4;
+const CHILDREN: usize = 4;
+const LEVELS: u32 = SLOT_COUNT.ilog(CHILDREN);
+const FIRST_LEAF: usize = (SLOT_COUNT - 1) / (CHILDREN - 1);
 
-pub(super) struct SlotWeights {
-    /// The slots with a weight, in ascending order.
-    slots: Vec<SlotId>,
-    /// For each of `slots`, the sum of its weight and all earlier weights.
-    sums: Vec<u32>,
-    /// Number of hash tables in `slots`.
-    table_count: usize,
-    is_volatile: bool,
-    counted_ms: u64,
-}
+const _: () = assert!(CHILDREN.pow(LEVELS) == SLOT_COUNT);
 
-impl Default for SlotWeights {
-    fn default() -> SlotWeights {
-        let (slots, sums) = (Vec::with_capacity(SLOT_COUNT), Vec::with_capacity(SLOT_COUNT));
-        SlotWeights { slots, sums, table_count: 0, is_volatile: false, counted_ms: 0 }
+/// The nodes of the tree, level by level. The lower half of a node has the weight for the policies that evict any key.
+/// The upper half has the weight for the volatile policies.
+pub struct SharedSlotWeights(Box<[AtomicU64]>);
+
+impl Default for SharedSlotWeights {
+    /// Allocates all memory now, because eviction runs when memory is full.
+    fn default() -> SharedSlotWeights {
+        SharedSlotWeights((0..FIRST_LEAF + SLOT_COUNT).map(|_| AtomicU64::new(0)).collect())
     }
 }
 
-impl SlotWeights {
-    pub fn is_outdated(&self, run: &EvictionRun<'_>) -> bool {
-        !self.has_policy_of(run) || run.now_ms.abs_diff(self.counted_ms) > AGE_MS_MAX
+impl SharedSlotWeights {
+    #[inline]
+    fn weight(&self, node: usize, is_volatile: bool) -> u32 {
+        (self.0[node].load(Ordering::Relaxed) >> (u32::from(is_volatile) * u32::BITS)) as u32
     }
 
-    pub fn has_policy_of(&self, run: &EvictionRun<'_>) -> bool {
-        self.is_volatile == run.is_volatile()
+    /// Returns true if no slot has a key that the policy can evict.
+    pub(super) fn is_empty(&self, keyspace: &Keyspace, is_volatile: bool) -> bool {
+        // A slot leaves the set after its update. So the set must be read first.
+        keyspace.resized.iter().next().is_none() && self.weight(0, is_volatile) == 0
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+    /// Updates the weights of the slots that have changed. Leaves locked slots to a later call.
+    pub(super) fn update(&self, keyspace: &Keyspace) {
+        for id in keyspace.resized.iter() {
+            let Some(slot) = keyspace.slot(id).try_lock_while(|| false) else { continue };
+            let weights = u64::from(slot_weight(&slot, false)) | u64::from(slot_weight(&slot, true)) << u32::BITS;
+            let mut node = FIRST_LEAF + id.index();
+            let growth = weights.wrapping_sub(self.0[node].swap(weights, Ordering::Relaxed));
+            while node > 0 && growth != 0 {
+                node = (node - 1) / CHILDREN;
+                self.0[node].fetch_add(growth, Ordering::Relaxed);
+            }
+            keyspace.resized.remove(id);
+        }
     }
 
     /// Returns random slots. The probability of a slot is proportional to its weight.
     #[inline]
-    pub fn random_slots<const N: usize>(&self) -> Option<[SlotId; N]> {
-        let total = u64::from(*self.sums.last()?);
-        let drawn = [(); N].map(|()| random::below(total) as u32);
-        // The binary searches advance together, so that their cache misses overlap.
-        let (mut firsts, mut len) = ([0; N], self.sums.len());
-        while len > 1 {
-            let half = len / 2;
-            for (first, drawn) in firsts.iter_mut().zip(&drawn) {
-                *first = select_unpredictable(self.sums[*first + half - 1] <= *drawn, *first + half, *first);
-            }
-            len -= half;
-        }
-        Some(firsts.map(|at| self.slots[at]))
-    }
-
-    /// Returns the number of draws from each chosen slot. If a slot has many tables, computing its weight is slow.
-    /// Several draws share this cost.
-    pub fn draws_per_slot(&self) -> usize {
-        (self.table_count / self.slots.len().max(1) / 3).clamp(1, DRAWS_PER_SLOT_MAX)
-    }
-
-    fn count(&mut self, run: &EvictionRun<'_>, previous: &SlotWeights) {
-        let (keyspace, is_volatile, mut sum) = (&run.engine.keyspace, run.is_volatile(), 0u32);
-        self.slots.clear();
-        self.sums.clear();
-        self.table_count = 0;
-        for id in keyspace.occupied.iter() {
-            let (weight, table_count) = match keyspace.slot(id).try_lock_while(|| false) {
-                Some(slot) => {
-                    keyspace.occupied.remove_if_empty(id, &slot);
-                    (slot_weight(&slot, is_volatile), slot.tables().count())
+    pub(super) fn random_slots<const N: usize>(&self, is_volatile: bool) -> Option<[SlotId; N]> {
+        let total = Some(self.weight(0, is_volatile)).filter(|total| *total > 0)?;
+        let mut paths = [(); N].map(|()| (0, random::below(total.into()) as u32));
+        // The searches advance together and without branches, so that their cache misses overlap.
+        for _ in 0..LEVELS {
+            for (node, drawn) in &mut paths {
+                let (first_child, mut sum, mut skipped) = (*node * CHILDREN + 1, 0u32, 0);
+                *node = first_child;
+                for child in first_child..first_child + CHILDREN - 1 {
+                    sum = sum.saturating_add(self.weight(child, is_volatile));
+                    *node += usize::from(sum <= *drawn);
+                    skipped = std::hint::select_unpredictable(sum <= *drawn, sum, skipped);
                 }
-                // A locked slot may have keys.
-                None => (previous.of_slot(id).unwrap_or(1), 1),
-            };
-            if weight > 0 {
-                sum = sum.saturating_add(weight);
-                self.slots.push(id);
-                self.sums.push(sum);
-                self.table_count += table_count;
+                *drawn -= skipped;
             }
         }
-        (self.is_volatile, self.counted_ms) = (is_volatile, run.now_ms);
-    }
-
-    fn of_slot(&self, id: SlotId) -> Option<u32> {
-        let at = self.slots.binary_search(&id).ok()?;
-        Some(self.sums[at] - self.sums[..at].last().unwrap_or(&0))
+        Some(paths.map(|(leaf, _)| SlotId::new((leaf - FIRST_LEAF) as u16).expect("each leaf belongs to a slot")))
     }
 }
 
-/// The weights that all evictors share. One evictor at a time writes new weights into `next`, while the others read
-/// `current`. Both buffers are allocated at startup, because eviction runs when memory is full.
-#[derive(Default)]
-pub struct SharedSlotWeights {
-    current: RwLock<SlotWeights>,
-    pub(super) next: Mutex<SlotWeights>,
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::random::Rng;
+    use crate::execution::testing::TestServer;
 
-impl SharedSlotWeights {
-    pub(super) fn current(&self) -> RwLockReadGuard<'_, SlotWeights> {
-        self.current.read()
-    }
-
-    /// Counts again. If another thread is counting, returns at once, unless `must_count` is true. The wait is short,
-    /// because counting never waits for a slot.
-    pub(super) fn count(&self, run: &EvictionRun<'_>, must_count: bool) {
-        if let Some(mut next) = if must_count { Some(self.next.lock()) } else { self.next.try_lock() } {
-            next.count(run, &self.current.read());
-            std::mem::swap(&mut *next, &mut *self.current.write());
+    #[test]
+    fn the_weights_follow_random_changes_at_once() {
+        let (mut server, mut rng) = (TestServer::new(), Rng::from_seed(1));
+        let engine = server.engine.clone();
+        let (keyspace, weights) = (&engine.keyspace, &engine.memory.slot_weights);
+        let slots = ["a", "b", "c"].map(|tag| SlotId::of_key(tag.as_bytes()));
+        for _ in 0..6000 {
+            let key = format!("{{{}}}{}", ["a", "a", "b", "c"][rng.below(4) as usize], rng.below(400));
+            server.run(&match rng.below(1000) {
+                0 => "SWAPDB 0 1".into(),
+                1..10 => format!("SELECT {}", rng.below(2)),
+                10..50 => format!("EXPIRE {key} 1000"),
+                50..300 => format!("DEL {key}"),
+                _ => format!("SET {key} v"),
+            });
+            weights.update(keyspace);
+            for is_volatile in [false, true] {
+                let expected = slots.map(|id| slot_weight(&keyspace.lock(id), is_volatile));
+                assert_eq!(slots.map(|id| weights.weight(FIRST_LEAF + id.index(), is_volatile)), expected);
+                assert_eq!(weights.weight(0, is_volatile), expected.iter().sum::<u32>());
+                let chosen = weights.random_slots::<2>(is_volatile).into_iter().flatten();
+                chosen.for_each(|id| assert!(slot_weight(&keyspace.lock(id), is_volatile) > 0));
+            }
         }
+        server.run("FLUSHALL");
+        weights.update(keyspace);
+        assert!(weights.is_empty(keyspace, false) && weights.is_empty(keyspace, true));
     }
 }

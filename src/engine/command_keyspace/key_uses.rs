@@ -1,0 +1,76 @@
+//! Records the uses of keys in their access clocks, from which eviction chooses its victims.
+//!
+//! - With LRU and LFU, a command uses each key that it looks up, whatever it does afterwards. Commands such as TTL choose
+//!   a lookup that records nothing.
+//! - With LRM, a command uses each key that it changes.
+//!
+//! An access clock is not part of the data set, so slot observers (such as a snapshot) are not notified.
+
+use smallvec::SmallVec;
+
+use super::{CommandKeyspace, KeyLocation};
+use crate::base::random;
+use crate::store::entry_table::EntryPosition;
+
+/// Number of keys that [`CountedKeys`] remembers. The limit keeps a command with many keys fast.
+const COUNTED_KEYS_MAX: usize = 16;
+
+/// The first keys and the latest key that the running command has looked up. A handler may look up a key several times,
+/// but LFU counts one use.
+#[derive(Default)]
+pub(super) struct CountedKeys(SmallVec<[u64; COUNTED_KEYS_MAX]>);
+
+impl CountedKeys {
+    /// Returns true if the key is new.
+    #[inline(never)]
+    fn insert(&mut self, key_id: u64) -> bool {
+        let is_new = !self.0.contains(&key_id);
+        if is_new {
+            self.0.truncate(COUNTED_KEYS_MAX - 1);
+            self.0.push(key_id);
+        }
+        is_new
+    }
+}
+
+impl CommandKeyspace<'_> {
+    /// Must be called before each command that runs in this view.
+    #[inline(always)]
+    pub fn begin_command(&mut self) {
+        if self.access_clock.counts_accesses() {
+            self.counted_keys.0.clear();
+        }
+    }
+
+    /// Notes a lookup, and returns true if it must change the access clock of the key. Must also be called for a
+    /// missing key, so that the command that creates a key is not its first use.
+    #[inline(always)]
+    pub(super) fn note_lookup(&mut self, location: KeyLocation) -> bool {
+        match self.access_clock.counts_accesses() {
+            _ if !self.updates_lru => false,
+            true => self.counted_keys.insert(location.hash ^ u64::from(self.db)),
+            false => !self.shared_keyspace.access_clocks_ignore_reads(),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn record_use(&mut self, location: KeyLocation, at: EntryPosition) {
+        let (clock, db) = (self.access_clock, self.slots.slot(location.slot).db_mut(self.db));
+        db.update_lru(at, |before| clock.after_access(before, random::below));
+    }
+
+    /// Records for LRM that a key has changed. As in Redis, CLIENT NO-TOUCH does not prevent this.
+    #[inline(always)]
+    pub(super) fn record_change(&mut self, location: KeyLocation, key: &[u8]) {
+        if self.shared_keyspace.access_clocks_ignore_reads() {
+            self.record_use_if_present(location, key);
+        }
+    }
+
+    #[inline(never)]
+    fn record_use_if_present(&mut self, location: KeyLocation, key: &[u8]) {
+        if let Some(at) = self.slots.slot(location.slot).db_or_empty(self.db).find(location.hash, key) {
+            self.record_use(location, at);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Tests that eviction keeps the keys that clients will read.
+
+use crate::support::{Client, DataDirectory, Program, Random, Reply, Server, check, encode_command};
+
+/// A request for a value, which the client stores after a miss.
+#[derive(Clone, Copy)]
+enum Access {
+    /// The key is from a fixed set, in which few keys get most reads.
+    Popular { key: usize, bytes: usize },
+    /// No other access has this key.
+    Once { bytes: usize },
+}
+
+/// Returns a number below `count`. Its probability is about inversely proportional to its size.
+fn zipf(random: &mut Random, count: usize) -> usize {
+    (count as f64).powf(random.below(1 << 30) as f64 / f64::from(1 << 30)) as usize
+}
+
+fn small(random: &mut Random) -> Access {
+    Access::Popular { key: zipf(random, 60_000), bytes: 1000 }
+}
+
+fn large(random: &mut Random) -> Access {
+    Access::Popular { key: random.below(150), bytes: 40_000 }
+}
+
+fn mixed(random: &mut Random) -> Access {
+    let key = zipf(random, 20_000);
+    Access::Popular { key, bytes: [100, 100, 100, 1000, 1000, 10_000, 50_000][key % 7] }
+}
+
+/// Returns the access with this number.
+type Pattern = fn(&mut Random, usize) -> Access;
+
+const PATTERNS: &[(&str, Pattern)] = &[
+    ("equal sizes", |random, _| small(random)),
+    ("mixed sizes", |random, _| mixed(random)),
+    ("scans", |random, step| if step % 30_000 < 10_000 { Access::Once { bytes: 1000 } } else { small(random) }),
+    ("bursts", |random, step| if step % 5000 < 500 { Access::Once { bytes: 100_000 } } else { mixed(random) }),
+    ("few keys", |random, step| if step % 2000 < 1500 { large(random) } else { Access::Once { bytes: 100_000 } }),
+];
+
+const ACCESSES_PER_ROUND: usize = 100;
+
+/// Leaves `bytes` for new keys.
+fn limit_memory(client: &mut Client, bytes: u64) {
+    let limit = super::used_bytes(client) + bytes;
+    check(client, &format!("CONFIG SET maxmemory {limit} => +OK"));
+}
+
+/// Returns a request that creates a value with an expiry. The request is short, so that the client is no bottleneck.
+fn store(key: &str, bytes: usize) -> Vec<u8> {
+    let script = "redis.call('setrange', KEYS[1], ARGV[1], 'v') redis.call('expire', KEYS[1], 100000)";
+    encode_command(&["EVAL", script, "1", key, &bytes.to_string()])
+}
+
+/// Runs a round on one server. Returns the number of hits.
+fn run_round(client: &mut Client, accesses: &[(String, usize)]) -> usize {
+    client.send(&accesses.iter().flat_map(|(key, _)| encode_command(&["STRLEN", key])).collect::<Vec<_>>());
+    let misses: Vec<_> = accesses.iter().filter(|_| client.reply() == Reply::Integer(0)).collect();
+    client.send(&misses.iter().flat_map(|(key, bytes)| store(key, *bytes)).collect::<Vec<_>>());
+    misses.iter().for_each(|_| assert_eq!(client.reply(), Reply::Null));
+    accesses.len() - misses.len()
+}
+
+/// Returns the hits of Cairn and of Redis. Both get each round at the same time, because LRU counts seconds.
+fn hits(policy: &str, pattern: Pattern, rounds: usize) -> [usize; 2] {
+    let directories = [DataDirectory::new(), DataDirectory::new()];
+    let arguments = ["--maxmemory-policy", policy];
+    let servers = [(Program::Cairn, &directories[0]), (Program::Redis8, &directories[1])]
+        .map(|(program, directory)| Server::start_program_on(program, directory, &arguments));
+    let (mut clients, mut random, mut hits) = (servers.each_ref().map(Server::client), Random::new(1), [0; 2]);
+    clients.iter_mut().for_each(|client| limit_memory(client, 16 << 20));
+    for round in 0..rounds {
+        let steps = round * ACCESSES_PER_ROUND..(round + 1) * ACCESSES_PER_ROUND;
+        let access = |step| match pattern(&mut random, step) {
+            Access::Popular { key, bytes } => (format!("popular:{key}"), bytes),
+            Access::Once { bytes } => (format!("once:{step}"), bytes),
+        };
+        let accesses: Vec<_> = steps.map(access).collect();
+        clients.iter_mut().zip(&mut hits).for_each(|(client, hits)| *hits += run_round(client, &accesses));
+    }
+    hits
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn the_hit_rate_is_as_high_as_in_redis_8_beside_valkey() {
+    const ROUNDS: usize = 900;
+    let mut failures = Vec::new();
+    for policy in ["allkeys-lru", "allkeys-lfu", "volatile-lfu", "allkeys-random"] {
+        for (name, pattern) in PATTERNS {
+            let [found, expected] = hits(policy, *pattern, ROUNDS).map(|hits| hits as f64 / ROUNDS as f64);
+            let line = format!("{policy}, {name}: {found:.1} % hits, in Redis {expected:.1} %");
+            println!("{line}");
+            failures.extend((found < expected - 2.0).then_some(line));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn a_burst_of_large_values_evicts_no_frequent_keys() {
+    let server = Server::start_with(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]);
+    let mut client = server.client();
+    limit_memory(&mut client, 12 << 20);
+    let keys = |prefix, count| (0..count).map(|number| (format!("{prefix}:{number}"), 30_000)).collect::<Vec<_>>();
+    let frequent = keys("frequent", 150);
+    for _ in 0..8 {
+        run_round(&mut client, &frequent);
+    }
+    run_round(&mut client, &keys("once", 1500));
+    let left = run_round(&mut client, &frequent);
+    assert!(left >= 145, "{left}");
+}
