@@ -6,7 +6,9 @@
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;
+use std::collections::VecDeque;
 use std::ffi::{CStr, c_int, c_uint, c_void};
+use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
 use tikv_jemalloc_sys as jemalloc;
@@ -43,7 +45,7 @@ impl Control {
     }
 
     /// # Safety
-    /// `address` must be a live allocation of jemalloc, and each bit pattern must be a valid `T`.
+    /// `address` must be in a live allocation of jemalloc, and each bit pattern must be a valid `T`.
     unsafe fn query<T: Default>(&self, mut address: *mut c_void) -> Option<T> {
         let (mut output, mut bytes) = (T::default(), size_of::<T>());
         let (to, from) = ((&raw mut output).cast(), (&raw mut address).cast());
@@ -53,6 +55,36 @@ impl Control {
         };
         (error == 0).then_some(output)
     }
+}
+
+impl Utilization {
+    /// Returns true if jemalloc fills the slab with this address next.
+    fn is_filled_next(&self, address: *mut c_void) -> bool {
+        address.addr().wrapping_sub(self.next_filled_slab) < self.slab_bytes
+    }
+}
+
+/// Guard that switches the allocator's cache of this thread off. With the cache, a new allocation would get the place
+/// of one that was just freed.
+pub struct NoThreadCache(PhantomData<*const ()>);
+
+impl NoThreadCache {
+    pub fn begin() -> NoThreadCache {
+        enable_thread_cache(false);
+        NoThreadCache(PhantomData)
+    }
+}
+
+impl Drop for NoThreadCache {
+    fn drop(&mut self) {
+        enable_thread_cache(true);
+    }
+}
+
+fn enable_thread_cache(mut is_on: bool) {
+    let (name, value) = (c"thread.tcache.enabled".as_ptr(), (&raw mut is_on).cast());
+    // SAFETY: the name ends with a zero byte, and the control takes a `bool`. After an error, the cache stays as it is.
+    unsafe { jemalloc::mallctl(name, ptr::null_mut(), ptr::null_mut(), value, size_of::<bool>()) };
 }
 
 pub struct Relocator {
@@ -91,9 +123,8 @@ impl Relocator {
         }
         // SAFETY: `new` has checked that the global allocator is jemalloc. The output consists of integers.
         let usage: Utilization = unsafe { self.utilization.query(old) }?;
-        let is_filled_next = (old as usize).wrapping_sub(usage.next_filled_slab) < usage.slab_bytes;
         // A slab stays if its share of free places is at most half of the average.
-        if is_filled_next || 2 * usage.slab_free * usage.bin_places <= usage.bin_free * usage.slab_places {
+        if usage.is_filled_next(old) || 2 * usage.slab_free * usage.bin_places <= usage.bin_free * usage.slab_places {
             return None;
         }
         // SAFETY: as above.
@@ -106,6 +137,32 @@ impl Relocator {
             ptr::copy_nonoverlapping(old.cast::<u8>(), new.as_ptr().cast(), layout.size());
             jemalloc::dallocx(old, jemalloc::MALLOCX_TCACHE_NONE);
             Some(new)
+        }
+    }
+
+    /// Returns true if at least half of the slab that contains `part` is free, and jemalloc does not fill it next.
+    ///
+    /// # Safety
+    /// `part` must be in an allocation of the global allocator.
+    pub unsafe fn is_in_half_empty_slab<T>(&self, part: &T) -> bool {
+        let address = ptr::from_ref(part).cast_mut().cast();
+        // SAFETY: `new` has checked that the global allocator is jemalloc. The output consists of integers.
+        let usage: Option<Utilization> = unsafe { self.utilization.query(address) };
+        usage.is_some_and(|usage| 2 * usage.slab_free >= usage.slab_places.max(1) && !usage.is_filled_next(address))
+    }
+
+    pub fn relocate_box<T>(&mut self, boxed: Box<T>) -> Box<T> {
+        const { assert!(size_of::<T>() > 0) };
+        let old = NonNull::from(Box::leak(boxed)).cast();
+        // SAFETY: the box has allocated this memory with this layout, and its content can move.
+        unsafe { Box::from_raw(self.relocate(old, Layout::new::<T>()).as_ptr().cast()) }
+    }
+
+    pub fn relocate_deque<T>(&mut self, deque: &mut VecDeque<T>) {
+        if deque.capacity() * size_of::<T>() <= SLAB_ITEM_BYTES_MAX {
+            let mut vector = std::mem::take(deque).into();
+            self.relocate_vec(&mut vector);
+            *deque = vector.into();
         }
     }
 

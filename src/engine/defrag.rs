@@ -10,9 +10,10 @@ use super::state::Engine;
 use crate::base::clock::{self, Ticks};
 use crate::base::hash::KeyHasher;
 use crate::base::memory;
-use crate::base::relocator::Relocator;
+use crate::base::relocator::{NoThreadCache, Relocator};
 use crate::base::time_slice::TimeSlice;
 use crate::config::Config;
+use crate::store::defrag::DefragCursor;
 use crate::store::{DbIndex, SlotGuard};
 
 const BUCKETS_PER_STEP: u32 = 16;
@@ -41,8 +42,8 @@ struct Pass {
 struct SlotCursor {
     db: DbIndex,
     bucket: u32,
-    /// The large collections that the last step has found, each with its next part.
-    large_keys: Vec<(Vec<u8>, usize)>,
+    /// The large collections that the last step has found, each with its progress.
+    large_keys: Vec<(Vec<u8>, DefragCursor)>,
 }
 
 /// Returns the unused bytes in the allocator's active pages, and their percentage of the used bytes.
@@ -123,6 +124,7 @@ impl Pass {
     /// Returns true at the end of the pass.
     fn advance(&mut self, engine: &Engine, budget_ns: u64) -> bool {
         let (began, mut time_slice, totals) = (clock::ticks(), TimeSlice::start(), &engine.statistics.totals);
+        let _no_cache = NoThreadCache::begin();
         while clock::ticks().nanos_since(began) < budget_ns {
             let Some(id) = engine.keyspace.occupied.iter_from(self.next_slot).next() else { return true };
             let Some((shared_guard, mut slot)) = try_lock_slot(engine, id) else { return false };
@@ -147,15 +149,15 @@ impl SlotCursor {
         let Some((index, _)) = slot.dbs().find(|(index, _)| *index >= self.db) else { return false };
         let mut db = slot.db_mut(index);
         let end = db.view().bucket_count().min(self.bucket + BUCKETS_PER_STEP);
-        if let Some((key, part)) = self.large_keys.pop() {
+        if let Some((key, mut cursor)) = self.large_keys.pop() {
             let at = db.find(hasher.hash(&key), &key);
-            if at.is_some_and(|at| db.update(at, |entry| entry.defragment_part(part, relocator))) {
-                self.large_keys.push((key, part + 1));
+            if at.is_some_and(|at| db.update(at, |entry| entry.defragment_part(&mut cursor, relocator))) {
+                self.large_keys.push((key, cursor));
             }
         } else if self.bucket < end {
             for bucket in std::mem::replace(&mut self.bucket, end)..end {
                 db.defragment_bucket(bucket, relocator, |entry| {
-                    self.large_keys.extend(entry.is_large().then(|| (entry.key().to_vec(), 0)));
+                    self.large_keys.extend(entry.is_large().then(|| (entry.key().to_vec(), DefragCursor::default())));
                 });
             }
         } else {

@@ -5,6 +5,7 @@
 
 #![allow(unsafe_code)]
 
+use super::defrag::DefragCursor;
 use super::entry::Entry;
 use super::{listpack, member};
 use crate::base::relocator::Relocator;
@@ -64,7 +65,7 @@ pub enum Encoding {
 /// # Safety
 /// `value_type` and `static_value_type` must return the same [`ValueType`], and no other implementing type may return
 /// it. An entry relies on this: it checks only the `ValueType` before it casts its pointer to the concrete type.
-pub unsafe trait LargeCollection: Send {
+pub unsafe trait LargeCollection: Send + RelocateBox + 'static {
     /// Returns the value type that objects of this type store.
     fn static_value_type() -> ValueType
     where
@@ -86,16 +87,25 @@ pub unsafe trait LargeCollection: Send {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection>;
 
-    /// Moves one part of the collection to fuller pages. A part has at most about a thousand allocations. Parts are
-    /// counted from 0. Returns false if this part does not exist.
-    fn defragment_part(&mut self, _part: usize, _relocator: &mut Relocator) -> bool {
-        false
-    }
+    /// Moves the next part of the collection to fuller pages. A part has at most about a thousand allocations. Returns
+    /// false at the end of the collection.
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool;
 
     /// Prefetches a part of the memory that a command will access. Steps are counted from 0. Each step reads what the
     /// previous steps prefetched, and prefetches the next part. Returns true if another step is needed.
     fn prefetch_step(&self, _hint: &mut PrefetchHint<'_>, _step: u32) -> bool {
         false
+    }
+}
+
+/// Moves the object of a large collection, without knowing its type.
+pub trait RelocateBox {
+    fn relocate_box(self: Box<Self>, relocator: &mut Relocator) -> Box<dyn LargeCollection>;
+}
+
+impl<T: LargeCollection> RelocateBox for T {
+    fn relocate_box(self: Box<T>, relocator: &mut Relocator) -> Box<dyn LargeCollection> {
+        relocator.relocate_box::<T>(self)
     }
 }
 

@@ -32,6 +32,7 @@ use crate::base::relocator::Relocator;
 
 use super::buckets::{CACHE_LINE_BYTES, prefetch, prefetch_two_lines};
 use super::collection::{Encoding, LargeCollection, ValueType};
+use super::defrag::DefragCursor;
 use super::intset::Intset;
 use super::listpack::Listpack;
 use super::listpack::edit::PackedBytes;
@@ -395,11 +396,18 @@ impl Entry {
     /// Creates an entry with a large collection.
     pub fn new_large(key: &[u8], large: Box<dyn LargeCollection>, expiry_ms: Option<u64>, lru: u32) -> Entry {
         let type_bits = collection_type_bits(large.value_type(), Encoding::Large);
-        let entry = Entry::build(key, type_bits, &[0; LARGE_POINTER_BYTES], expiry_ms, lru);
-        let place = entry.0.as_ptr().wrapping_add(entry.view().value_offset()).cast::<*mut dyn LargeCollection>();
-        // SAFETY: `build` reserved as many bytes for the value as a pointer has.
-        unsafe { ptr::write_unaligned(place, Box::into_raw(large)) };
+        let mut entry = Entry::build(key, type_bits, &[0; LARGE_POINTER_BYTES], expiry_ms, lru);
+        entry.set_large(type_bits, large);
         entry
+    }
+
+    /// Stores a large collection. Does not free the collection that was stored before.
+    fn set_large(&mut self, type_bits: u8, large: Box<dyn LargeCollection>) {
+        assert_eq!(usize::from(self.view().value_len_field()), LARGE_POINTER_BYTES);
+        let place = self.0.as_ptr().wrapping_add(self.view().value_offset()).cast::<*mut dyn LargeCollection>();
+        // SAFETY: the value has as many bytes as a pointer.
+        unsafe { ptr::write_unaligned(place, Box::into_raw(large)) };
+        self.set_meta(self.view().meta() & !(TYPE_MASK | ENCODING_MASK) | type_bits);
     }
 
     fn build(key: &[u8], type_bits: u8, value: &[u8], expiry_ms: Option<u64>, lru: u32) -> Entry {
@@ -697,8 +705,7 @@ impl Entry {
         moved
     }
 
-    /// Takes the large collection out. The entry becomes a string with meaningless bytes. The caller must then drop the
-    /// entry.
+    /// Takes the large collection out. The entry becomes a string with meaningless bytes.
     fn take_large(&mut self) -> Box<dyn LargeCollection> {
         let pointer = self.view().large_pointer();
         self.set_meta(self.view().meta() & !(TYPE_MASK | ENCODING_MASK));
@@ -707,7 +714,7 @@ impl Entry {
         unsafe { Box::from_raw(pointer) }
     }
 
-    /// Moves the entry and its string or packed collection to fuller pages.
+    /// Moves the entry to fuller pages, and also its string, its packed collection or the object of its large collection.
     pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
         // SAFETY: the entry owns this memory, which has this layout. `self` is borrowed uniquely.
         self.0 = unsafe { relocator.relocate(self.0, layout(self.view().inline_bytes())) };
@@ -715,13 +722,16 @@ impl Entry {
             let mut value = self.take_external();
             relocator.relocate_vec(&mut value);
             self.set_external(value);
+        } else if self.view().is_large() {
+            let (type_bits, large) = (self.view().type_bits(), self.take_large());
+            self.set_large(type_bits, large.relocate_box(relocator));
         }
     }
 
     /// Calls [`LargeCollection::defragment_part`]. Returns false for other values.
-    pub fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
+    pub fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
         // SAFETY: the pointer comes from a box that the entry owns, and the entry is borrowed uniquely.
-        self.view().is_large() && unsafe { &mut *self.view().large_pointer() }.defragment_part(part, relocator)
+        self.view().is_large() && unsafe { &mut *self.view().large_pointer() }.defragment_part(cursor, relocator)
     }
 
     /// Frees the entry's own allocation, but not the memory that it points to.

@@ -386,14 +386,20 @@ impl<T: TableItem> MemberTable<T> {
         removed
     }
 
-    /// Moves a segment to fuller pages, and its items with `move_item`. Returns false if the segment does not exist.
+    /// Moves the next segment to fuller pages, and its items with `move_item`. Returns false after the last segment.
     pub(super) fn defragment(
         &mut self,
-        segment: usize,
+        next_segment: &mut usize,
         relocator: &mut Relocator,
         move_item: impl Fn(&mut T, &mut Relocator),
     ) -> bool {
-        let Some(TableSegment { groups, .. }) = self.segments.get_mut(segment) else { return false };
+        if *next_segment == 0 {
+            relocator.relocate_vec(&mut self.segments);
+            relocator.relocate_vec(&mut self.directory);
+            relocator.relocate_vec(&mut self.depth_counts);
+        }
+        let Some(TableSegment { groups, .. }) = self.segments.get_mut(*next_segment) else { return false };
+        *next_segment += 1;
         relocator.relocate_slice(groups);
         groups.iter_mut().flat_map(|group| &mut group.items).flatten().for_each(|item| move_item(item, relocator));
         true

@@ -23,6 +23,7 @@ use super::member_table::MemberTable;
 use super::value_reader::{Readers, Table};
 use crate::base::digest::Digest;
 use crate::base::relocator::Relocator;
+use crate::store::defrag::DefragCursor;
 
 pub use edit::{SetMut, StandaloneSet};
 
@@ -107,8 +108,8 @@ unsafe impl LargeCollection for LargeSet {
         Box::new(self.clone())
     }
 
-    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
-        self.members.defragment(part, relocator, Member::defragment)
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        self.members.defragment(cursor.state(), relocator, Member::defragment)
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {

@@ -7,6 +7,8 @@ use std::ops::{Range, RangeInclusive};
 
 use smallvec::SmallVec;
 
+use crate::base::relocator::Relocator;
+
 pub(super) const ELEMENTS_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 8 << 10;
 
@@ -32,6 +34,16 @@ impl Leaf {
     pub fn allocated_bytes(&self) -> usize {
         let offsets = if self.offsets.spilled() { self.offsets.capacity() } else { 0 };
         size_of_val(&*self.indexes) + offsets * size_of::<u16>() + self.values.capacity()
+    }
+
+    pub fn defragment(&mut self, relocator: &mut Relocator) {
+        relocator.relocate_slice(&mut self.indexes);
+        relocator.relocate_vec(&mut self.values);
+        if self.offsets.spilled() {
+            let mut offsets = std::mem::take(&mut self.offsets).into_vec();
+            relocator.relocate_vec(&mut offsets);
+            self.offsets = SmallVec::from_vec(offsets);
+        }
     }
 
     pub fn last_index(&self) -> Option<u64> {

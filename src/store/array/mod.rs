@@ -17,8 +17,10 @@ use std::sync::OnceLock;
 use self::leaf::Leaf;
 use self::totals::Totals;
 pub(super) use self::unread::UnreadIndexes;
+use super::defrag::{DefragCursor, TreeCursor};
 use super::value_reader::Readers;
 use super::{LargeCollection, ValueType};
+use crate::base::relocator::Relocator;
 
 pub const INDEX_MAX: u64 = u64::MAX - 1;
 pub const ALL_INDEXES: RangeInclusive<u64> = 0..=INDEX_MAX;
@@ -86,6 +88,17 @@ unsafe impl LargeCollection for Array {
         // The copies of the leaves have no spare capacity.
         copy.leaf_bytes = copy.leaves(ALL_INDEXES).map(Leaf::allocated_bytes).sum();
         Box::new(copy)
+    }
+
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        let others = cursor.state::<TreeCursor<u64>>();
+        if matches!(others, TreeCursor::Start) {
+            self.first.defragment(relocator);
+        }
+        others.step_with_values(&mut self.others, relocator, |later, relocator| {
+            later.leaf.defragment(relocator);
+            later.totals = later.totals.take().map(|totals| relocator.relocate_box(totals).into()).unwrap_or_default();
+        })
     }
 }
 

@@ -86,6 +86,11 @@ unsafe impl LargeCollection for TestCollection {
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(TestCollection(self.0.clone()))
     }
+
+    fn defragment_part(&mut self, _: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        relocator.relocate_vec(&mut self.0);
+        false
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use super::FieldExpiry;
 use super::stored_field::{FieldRef, StoredField};
 use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
+use crate::store::defrag::{DefragCursor, TreeCursor};
 use crate::store::member;
 use crate::store::member_table::MemberTable;
 use crate::store::value_reader::{Readers, Table};
@@ -51,8 +52,10 @@ unsafe impl LargeCollection for LargeHash {
         Box::new(self.clone())
     }
 
-    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
-        self.fields.defragment(part, relocator, StoredField::defragment)
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        let (segment, expiries) = cursor.state::<(usize, TreeCursor<(u64, u64)>)>();
+        self.fields.defragment(segment, relocator, StoredField::defragment)
+            || expiries.step(&mut self.expiries, relocator).is_some()
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {

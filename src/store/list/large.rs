@@ -20,6 +20,7 @@ use super::{ListLimits, Side};
 use crate::base::relocator::Relocator;
 use crate::store::buckets::{CACHE_LINE_BYTES, prefetch};
 use crate::store::collection::{LargeCollection, PrefetchHint, PrefetchTarget, ValueType};
+use crate::store::defrag::DefragCursor;
 use crate::store::lazyfree::{self, LAZYFREE_QUEUE};
 use crate::store::listpack::{Element, Listpack};
 use crate::store::value_reader::{NodeChange, Readers};
@@ -674,8 +675,14 @@ unsafe impl LargeCollection for LargeList {
         Box::new(self.clone())
     }
 
-    fn defragment_part(&mut self, part: usize, relocator: &mut Relocator) -> bool {
-        let Some(chunk) = self.chunks.get_mut(part) else { return false };
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        let next_chunk = cursor.state::<usize>();
+        if *next_chunk == 0 {
+            relocator.relocate_deque(&mut self.chunks);
+        }
+        let Some(chunk) = self.chunks.get_mut(*next_chunk) else { return false };
+        *next_chunk += 1;
+        relocator.relocate_deque(&mut chunk.nodes);
         chunk.nodes.iter_mut().for_each(|node| node.defragment(relocator));
         true
     }

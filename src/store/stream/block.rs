@@ -23,6 +23,7 @@
 use smallvec::SmallVec;
 
 use super::StreamId;
+use crate::base::relocator::Relocator;
 use crate::store::buckets::prefetch;
 use crate::store::lazyfree;
 use crate::store::listpack::edit::{pack, pack_exact_size, push_back, replace};
@@ -357,6 +358,10 @@ impl StreamBlock {
     /// Returns the allocated bytes of the block.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity()
+    }
+
+    pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
+        relocator.relocate_vec(&mut self.bytes);
     }
 
     /// Returns the number of entries that are not deleted.

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeBounds;
 
 use super::{PendingEntry, StreamId};
+use crate::base::relocator::Relocator;
+use crate::store::defrag::TreeCursor;
 
 /// Estimated bytes of an id in one tree. Assumes that tree nodes are two thirds full.
 const ID_BYTES: usize = size_of::<(u64, StreamId)>() * 3 / 2;
@@ -32,7 +34,19 @@ pub(super) struct ClaimOrder {
     by_time: Option<BTreeSet<(u64, StreamId)>>,
 }
 
+#[derive(Default)]
+pub(super) struct ClaimOrderCursor {
+    released: TreeCursor<u64>,
+    by_time: TreeCursor<(u64, StreamId)>,
+}
+
 impl ClaimOrder {
+    /// Moves the next nodes to fuller pages. Returns false at the end.
+    pub fn defragment_part(&mut self, cursor: &mut ClaimOrderCursor, relocator: &mut Relocator) -> bool {
+        cursor.released.step(&mut self.released, relocator).is_some()
+            || self.by_time.as_mut().is_some_and(|by_time| cursor.by_time.step(by_time, relocator).is_some())
+    }
+
     pub fn memory_bytes(&self) -> usize {
         (self.released.len() + self.by_time.as_ref().map_or(0, BTreeSet::len)) * ID_BYTES
     }

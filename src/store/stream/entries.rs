@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use super::block::{StreamBlock, StreamBlockLimits, StreamEntry};
 use super::{NewId, StreamId};
+use crate::base::relocator::Relocator;
+use crate::store::defrag::TreeCursor;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::listpack::BYTES_MAX;
 use crate::store::value_reader::Readers;
@@ -98,6 +100,14 @@ impl StreamEntries {
 
     pub fn first_id(&self) -> StreamId {
         self.first_id
+    }
+
+    /// Moves the next blocks to fuller pages. Returns false at the end.
+    pub(super) fn defragment_part(&mut self, cursor: &mut TreeCursor<StreamId>, relocator: &mut Relocator) -> bool {
+        if let (TreeCursor::Start, Some((_, block))) = (&cursor, &mut self.open) {
+            block.defragment(relocator);
+        }
+        cursor.step_with_values(&mut self.sealed, relocator, StreamBlock::defragment)
     }
 
     pub fn block_count(&self) -> usize {

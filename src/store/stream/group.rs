@@ -8,8 +8,10 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeBounds};
 
-use super::claim_order::{ClaimOrder, StoredEntry};
+use super::claim_order::{ClaimOrder, ClaimOrderCursor, StoredEntry};
 use super::{GroupChange, Place, StreamId};
+use crate::base::relocator::Relocator;
+use crate::store::defrag::{NestedCursor, TreeCursor};
 use crate::store::value_reader::Readers;
 
 /// The number of a consumer in its group.
@@ -80,6 +82,15 @@ pub struct ConsumerGroup {
     readers: Option<Box<(Box<[u8]>, Readers)>>,
 }
 
+/// The progress of defragmentation in each tree of a group.
+#[derive(Default)]
+pub(super) struct GroupCursor {
+    pending: TreeCursor<StreamId>,
+    claim_order: ClaimOrderCursor,
+    consumers: NestedCursor<ConsumerId, TreeCursor<StreamId>>,
+    consumer_ids: TreeCursor<Box<[u8]>>,
+}
+
 /// Estimated bytes per pending entry, in the group's tree and the consumer's tree together. Assumes that tree nodes are
 /// two thirds full.
 const PENDING_BYTES: usize = (size_of::<(StreamId, PendingEntry)>() + size_of::<StreamId>()) * 3 / 2;
@@ -98,6 +109,16 @@ impl ConsumerGroup {
             + self.consumers.len() * CONSUMER_BYTES
             + self.pending.len() * PENDING_BYTES
             + self.claim_order.memory_bytes()
+    }
+
+    /// Moves the next part of the group to fuller pages. Returns false at the end.
+    pub(super) fn defragment_part(&mut self, cursor: &mut GroupCursor, relocator: &mut Relocator) -> bool {
+        cursor.pending.step(&mut self.pending, relocator).is_some()
+            || self.claim_order.defragment_part(&mut cursor.claim_order, relocator)
+            || cursor.consumer_ids.step(&mut self.consumer_ids, relocator).is_some()
+            || cursor.consumers.step(&mut self.consumers, relocator, |consumer, cursor, relocator| {
+                cursor.step(&mut consumer.pending, relocator).is_some()
+            })
     }
 
     /// Calls `work`, and tells `readers` before each part of the group changes. `name` is the name of the group.

@@ -5,9 +5,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::{ConsumerGroup, GroupChange, Producers, StreamEntries};
+use super::group::GroupCursor;
+use super::{ConsumerGroup, GroupChange, Producers, StreamEntries, StreamId};
 use crate::base::digest::Digest;
+use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
+use crate::store::defrag::{DefragCursor, NestedCursor, TreeCursor};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::{LargeCollection, ValueType};
 
@@ -50,6 +53,12 @@ unsafe impl LargeCollection for Stream {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
+    }
+
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        let (blocks, groups) = cursor.state::<(TreeCursor<StreamId>, NestedCursor<Box<[u8]>, GroupCursor>)>();
+        self.entries.defragment_part(blocks, relocator)
+            || groups.step(&mut self.groups, relocator, ConsumerGroup::defragment_part)
     }
 
     /// Prefetches the end of the stream, where entries are added.

@@ -9,7 +9,9 @@ use super::rank_tree::{RankTree, RankTreeIter};
 use super::scored_member::{ScoredMember, ScoredMemberRef};
 use crate::base::double::parse_double;
 use crate::base::number::parse_i64;
+use crate::base::relocator::Relocator;
 use crate::store::collection::{PrefetchHint, PrefetchTarget};
+use crate::store::defrag::DefragCursor;
 use crate::store::member::hash;
 use crate::store::member_table::{MemberTable, TableItem};
 use crate::store::value_reader::{Readers, Table};
@@ -90,6 +92,16 @@ impl LargeZset {
 
     pub fn memory_bytes(&self) -> usize {
         size_of::<LargeZset>() + self.tree.memory_bytes() + self.index.memory_bytes()
+    }
+
+    /// Moves the next segment of the index, or the next leaf of the tree. Returns false at the end.
+    pub(super) fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        let (segment, rank) = cursor.state::<(usize, u64)>();
+        self.index.defragment(segment, relocator, |_, _| ())
+            || self.tree.defragment_leaf(rank, relocator, &mut |old, new| {
+                // The old element is freed, so only its address is compared.
+                *self.index.find_mut(hash_of(&new), |element| *element == old).expect("each element is indexed") = new;
+            })
     }
 
     /// Returns the number of places and of segments in the index.
@@ -347,6 +359,23 @@ mod tests {
             }
         }
         assert_eq!(seen, model.len());
+    }
+
+    #[test]
+    fn index_and_order_follow_the_elements_that_defragmentation_moves() {
+        let (mut zset, mut rng, mut relocator) = (LargeZset::default(), Rng::from_seed(3), Relocator::new().unwrap());
+        // With equal scores, a search reads the elements to which the inner nodes refer.
+        (0..30_000).for_each(|_| assert!(zset.insert(0.0, format!("{:040}", rng.below(1 << 60)).as_bytes())));
+        zset.remove_ranks(0..24_000);
+        let (expected, mut cursor) = (zset.clone(), DefragCursor::default());
+        crate::base::memory::flush_thread_cache();
+        while zset.defragment_part(&mut cursor, &mut relocator) {}
+        assert!(relocator.moved_count > 1000);
+        let _in_freed_places: Vec<_> = (0..30_000).map(|_| ScoredMember::new(9.0, &[b'x'; 40])).collect();
+        assert!(zset.range(0..6000, false).eq(expected.range(0..6000, false)));
+        for (rank, (score, member)) in (0..).zip(expected.range(0..6000, false)) {
+            assert_eq!(zset.rank(member), Some((rank, score)));
+        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use super::scored_member::{ScoredMember, ScoredMemberRef};
 use super::tree_node::{InnerNode, LeafNode, RemoveTarget, TreeNode};
 use crate::base::memory::size_class;
+use crate::base::relocator::Relocator;
 
 /// Number of elements that the iterator prefetches.
 const PREFETCHED_ELEMENTS: usize = 8;
@@ -93,6 +94,23 @@ impl RankTree {
             moved.set_score(score);
             self.insert(moved);
         }
+    }
+
+    /// Moves the leaf that contains `rank` to fuller pages, and sets `rank` to the start of the next leaf. Calls
+    /// `on_move` with the old and the new reference of each moved element. Returns false after the last leaf.
+    pub fn defragment_leaf(
+        &mut self,
+        rank: &mut u64,
+        relocator: &mut Relocator,
+        on_move: &mut impl FnMut(ScoredMemberRef, ScoredMemberRef),
+    ) -> bool {
+        let has_leaf = *rank < self.len;
+        if has_leaf {
+            let (root, passed) =
+                std::mem::replace(&mut self.root, TreeNode::empty()).defragment_leaf(*rank, relocator, on_move);
+            (self.root, *rank) = (root, *rank + passed);
+        }
+        has_leaf
     }
 
     /// Prefetches the leaf that contains (score, member), or into which it would be inserted.

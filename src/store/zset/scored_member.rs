@@ -14,6 +14,7 @@
 //!   calls these functions removes the reference from the index before it drops the element. `RankTree::set_score` can
 //!   move an element to another leaf, but keeps its allocation.
 //! - When an element is removed, the tree updates the references in the inner nodes above its leaf.
+//! - When defragmentation moves an element, it updates these references and the reference in the index.
 //! - When a whole sorted set is dropped, its index is dropped without reading the elements.
 //!
 //! All of this happens under the lock of the key's slot.
@@ -24,6 +25,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 
 use crate::base::memory::size_class;
+use crate::base::relocator::Relocator;
 
 const SCORE_BYTES: usize = 8;
 /// Members of at least this length have an additional length field of 8 bytes.
@@ -81,6 +83,12 @@ impl ScoredMember {
 
     pub fn set_score(&mut self, score: f64) {
         self.reference().set_score(score);
+    }
+
+    /// Moves the element to a fuller page. The caller must then update all references to the element.
+    pub(super) fn defragment(&mut self, relocator: &mut Relocator) {
+        // SAFETY: `new` allocated the memory with this layout, and `self` owns it.
+        self.0 = unsafe { relocator.relocate(self.0, layout(self.reference().used_bytes())) };
     }
 }
 

@@ -6,6 +6,7 @@
 //! be empty.
 
 use super::scored_member::{ScoredMember, ScoredMemberRef};
+use crate::base::relocator::Relocator;
 use crate::store::buckets::{prefetch, prefetch_two_lines};
 use crate::store::lazyfree;
 
@@ -309,6 +310,37 @@ impl TreeNode {
         inner.insert_at(0, left);
         inner.insert_at(1, right);
         TreeNode::Inner(inner)
+    }
+
+    /// See [`super::rank_tree::RankTree::defragment_leaf`]. An inner node moves together with its first leaf. Returns
+    /// this node, and the number of elements from `rank` to the end of the leaf.
+    pub fn defragment_leaf(
+        self,
+        rank: u64,
+        relocator: &mut Relocator,
+        on_move: &mut impl FnMut(ScoredMemberRef, ScoredMemberRef),
+    ) -> (TreeNode, u64) {
+        match self {
+            TreeNode::Leaf(mut leaf) => {
+                for element in leaf.elements.iter_mut().flatten() {
+                    let old = element.reference();
+                    element.defragment(relocator);
+                    if element.reference() != old {
+                        on_move(old, element.reference());
+                    }
+                }
+                let passed = leaf.len as u64 - rank;
+                (TreeNode::Leaf(relocator.relocate_box(leaf)), passed)
+            }
+            TreeNode::Inner(mut inner) => {
+                let (at, rest) = inner.child_of_rank(rank);
+                let child = inner.nodes[at].take().expect("the place must be occupied");
+                let (child, passed) = child.defragment_leaf(rest, relocator, on_move);
+                inner.nodes[at] = Some(child);
+                inner.update_summary(at);
+                (TreeNode::Inner(if rank == 0 { relocator.relocate_box(inner) } else { inner }), passed)
+            }
+        }
     }
 
     /// Returns the number of elements in a leaf, or of subtrees in an inner node.

@@ -9,7 +9,9 @@ use super::large::{LargeZset, SortedMembers};
 use super::packed;
 use super::range::{LexRange, ScoreRange};
 use super::rank_tree;
+use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
+use crate::store::defrag::DefragCursor;
 use crate::store::encoding_limits::PackedLimits;
 use crate::store::listpack::{self, BYTES_MAX, ElementText, Listpack};
 use crate::store::{CollectionValue, Encoding, Entry, EntryRef, LargeCollection, ValueType};
@@ -34,6 +36,10 @@ unsafe impl LargeCollection for LargeZset {
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
+    }
+
+    fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        LargeZset::defragment_part(self, cursor, relocator)
     }
 
     fn prefetch_step(&self, hint: &mut PrefetchHint<'_>, step: u32) -> bool {
