@@ -49,10 +49,23 @@ pub fn restrict_name_lookups() {
     }
 }
 
-/// Lets the process end without a message if it writes to a closed pipe. Rust ignores this signal by default.
-pub fn end_on_closed_pipe() {
-    // SAFETY: the default action needs no handler.
-    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
+/// Lets SIGPIPE end the process without a message if the reader of its standard output or standard error has gone.
+/// A write to any other closed pipe or socket only fails.
+pub fn end_on_closed_output() {
+    extern "C" fn on_closed_pipe(signal: libc::c_int) {
+        let mut outputs =
+            [libc::STDOUT_FILENO, libc::STDERR_FILENO].map(|fd| libc::pollfd { fd, events: 0, revents: 0 });
+        // SAFETY: `poll` gets the length of the array. A handler of a signal may call these three functions.
+        unsafe {
+            libc::poll(outputs.as_mut_ptr(), outputs.len() as libc::nfds_t, 0);
+            if outputs.iter().any(|output| output.revents & (libc::POLLERR | libc::POLLHUP) != 0) {
+                libc::signal(signal, libc::SIG_DFL);
+                libc::raise(signal);
+            }
+        }
+    }
+    // SAFETY: the handler has the right type, and uses no state of the process.
+    unsafe { libc::signal(libc::SIGPIPE, on_closed_pipe as *const () as libc::sighandler_t) };
 }
 
 /// Asks the kernel for time slices of `nanos` nanoseconds for the calling thread. Kernels before 6.12 ignore this.

@@ -43,7 +43,7 @@ enum ToolCommand {
 
 /// Runs the tool with the arguments of the process. Returns the exit status.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> i32 {
-    process::end_on_closed_pipe();
+    process::end_on_closed_output();
     process::restrict_name_lookups();
     commands::install();
     let arguments = match ToolArguments::try_parse_from(arguments) {
