@@ -50,6 +50,7 @@ const TIME_AND_ENTROPY: &[&str] = &[
 /// Files that may have unsafe code, as prefixes of their paths in src/.
 const UNSAFE_FILES: &[&str] = &[
     "base/",
+    "tls/library.rs",
     "store/",
     "log/disk.rs",
     "log/segment.rs",

@@ -1,5 +1,5 @@
 //! Fuzz target: configuration files, ACL files, the rules of ACL SETUSER, nodes.conf, `last-loss-file`, backup.json,
-//! CLUSTER SYNCSLOTS, `tls-ciphers`, decimals, INFO for the metrics, HTTP headers, and Lua code. The server compiles Lua
+//! CLUSTER SYNCSLOTS, decimals, INFO for the metrics, HTTP headers, and Lua code. The server compiles Lua
 //! code and analyzes its bytecode, but does not run it.
 //!
 //! For every input:
@@ -30,8 +30,6 @@ repeat n = n + 1 until n >= 3
 redis.register_function('f', f)
 return f(KEYS, unpack(KEYS))";
 
-const CIPHERS: &str = "ECDHE+AESGCM:CHACHA20:+AES128:-ECDSA:!aNULL:@STRENGTH";
-
 static LUA: LazyLock<LuaEngine> = LazyLock::new(|| LuaEngine::new(false));
 
 fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
@@ -42,7 +40,7 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         let (before, rest) = file.as_bytes().split_at(file.len() * usize::from(*position) / 255);
         [before, input, rest.get(usize::from(*removed)..).unwrap_or_default()].concat()
     };
-    match format % 13 {
+    match format % 12 {
         0 => round_trips::configuration(&changed(round_trips::CONFIGURATION)),
         1 => round_trips::acl_file(&changed(round_trips::ACL_FILE)),
         2 => round_trips::nodes_file(&changed(round_trips::NODES_FILE)),
@@ -51,12 +49,11 @@ fuzz_target!(init: cairn::commands::install(), |data: &[u8]| {
         5 => round_trips::loss_file(&changed(round_trips::LOSS_FILE)),
         6 => round_trips::backup_manifest(&changed(round_trips::BACKUP_MANIFEST)),
         7 => round_trips::sync_command(&changed(round_trips::SYNC_COMMAND)),
-        8 => cairn::tls::ciphers::for_tls12(&String::from_utf8_lossy(&changed(CIPHERS))).is_ok(),
-        9 => FixedPoint::parse(input)
+        8 => FixedPoint::parse(input)
             .inspect(|number| assert_eq!(Some(number.to_long_double()), LongDouble::parse(input)))
             .is_some(),
-        10 => round_trips::metrics(&changed(round_trips::INFO)),
-        11 => round_trips::http_headers(&changed(round_trips::HTTP_HEADERS)),
+        9 => round_trips::metrics(&changed(round_trips::INFO)),
+        10 => round_trips::http_headers(&changed(round_trips::HTTP_HEADERS)),
         _ => round_trips::acl_rules(&input.split(|byte| *byte == ARGUMENT_END).collect::<Vec<_>>()),
     };
 });

@@ -1,14 +1,11 @@
-//! The fields of a certificate. Unlike the parser of rustls, this also reads version 1, which OpenSSL writes by default.
+//! Reads the fields of a certificate.
 
-use rustls::CertificateError;
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
-use webpki::RawPublicKeyEntity;
-use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
-use x509_cert::der::oid::{AssociatedOid, ObjectIdentifier};
-use x509_cert::der::{Decode, Encode};
-use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
+use openssl::asn1::{Asn1Time, Asn1TimeRef};
+use openssl::nid::Nid;
+use openssl::x509::X509Ref;
 
+use super::library;
+use crate::base::clock;
 use crate::config::choices::CertificateUser;
 
 /// What INFO shows of a certificate.
@@ -20,124 +17,47 @@ pub struct CertificateSummary {
     pub end_seconds: u64,
 }
 
-#[derive(Debug)]
-pub(super) struct Certificate {
-    pub der: CertificateDer<'static>,
-    pub public_key: SubjectPublicKeyInfoDer<'static>,
-    parsed: CertificateInner<Raw>,
+pub(super) fn summary(certificate: &X509Ref) -> CertificateSummary {
+    let serial = certificate.serial_number().to_bn().and_then(|number| number.to_hex_str());
+    CertificateSummary {
+        serial: serial.map_or(String::new(), |digits| format!("{:0>2}", &**digits)),
+        end_seconds: unix_seconds(certificate.not_after()),
+    }
 }
 
-impl Certificate {
-    pub fn parse(der: &[u8]) -> Result<Certificate, CertificateError> {
-        let parsed = CertificateInner::<Raw>::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-        let public_key = parsed.tbs_certificate().subject_public_key_info().to_der();
-        let public_key = public_key.map_err(|_| CertificateError::BadEncoding)?.into();
-        Ok(Certificate { der: der.to_vec().into(), public_key, parsed })
-    }
+/// Returns 0 for a time that is invalid or before 1970.
+fn unix_seconds(time: &Asn1TimeRef) -> u64 {
+    let since_epoch = Asn1Time::from_unix(0).and_then(|epoch| epoch.diff(time));
+    since_epoch.map_or(0, |span| (i64::from(span.days) * 86_400 + i64::from(span.secs)).max(0) as u64)
+}
 
-    fn fields(&self) -> &TbsCertificateInner<Raw> {
-        self.parsed.tbs_certificate()
-    }
+pub(super) fn is_current(certificate: &X509Ref) -> bool {
+    (unix_seconds(certificate.not_before())..=unix_seconds(certificate.not_after()))
+        .contains(&(clock::unix_ms() / 1000))
+}
 
-    pub fn check_time(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = self.fields().validity();
-        match now.as_secs() {
-            now if now < validity.not_before.to_unix_duration().as_secs() => Err(CertificateError::NotValidYet),
-            now if now > validity.not_after.to_unix_duration().as_secs() => Err(CertificateError::Expired),
-            _ => Ok(()),
+/// Returns true if `subject` has the name of `issuer` as its issuer, and a signature of its key. This does not say that
+/// `issuer` may sign.
+pub(super) fn has_signed(issuer: &X509Ref, subject: &X509Ref) -> bool {
+    let has_signed = issuer.subject_name().try_cmp(subject.issuer_name()).is_ok_and(|order| order.is_eq())
+        && issuer.public_key().and_then(|key| subject.verify(&key)).unwrap_or(false);
+    library::clear_errors();
+    has_signed
+}
+
+/// Returns the user names in a field of the certificate.
+pub(super) fn names(certificate: &X509Ref, field: CertificateUser) -> Vec<String> {
+    let names = match field {
+        CertificateUser::Off => Vec::new(),
+        CertificateUser::CommonName => {
+            let first = certificate.subject_name().entries_by_nid(Nid::COMMONNAME).next();
+            first.and_then(|name| name.data().to_string().ok()).into_iter().collect()
         }
-    }
-
-    pub fn summary(&self) -> CertificateSummary {
-        let bytes = self.fields().serial_number().as_bytes();
-        let significant = bytes.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(bytes);
-        CertificateSummary {
-            serial: significant.iter().map(|byte| format!("{byte:02X}")).collect(),
-            end_seconds: self.fields().validity().not_after.to_unix_duration().as_secs(),
+        CertificateUser::Uri => {
+            let names = certificate.subject_alt_names().into_iter().flatten();
+            names.filter_map(|name| name.uri().map(str::to_owned)).collect()
         }
-    }
-
-    pub fn validity_text(&self) -> String {
-        let validity = self.fields().validity();
-        format!("from {} to {}", validity.not_before, validity.not_after)
-    }
-
-    /// Returns true if the key of this certificate has made `signature` with one of the algorithms.
-    pub fn has_signed(
-        &self,
-        message: &[u8],
-        signature: &[u8],
-        algorithms: &[&dyn SignatureVerificationAlgorithm],
-    ) -> bool {
-        RawPublicKeyEntity::try_from(&self.public_key).is_ok_and(|key| {
-            algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, message, signature).is_ok())
-        })
-    }
-
-    pub fn has_issued(&self, other: &Certificate, algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
-        let signed = other.fields().to_der().ok().zip(other.parsed.signature().as_bytes());
-        self.fields().subject() == other.fields().issuer()
-            && signed.is_some_and(|(message, signature)| self.has_signed(&message, signature, algorithms))
-    }
-
-    /// Returns true if this certificate may sign others, with `depth` more authorities between it and the peer.
-    pub fn is_authority(&self, depth: usize) -> bool {
-        let (constraints, usage) =
-            (self.fields().get_extension::<BasicConstraints>(), self.fields().get_extension::<KeyUsage>());
-        let allows_depth = |limit: u8| depth <= usize::from(limit);
-        matches!(constraints, Ok(Some((_, found))) if found.ca && found.path_len_constraint.is_none_or(allows_depth))
-            && usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.key_cert_sign()))
-    }
-
-    /// Returns true for a self-issued certificate of version 1. This version cannot say that it is an authority.
-    pub fn is_old_root(&self) -> bool {
-        self.fields().version() == Version::V1 && self.is_self_issued()
-    }
-
-    pub fn is_self_issued(&self) -> bool {
-        self.fields().subject() == self.fields().issuer()
-    }
-
-    /// Returns true if the extended key usage is missing, or includes this purpose.
-    pub fn allows(&self, purpose: &webpki::KeyUsage) -> bool {
-        let is_purpose = |id: &ObjectIdentifier| id.arcs().map(|arc| arc as usize).eq(purpose.oid_values());
-        let usage = self.fields().get_extension::<ExtendedKeyUsage>();
-        usage.is_ok_and(|usage| usage.is_none_or(|(_, usage)| usage.0.iter().any(is_purpose)))
-    }
-
-    /// Returns true if the certificate has name constraints, or a critical extension that this module does not check.
-    pub fn has_other_limits(&self) -> bool {
-        self.fields().extensions().into_iter().flatten().any(|extension| {
-            let is_checked = [BasicConstraints::OID, KeyUsage::OID, ExtendedKeyUsage::OID].contains(&extension.extn_id);
-            extension.critical && !is_checked || extension.extn_id == NameConstraints::OID
-        })
-    }
-
-    pub fn names(&self, field: CertificateUser) -> Vec<String> {
-        match field {
-            CertificateUser::Off => Vec::new(),
-            CertificateUser::CommonName => self
-                .fields()
-                .subject()
-                .common_name()
-                .ok()
-                .flatten()
-                .map(|name| name.value().into_owned())
-                .into_iter()
-                .collect(),
-            CertificateUser::Uri => {
-                let names = self
-                    .fields()
-                    .get_extension::<SubjectAltName>()
-                    .ok()
-                    .flatten()
-                    .into_iter()
-                    .flat_map(|(_, names)| names.0);
-                let uri = |name| {
-                    if let GeneralName::UniformResourceIdentifier(uri) = name { Some(uri.to_string()) } else { None }
-                };
-                names.filter_map(uri).collect()
-            }
-        }
-    }
+    };
+    library::clear_errors();
+    names
 }

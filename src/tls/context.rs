@@ -4,61 +4,81 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use openssl::error::ErrorStack;
+use openssl::ssl::{SslContext, SslContextBuilder, SslOptions, SslSessionCacheMode, SslVerifyMode};
 use parking_lot::RwLock;
-use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::NoServerSessionStorage;
-use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
-use super::certificate::CertificateSummary;
-use super::ciphers;
-use super::files::{IdentityFiles, read_certificates};
+use super::certificate::{self, CertificateSummary};
+use super::files::{Identity, IdentityFiles};
 use super::handshake::{TlsAcceptor, TlsConnector};
-use super::session_cache::SessionCache;
-use super::trust::{ClientTrust, Trust, TrustFiles};
+use super::library;
+use super::protocols::{self, Side};
+use super::trust::{Trust, TrustFiles};
 use crate::config::Config;
 use crate::config::byte_string::ByteString;
 use crate::config::choices::TlsAuthClients;
 
-/// The allowed versions and cipher suites.
-struct Protocols {
-    versions: Vec<&'static SupportedProtocolVersion>,
-    provider: Arc<CryptoProvider>,
+/// The size of the session cache if the directive sets no limit or a higher one.
+const SESSIONS_MAX: u32 = 100_000;
+
+/// Runs `load` with OpenSSL ready, and leaves no error in the queue of this thread.
+fn with_library<T>(load: impl FnOnce() -> T) -> T {
+    library::init();
+    let loaded = load();
+    library::clear_errors();
+    loaded
 }
 
-impl Protocols {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange, but the alternative takes minutes to build")]
-    fn new(config: &Config) -> Result<Protocols, String> {
-        let versions = ciphers::versions(&config.tls_protocols)?;
-        let mut cipher_suites = ciphers::for_tls13(&config.tls_ciphersuites)?;
-        if versions.contains(&&rustls::version::TLS12) {
-            cipher_suites.extend(ciphers::for_tls12(&config.tls_ciphers)?);
-        }
-        Ok(Protocols { versions, provider: Arc::new(CryptoProvider { cipher_suites, ..ring::default_provider() }) })
-    }
+fn failed(errors: ErrorStack) -> String {
+    format!("OpenSSL: {}", library::reason(&errors))
+}
 
-    fn load_trust(&self, files: &TrustFiles) -> Result<Arc<Trust>, String> {
-        files.load(self.provider.signature_verification_algorithms).map(Arc::new)
-    }
+/// Returns a context that resumes no sessions. `auth` says if the peer needs a certificate.
+fn new_context(
+    config: &Config,
+    side: Side,
+    trust: &Arc<Trust>,
+    identity: Option<&Identity>,
+    auth: TlsAuthClients,
+) -> Result<SslContextBuilder, String> {
+    let mut context = protocols::new_context(config, side)?;
+    identity.map_or(Ok(()), |identity| identity.add_to(&mut context))?;
+    trust.add_to(&mut context).map_err(failed)?;
+    context.set_verify(match auth {
+        TlsAuthClients::No => SslVerifyMode::NONE,
+        TlsAuthClients::Optional => SslVerifyMode::PEER,
+        TlsAuthClients::Yes => SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,
+    });
+    context.set_session_cache_mode(SslSessionCacheMode::OFF);
+    context.set_options(SslOptions::NO_TICKET);
+    context.set_num_tickets(0).map_err(failed)?;
+    Ok(context)
+}
 
-    fn connector(&self, trust: Arc<Trust>, identity: Option<&IdentityFiles>) -> Result<TlsConnector, String> {
-        let builder = ClientConfig::builder_with_provider(self.provider.clone()).with_protocol_versions(&self.versions);
-        let builder =
-            builder.expect("each version has a suite").dangerous().with_custom_certificate_verifier(trust.clone());
-        let mut client = match identity {
-            Some(identity) => builder.with_client_cert_resolver(identity.load(&self.provider, &trust)?),
-            None => builder.with_no_client_auth(),
-        };
-        client.resumption = Resumption::disabled();
-        Ok(TlsConnector(Some(Arc::new(client))))
-    }
+fn client_context(config: &Config, trust: &Arc<Trust>, identity: Option<&Identity>) -> Result<SslContext, String> {
+    new_context(config, Side::Client, trust, identity, TlsAuthClients::Yes).map(SslContextBuilder::build)
+}
+
+/// Lets clients resume sessions: with a ticket, or from the cache if they use TLS 1.2 without tickets.
+fn allow_resumption(context: &mut SslContextBuilder, config: &Config) -> Result<(), ErrorStack> {
+    let size = Some(config.tls_session_cache_size).filter(|size| (1..SESSIONS_MAX).contains(size));
+    context.set_session_cache_mode(SslSessionCacheMode::SERVER);
+    context.set_session_cache_size(size.unwrap_or(SESSIONS_MAX) as i32);
+    library::set_session_timeout(context, config.tls_session_cache_timeout);
+    context.set_session_id_context(b"cairn")?;
+    context.clear_options(SslOptions::NO_TICKET);
+    // One ticket is enough, because it works many times, and each resumed session gets a new one.
+    context.set_num_tickets(1)
 }
 
 impl TlsConnector {
     /// Returns a connector for the tool, with the default versions and cipher suites.
     pub fn load(trust: &TrustFiles, identity: Option<&IdentityFiles>) -> Result<TlsConnector, String> {
-        let protocols = Protocols::new(&Config::default())?;
-        protocols.connector(protocols.load_trust(trust)?, identity)
+        with_library(|| {
+            let trust = trust.load()?;
+            let identity = identity.map(|files| files.load(&trust)).transpose()?;
+            Ok(TlsConnector(Some(client_context(&Config::default(), &trust, identity.as_ref())?)))
+        })
     }
 }
 
@@ -82,11 +102,9 @@ impl TlsContext {
         let own = identity(config, "tls", [&config.tls_cert_file, &config.tls_key_file], &config.tls_key_file_pass)?;
         let as_client = [&config.tls_client_cert_file, &config.tls_client_key_file];
         let has_client_files = as_client.iter().any(|name| !name.is_empty());
-        let as_client = if has_client_files {
-            identity(config, "tls-client", as_client, &config.tls_client_key_file_pass)?
-        } else {
-            own.clone()
-        };
+        let as_client = has_client_files
+            .then(|| identity(config, "tls-client", as_client, &config.tls_client_key_file_pass))
+            .transpose()?;
         let trust = TrustFiles {
             file: path(config, &config.tls_ca_cert_file),
             directory: path(config, &config.tls_ca_cert_dir),
@@ -96,38 +114,48 @@ impl TlsContext {
                 "tls-auth-clients, tls-replication and tls-cluster need tls-ca-cert-file or tls-ca-cert-dir".into()
             );
         }
-        let protocols = Protocols::new(config)?;
-        let summary = |files: &IdentityFiles| Some(read_certificates(&files.certificate).ok()?[0].summary());
-        let (own_summary, client_summary) = (summary(&own), summary(&as_client).filter(|_| has_client_files));
-        let trust = protocols.load_trust(&trust)?;
-        let own = own.load(&protocols.provider, &trust)?;
-        if connects {
-            trust.warn_if_refused(&as_client.certificate);
+        with_library(|| TlsContext::from_files(config, &trust, &own, as_client.as_ref())).map(Some)
+    }
+
+    fn from_files(
+        config: &Config,
+        trust: &TrustFiles,
+        own: &IdentityFiles,
+        as_client: Option<&IdentityFiles>,
+    ) -> Result<TlsContext, String> {
+        let trust = trust.load()?;
+        let (own, as_client) = (own.load(&trust)?, as_client.map(|files| files.load(&trust)).transpose()?);
+        let summary = |identity: &Identity| certificate::summary(&identity.certificate);
+        let certificates = [Some(summary(&own)), as_client.as_ref().map(summary), trust.first_to_expire()];
+
+        let mut for_clients = new_context(config, Side::Server, &trust, Some(&own), config.tls_auth_clients)?;
+        let mut for_bus = new_context(config, Side::Server, &trust, Some(&own), TlsAuthClients::Yes)?;
+        if config.tls_session_caching && config.tls_session_cache_timeout > 0 {
+            allow_resumption(&mut for_clients, config).map_err(failed)?;
         }
-        let acceptor = |auth: TlsAuthClients, has_cache: bool| {
-            let builder = ServerConfig::builder_with_provider(protocols.provider.clone());
-            let builder = builder.with_protocol_versions(&protocols.versions).expect("each version has a suite");
-            let verifier = ClientTrust { trust: trust.clone(), is_required: auth == TlsAuthClients::Yes };
-            let builder = match auth {
-                TlsAuthClients::No => builder.with_no_client_auth(),
-                TlsAuthClients::Yes | TlsAuthClients::Optional => builder.with_client_cert_verifier(Arc::new(verifier)),
-            };
-            let mut server = builder.with_cert_resolver(own.clone());
-            server.ignore_client_order = config.tls_prefer_server_ciphers;
-            if has_cache {
-                server.session_storage = Arc::new(SessionCache::new(config));
-            } else {
-                (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
-            }
-            TlsAcceptor(Arc::new(server))
-        };
-        Ok(Some(TlsContext {
-            for_clients: acceptor(config.tls_auth_clients, config.tls_session_caching),
-            for_bus: acceptor(TlsAuthClients::Yes, false),
-            certificates: [own_summary, client_summary, trust.first_to_expire()],
-            anonymous_connector: protocols.connector(trust.clone(), None)?,
-            connector: protocols.connector(trust, Some(&as_client))?,
-        }))
+        let dh_file = path(config, &config.tls_dh_params_file);
+        let set_dh_parameters = |context| protocols::set_dh_parameters(context, dh_file.as_deref());
+        if let [Err(reason), _] = [&mut for_clients, &mut for_bus].map(set_dh_parameters) {
+            tracing::warn!("The Diffie-Hellman parameters of OpenSSL are used in place of {reason}");
+        }
+        let (for_clients, for_bus) = (TlsAcceptor(for_clients.build()), TlsAcceptor(for_bus.build()));
+
+        let as_client = as_client.as_ref().unwrap_or(&own);
+        let connector = client_context(config, &trust, Some(as_client))?;
+        if (config.tls_replication || config.tls_cluster)
+            && let Err(error) = for_bus.try_client(&connector)
+            && error.kind() == io::ErrorKind::InvalidData
+        {
+            tracing::warn!("A Cairn server with the same CA file refuses {}: {error}", as_client.path.display());
+        }
+        let anonymous_connector = TlsConnector(Some(client_context(config, &trust, None)?));
+        Ok(TlsContext {
+            for_clients,
+            for_bus,
+            connector: TlsConnector(Some(connector)),
+            anonymous_connector,
+            certificates,
+        })
     }
 }
 

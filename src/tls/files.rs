@@ -4,22 +4,15 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
-use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit};
-use md5::{Digest, Md5};
-use pem::Pem;
-use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{PrivateKeyDer, UnixTime};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use x509_cert::der::{Any, Decode, Encode, TagNumber};
+use openssl::error::ErrorStack;
+use openssl::pkey::{PKey, Private};
+use openssl::ssl::{SslContextBuilder, SslMode};
+use openssl::x509::{X509, X509Ref};
 
-use super::certificate::Certificate;
+use super::certificate;
+use super::library::{self, KeyError, reason};
 use super::trust::Trust;
-use crate::base::clock;
 use crate::config::byte_string::ByteString;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -28,11 +21,7 @@ pub(super) fn in_file(path: &Path, reason: impl Display) -> String {
     format!("{}: {reason}", path.display())
 }
 
-pub(super) fn now() -> UnixTime {
-    UnixTime::since_unix_epoch(Duration::from_millis(clock::unix_ms()))
-}
-
-fn read_sections(path: &Path) -> Result<Vec<Pem>, String> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     // Opening a pipe could block for ever.
     let metadata = fs::metadata(path).map_err(|error| in_file(path, error))?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
@@ -42,24 +31,42 @@ fn read_sections(path: &Path) -> Result<Vec<Pem>, String> {
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text))
         .map_err(|error| in_file(path, error))?;
-    // The error of the parser can contain a part of a key.
-    pem::parse_many(text).map_err(|_| in_file(path, "its PEM format is invalid"))
+    Ok(text)
 }
 
 /// Returns at least one certificate.
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<Certificate>, String> {
-    let sections = read_sections(path)?.into_iter().filter(|section| section.tag() == "CERTIFICATE");
-    match sections.map(|section| Certificate::parse(section.contents())).collect::<Result<Vec<_>, _>>() {
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<X509>, String> {
+    match library::parse_certificates(&read(path)?) {
         Ok(found) if found.is_empty() => Err(in_file(path, "it has no certificate in PEM format")),
         Ok(found) => Ok(found),
-        Err(_) => Err(in_file(path, "a certificate is damaged")),
+        Err(errors) => Err(in_file(path, format!("a certificate or its PEM format is damaged: {}", reason(&errors)))),
     }
 }
 
-pub(super) fn require_current(path: &Path, certificate: &Certificate) -> Result<(), String> {
-    let reason =
-        || format!("the certificate has expired or is not valid yet. It is valid {}", certificate.validity_text());
-    certificate.check_time(now()).map_err(|_| in_file(path, reason()))
+pub(super) fn require_current(path: &Path, certificate: &X509Ref) -> Result<(), String> {
+    if certificate::is_current(certificate) {
+        return Ok(());
+    }
+    let time = |time: &openssl::asn1::Asn1TimeRef| {
+        // A damaged time cannot be formatted.
+        let mut text = String::new();
+        std::fmt::write(&mut text, format_args!("{time}")).map_or_else(|_| "an invalid time".into(), |()| text)
+    };
+    let (start, end) = (time(certificate.not_before()), time(certificate.not_after()));
+    Err(in_file(path, format!("the certificate has expired or is not valid yet. It is valid from {start} to {end}")))
+}
+
+fn read_key(path: &Path, passphrase: &[u8]) -> Result<PKey<Private>, String> {
+    library::parse_key(&read(path)?, passphrase).map_err(|error| {
+        let reason = match error {
+            KeyError::Unreadable => "it has no private key in PEM format, or the key is damaged",
+            KeyError::Encrypted if passphrase.is_empty() => "the key is encrypted, and its passphrase is not set",
+            KeyError::Encrypted => {
+                "the passphrase is wrong, or the cipher is not supported. `openssl pkey -aes256` converts a key"
+            }
+        };
+        in_file(path, reason)
+    })
 }
 
 /// The certificate that this process shows, and its key.
@@ -72,92 +79,41 @@ pub struct IdentityFiles {
     pub passphrase: ByteString,
 }
 
+/// The content of [`IdentityFiles`].
+pub(super) struct Identity {
+    pub path: PathBuf,
+    pub certificate: X509,
+    issuers: Vec<X509>,
+    key: PKey<Private>,
+}
+
 impl IdentityFiles {
-    /// If the file has no issuers, takes them from `trust`, as OpenSSL does.
-    pub(super) fn load(&self, provider: &CryptoProvider, trust: &Trust) -> Result<Arc<SingleCertAndKey>, String> {
-        let chain = read_certificates(&self.certificate)?;
-        require_current(&self.certificate, &chain[0])?;
-        let section = read_sections(&self.key)?.into_iter().find(|section| section.tag().ends_with("PRIVATE KEY"));
-        let section = section.ok_or_else(|| in_file(&self.key, "it has no private key in PEM format"))?;
-        let key = decode_key(&section, self.passphrase.as_bytes()).map_err(|reason| in_file(&self.key, reason))?;
-        let load = |key| provider.key_provider.load_private_key(key).ok();
-        let key = load(key.clone_key()).or_else(|| load(with_public_key(&key, &chain[0])?)).ok_or_else(|| {
-            in_file(&self.key, "the key is damaged, or is not RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519")
-        })?;
-        if key.public_key().is_none_or(|public_key| public_key != chain[0].public_key) {
+    /// If the file has no issuers, takes them from `trust`.
+    pub(super) fn load(&self, trust: &Trust) -> Result<Identity, String> {
+        let mut issuers = read_certificates(&self.certificate)?;
+        let certificate = issuers.remove(0);
+        require_current(&self.certificate, &certificate)?;
+        let key = read_key(&self.key, self.passphrase.as_bytes())?;
+        if !certificate.public_key().is_ok_and(|public_key| public_key.public_eq(&key)) {
             return Err(in_file(&self.key, format!("the key does not belong to {}", self.certificate.display())));
         }
-        let issuers = if let [only] = &chain[..] { trust.intermediates_of(only) } else { Vec::new() };
-        let sent = chain.iter().chain(issuers).map(|certificate| certificate.der.clone());
-        Ok(Arc::new(CertifiedKey::new(sent.collect(), key).into()))
-    }
-}
-
-/// Returns an EC key in the format SEC1, with the public key of the certificate. This part is optional in a file, but
-/// ring requires it. ring also checks that it matches the private key.
-fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate) -> Option<PrivateKeyDer<'static>> {
-    let fields_of = |sequence: &[u8]| Vec::<Any>::from_der(sequence).ok();
-    let mut fields = fields_of(key.secret_der())?;
-    if let PrivateKeyDer::Pkcs8(_) = key {
-        fields = fields_of(fields.get(2)?.value())?;
-    }
-    let public_key = fields_of(&certificate.public_key)?.get(1)?.to_der().ok()?;
-    // Keep the version and the private key.
-    fields.truncate(2);
-    fields.push(Any::new(TagNumber(1).context_specific(true), public_key).ok()?);
-    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
-}
-
-fn decode_key(section: &Pem, passphrase: &[u8]) -> Result<PrivateKeyDer<'static>, &'static str> {
-    let bytes = match section.headers().get("DEK-Info") {
-        None if section.tag() != "ENCRYPTED PRIVATE KEY" => {
-            return PrivateKeyDer::try_from(section.contents().to_vec()).map_err(|_| "the key is damaged");
+        if issuers.is_empty() {
+            issuers = trust.intermediates_of(&certificate);
         }
-        _ if passphrase.is_empty() => return Err("the key is encrypted, and its passphrase is not set"),
-        Some(method) => decrypt_traditional(method, section.contents(), passphrase),
-        None => EncryptedPrivateKeyInfoRef::try_from(section.contents())
-            .and_then(|encrypted| encrypted.decrypt(passphrase))
-            .map(|document| document.as_bytes().to_vec())
-            .ok(),
-    };
-    let key = bytes.and_then(|bytes| PrivateKeyDer::try_from(bytes).ok());
-    key.ok_or("the passphrase is wrong, or the cipher is not supported. `openssl pkey -aes256` converts a key")
-}
-
-/// Decrypts the format from before PKCS #8. `method` is the name of the cipher, a comma, and the IV in hexadecimal digits.
-fn decrypt_traditional(method: &str, bytes: &[u8], passphrase: &[u8]) -> Option<Vec<u8>> {
-    let (cipher, digits) = method.split_once(',')?;
-    let byte_at = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    let iv: Vec<u8> = (0..digits.len()).step_by(2).map(byte_at).collect::<Option<_>>()?;
-    let salt = iv.get(..8)?;
-    let first = Md5::digest([passphrase, salt].concat());
-    let key = [first, Md5::digest([&first, passphrase, salt].concat())].concat();
-    match cipher {
-        "AES-128-CBC" => decrypt_cbc::<aes::Aes128>(&key[..16], &iv, bytes),
-        "AES-192-CBC" => decrypt_cbc::<aes::Aes192>(&key[..24], &iv, bytes),
-        "AES-256-CBC" => decrypt_cbc::<aes::Aes256>(&key, &iv, bytes),
-        "DES-EDE3-CBC" => decrypt_cbc::<des::TdesEde3>(&key[..24], &iv, bytes),
-        _ => None,
+        Ok(Identity { path: self.certificate.clone(), certificate, issuers, key })
     }
 }
 
-fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], bytes: &[u8]) -> Option<Vec<u8>> {
-    let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?;
-    decryptor.decrypt_padded::<Pkcs7>(&mut bytes.to_vec()).map(<[u8]>::to_vec).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::random::Rng;
-
-    #[test]
-    fn a_damaged_method_of_a_traditional_key_is_refused() {
-        let mut rng = Rng::from_seed(1);
-        let pieces = ["AES-128-CBC", "DES-EDE3-CBC", ",", "0", "00112233AABBCCDD", "é", "+1"];
-        for _ in 0..2000 {
-            let method: String = (0..rng.below(6)).map(|_| pieces[rng.below(pieces.len() as u64) as usize]).collect();
-            assert_eq!(decrypt_traditional(&method, &[0; 15], b"secret"), None, "{method}");
-        }
+impl Identity {
+    pub fn add_to(&self, context: &mut SslContextBuilder) -> Result<(), String> {
+        // Otherwise OpenSSL would search the issuers again in each handshake.
+        context.set_mode(SslMode::NO_AUTO_CHAIN);
+        library::allow_any_own_issuer(context);
+        let mut add = || -> Result<(), ErrorStack> {
+            context.set_certificate(&self.certificate)?;
+            context.set_private_key(&self.key)?;
+            self.issuers.iter().try_for_each(|issuer| context.add_extra_chain_cert(issuer.clone()))
+        };
+        add().map_err(|errors| in_file(&self.path, format!("OpenSSL refuses the certificate: {}", reason(&errors))))
     }
 }

@@ -3,71 +3,78 @@
 //! A write reports bytes as written only after the socket has taken their records, as a write without TLS does. So callers
 //! need no flush, and the kernel has each reported byte if the process is killed.
 
-use std::io::{self, BufRead, ErrorKind, Read, Write};
+use std::fmt::Display;
+use std::io::{self, ErrorKind, Read, Write};
+use std::mem;
 
+use openssl::ssl::{self, ErrorCode, SslStream};
+use openssl::x509::X509;
 use parking_lot::Mutex;
-use rustls::Connection;
+use tokio::io::ReadBuf;
 
-use super::certificate::Certificate;
-use super::stream::WriteWith;
-use super::trust::certificate_fault;
+use super::library;
+use super::records::{BATCH_BYTES, RECORD_BYTES, Records};
 
-/// Estimated memory of the keys and the input buffer of rustls.
-const KEYS_AND_INPUT_BYTES: usize = 8 << 10;
+/// Estimated memory that OpenSSL needs for an idle connection.
+const LIBRARY_BYTES: usize = 12 << 10;
+/// OpenSSL answers some records with an alert, which waits for the next write. This limits the memory of such alerts.
+const UNSENT_BYTES_MAX: usize = 2 * BATCH_BYTES;
 
 pub(super) struct Session(Mutex<SessionState>);
 
 struct SessionState {
-    connection: Connection,
+    ssl: SslStream<Records>,
     /// Number of bytes that are encrypted, but that no write has reported yet.
     unreported_bytes: usize,
-    /// Estimated part of these bytes that the socket has not taken yet.
-    unsent_bytes: usize,
-    /// An error that came after some input. The next read returns it.
-    read_error: Option<io::Error>,
+    input: Input,
+}
+
+enum Input {
+    Open,
+    /// The next read that has no bytes returns this error. Then the input is closed.
+    Failed(io::Error),
+    Closed,
 }
 
 impl Session {
-    pub fn new(connection: Connection) -> Session {
-        debug_assert!(!connection.is_handshaking());
-        Session(Mutex::new(SessionState { connection, unreported_bytes: 0, unsent_bytes: 0, read_error: None }))
+    pub fn new(ssl: SslStream<Records>) -> Session {
+        debug_assert!(ssl.ssl().is_init_finished());
+        Session(Mutex::new(SessionState { ssl, unreported_bytes: 0, input: Input::Open }))
     }
 
-    /// Passes up to `limit` decrypted bytes to `take`, and returns their number. 0 means that the peer has closed its side.
-    /// Reads until `socket` has no more bytes, so `socket` must not block.
-    pub fn read(&self, socket: &mut dyn Read, limit: usize, mut take: impl FnMut(&[u8])) -> io::Result<usize> {
-        let (mut state, mut count) = (self.0.lock(), 0);
-        while count < limit {
-            let error = match state.connection.reader().into_first_chunk() {
-                Ok([]) => break,
-                Ok(chunk) => {
-                    let length = chunk.len().min(limit - count);
-                    take(&chunk[..length]);
-                    state.connection.reader().consume(length);
-                    count += length;
-                    continue;
-                }
-                // Many clients close without an alert. This is safe, because the parsers notice an incomplete message.
-                Err(error) if error.kind() == ErrorKind::UnexpectedEof => break,
-                Err(_) => match state.receive(socket) {
-                    Ok(()) => continue,
-                    Err(error) => error,
-                },
-            };
-            if count == 0 {
-                return Err(error);
+    /// Appends decrypted bytes to `into`. Appends nothing if the peer has closed its side. Reads until `into` is full or
+    /// `socket` has no more bytes, so `socket` must not block.
+    pub fn read(&self, socket: &mut dyn Read, into: &mut ReadBuf<'_>) -> io::Result<()> {
+        let (mut state, room) = (self.0.lock(), into.remaining());
+        while into.remaining() > 0 && matches!(state.input, Input::Open) {
+            if state.has_unread() {
+                state.input = state.decrypt(into);
+                continue;
             }
-            state.read_error = Some(error).filter(|error| error.kind() != ErrorKind::WouldBlock);
-            break;
+            match state.ssl.get_mut().receive(socket, into.remaining()) {
+                // Many clients close without an alert. This is safe, because the parsers notice an incomplete message.
+                Ok(0) => state.input = Input::Closed,
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => state.input = Input::Failed(error),
+            }
         }
-        Ok(count)
+        state.ssl.get_mut().release_buffers();
+        match state.input {
+            _ if into.remaining() < room || room == 0 => Ok(()),
+            Input::Open => Err(ErrorKind::WouldBlock.into()),
+            Input::Failed(_) | Input::Closed => match mem::replace(&mut state.input, Input::Closed) {
+                Input::Failed(error) => Err(error),
+                Input::Open | Input::Closed => Ok(()),
+            },
+        }
     }
 
-    /// Returns true if decrypted bytes, an error or the end of the input wait for the next read.
+    /// Returns true if bytes, an error or the end of the input wait for the next read.
     pub fn has_input(&self) -> bool {
-        let mut state = self.0.lock();
-        state.read_error.is_some()
-            || !state.connection.reader().into_first_chunk().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        let state = self.0.lock();
+        !matches!(state.input, Input::Open) || state.has_unread()
     }
 
     /// Encrypts and sends the first bytes of `bytes`, and returns their number. After an error or a partial write, the next
@@ -76,8 +83,7 @@ impl Session {
         let mut state = self.0.lock();
         if state.unreported_bytes == 0 {
             state.flush(socket)?;
-            state.unreported_bytes = state.connection.writer().write(bytes)?;
-            state.unsent_bytes = state.unreported_bytes;
+            state.unreported_bytes = state.encrypt(&bytes[..bytes.len().min(BATCH_BYTES)])?;
         }
         state.flush(socket)?;
         let count = state.unreported_bytes.min(bytes.len());
@@ -90,54 +96,65 @@ impl Session {
         let mut state = self.0.lock();
         assert_eq!(state.unreported_bytes, 0, "the last write is complete");
         state.flush(socket)?;
-        state.connection.writer().write_all(message)?;
+        state.encrypt(message)?;
         state.flush(socket)
     }
 
     /// Tells the peer that no more bytes follow.
     pub fn close(&self, socket: &mut dyn Write) -> io::Result<()> {
         let mut state = self.0.lock();
-        state.connection.send_close_notify();
+        // This fails after an error of the protocol. Then the alert for that error is sent.
+        let _ = state.ssl.shutdown();
         state.flush(socket)
     }
 
     /// Returns the estimated memory, with the records that the socket has not taken yet.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Session>() + KEYS_AND_INPUT_BYTES + self.0.lock().unsent_bytes
+        size_of::<Session>() + LIBRARY_BYTES + self.0.lock().ssl.get_ref().memory_bytes()
     }
 
-    pub fn peer_certificate(&self) -> Option<Certificate> {
-        Certificate::parse(self.0.lock().connection.peer_certificates()?.first()?).ok()
+    pub fn peer_certificate(&self) -> Option<X509> {
+        self.0.lock().ssl.ssl().peer_certificate()
     }
 }
 
 impl SessionState {
-    /// Reads from the socket once, and decrypts the complete records.
-    fn receive(&mut self, socket: &mut dyn Read) -> io::Result<()> {
-        self.read_error.take().map_or(Ok(()), Err)?;
-        self.connection.read_tls(socket)?;
-        self.connection.process_new_packets().map(drop).map_err(protocol_error)
+    /// Returns true if OpenSSL may have bytes for a read. It never reads past the end of a record.
+    fn has_unread(&self) -> bool {
+        self.ssl.get_ref().has_unread() || self.ssl.ssl().pending() > 0
+    }
+
+    /// Decrypts at most one record, and returns the new state of the input.
+    fn decrypt(&mut self, into: &mut ReadBuf<'_>) -> Input {
+        match self.ssl.ssl_read(into.initialize_unfilled_to(into.remaining().min(RECORD_BYTES))) {
+            Ok(count) => into.advance(count),
+            Err(error) if error.code() == ErrorCode::WANT_READ => {}
+            Err(error) if error.code() == ErrorCode::ZERO_RETURN => return Input::Closed,
+            Err(error) => return Input::Failed(library_error(&error)),
+        }
+        match self.ssl.get_ref().unsent_bytes() > UNSENT_BYTES_MAX {
+            true => Input::Failed(protocol_error("the peer has caused too many alerts")),
+            false => Input::Open,
+        }
+    }
+
+    /// Encrypts all bytes, and returns their number.
+    fn encrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.ssl.ssl_write(bytes).map_err(|error| library_error(&error))
     }
 
     fn flush(&mut self, socket: &mut dyn Write) -> io::Result<()> {
-        let mut count_sent = |sent: &usize| self.unsent_bytes = self.unsent_bytes.saturating_sub(*sent);
-        flush(&mut self.connection, &mut WriteWith(|bytes: &[u8]| socket.write(bytes).inspect(&mut count_sent)))
+        self.ssl.get_mut().send(socket)
     }
 }
 
-pub(super) fn flush(connection: &mut Connection, socket: &mut dyn Write) -> io::Result<()> {
-    while connection.wants_write() {
-        if connection.write_tls(socket)? == 0 {
-            return Err(ErrorKind::WriteZero.into());
-        }
-    }
-    Ok(())
+pub(super) fn protocol_error(reason: impl Display) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, format!("TLS: {reason}"))
 }
 
-pub(super) fn protocol_error(error: rustls::Error) -> io::Error {
-    let error = match &error {
-        rustls::Error::InvalidCertificate(fault) => format!("invalid peer certificate: {}", certificate_fault(fault)),
-        other => other.to_string(),
-    };
-    io::Error::new(ErrorKind::InvalidData, format!("TLS: {error}"))
+pub(super) fn library_error(error: &ssl::Error) -> io::Error {
+    match error.ssl_error() {
+        Some(errors) => protocol_error(library::reason(errors)),
+        None => protocol_error(error),
+    }
 }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fmt, slice};
 
+use openssl::x509::X509;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::certificate::Certificate;
+use super::certificate;
 use super::session::Session;
 use crate::config::choices::CertificateUser;
 
@@ -43,7 +44,7 @@ impl<S> Stream<S> {
         self.session.is_some()
     }
 
-    /// Returns true if decrypted bytes, an error or the end of the input wait in the session. The socket does not show these.
+    /// Returns true if bytes, an error or the end of the input wait in the session. The socket does not show these.
     pub fn has_buffered_input(&self) -> bool {
         self.session.as_ref().is_some_and(|session| session.has_input())
     }
@@ -57,21 +58,22 @@ impl<S> Stream<S> {
     /// Returns the user names in a field of the certificate of the peer.
     pub fn peer_names(&self, field: CertificateUser) -> Vec<String> {
         let certificate = (field != CertificateUser::Off).then(|| self.peer_certificate()).flatten();
-        certificate.map_or(Vec::new(), |certificate| certificate.names(field))
+        certificate.map_or(Vec::new(), |peer| certificate::names(&peer, field))
     }
 
     pub fn has_peer_certificate(&self) -> bool {
         self.peer_certificate().is_some()
     }
 
-    pub(super) fn peer_certificate(&self) -> Option<Certificate> {
+    fn peer_certificate(&self) -> Option<X509> {
         self.session.as_ref()?.peer_certificate()
     }
 
     /// Reads and decrypts. `input` must read from the socket, and must not block.
-    pub fn read_from(&self, mut input: impl Read, mut into: &mut [u8]) -> io::Result<usize> {
+    pub fn read_from(&self, mut input: impl Read, into: &mut [u8]) -> io::Result<usize> {
         let Some(session) = &self.session else { return input.read(into) };
-        session.read(&mut input, into.len(), |chunk| into.write_all(chunk).expect("the chunk is within the limit"))
+        let mut into = ReadBuf::new(into);
+        session.read(&mut input, &mut into).map(|()| into.filled().len())
     }
 
     /// Writes with `send`, which writes to the socket.
@@ -220,7 +222,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
             let mut records = ReadBuf::new(records);
             or_would_block(Pin::new(&mut *socket).poll_read(cx, &mut records)).map(|()| records.filled().len())
         };
-        or_pending(session.read(&mut ReadWith(receive), into.remaining(), |chunk| into.put_slice(chunk)).map(drop))
+        or_pending(session.read(&mut ReadWith(receive), into))
     }
 }
 

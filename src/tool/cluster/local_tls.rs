@@ -5,9 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rcgen::{CertificateParams, DnType, KeyPair};
-
 use super::Credentials;
+use crate::tls::SelfSigned;
 
 pub(super) const CERTIFICATE_FILE: &str = "tls.crt";
 pub(super) const KEY_FILE: &str = "tls.key";
@@ -30,11 +29,8 @@ pub(super) fn create(dir: &Path) -> io::Result<()> {
     if files(dir).is_some() {
         return Ok(());
     }
-    let key = KeyPair::generate().map_err(io::Error::other)?;
-    let mut parameters = CertificateParams::new(["localhost".into(), "127.0.0.1".into()]).map_err(io::Error::other)?;
-    parameters.distinguished_name.push(DnType::CommonName, "localhost");
-    let certificate = parameters.self_signed(&key).map_err(io::Error::other)?;
+    let SelfSigned { certificate, key } = SelfSigned::generate()?;
     let mut key_file = File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(KEY_FILE))?;
-    key_file.write_all(key.serialize_pem().as_bytes())?;
-    fs::write(dir.join(CERTIFICATE_FILE), certificate.pem())
+    key_file.write_all(&key)?;
+    fs::write(dir.join(CERTIFICATE_FILE), certificate)
 }

@@ -37,6 +37,15 @@ impl Certificates {
         self.shell(&format!("openssl req -x509 {NEW_EC_KEY} -subj /CN={name} -keyout {name}.key -out {name}.crt"));
     }
 
+    /// Like [`Certificates::issue`], for a certificate that signs itself.
+    pub fn issue_root(&self, name: &str, extensions: &str) {
+        self.shell(&format!(
+            "echo '{extensions}' > extensions
+             openssl req -new {NEW_EC_KEY} -subj /CN={name} -keyout {name}.key -out request
+             openssl x509 -req -in request -key {name}.key -extfile extensions -out {name}.crt"
+        ));
+    }
+
     /// Makes `name.crt`, and `name.key` if it is missing. `extensions` are lines in the format of OpenSSL.
     pub fn issue(&self, name: &str, issuer: &str, extensions: &str) {
         self.issue_with(name, issuer, extensions, "-days 2");

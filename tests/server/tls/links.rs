@@ -139,7 +139,7 @@ fn the_bus_needs_a_certificate_even_if_clients_need_none() {
     let (node, bus_port) = start_node(&made, Program::Cairn, "--tls-cluster yes --tls-auth-clients no");
     assert_eq!(made.cli("", node.port, "PING"), "PONG");
     made.cli("", bus_port, "PING");
-    wait_until("the reason is logged", || node.server.log().contains("peer sent no certificates"));
+    wait_until("the reason is logged", || node.server.log().contains("peer did not return a certificate"));
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! TLS for clients. The other side is always OpenSSL.
 
 mod certificates;
+mod chains;
 mod links;
+mod tool;
 mod web;
 
 use std::io::{Read, Write};
@@ -77,6 +79,9 @@ fn a_passphrase_can_have_any_bytes() {
     let (mut client, key) = (server.client(), made.path("locked.key"));
     let command: [&[u8]; 6] = [b"CONFIG", b"SET", b"tls-key-file", key.as_bytes(), b"tls-key-file-pass", b"caf\xe9"];
     assert_eq!(client.command(&command), Reply::ok());
+    for wrong in ["cafe".to_owned(), "long".repeat(1000)] {
+        assert!(client.run(&format!("CONFIG SET tls-key-file-pass {wrong}")).error().contains("passphrase is wrong"));
+    }
     assert_eq!(made.cli("node", port, "PING"), "PONG");
 }
 
@@ -129,6 +134,8 @@ fn the_usual_forms_of_keys_are_read() {
         ("rsa", "rsa -traditional -des3"),
         ("rsa", "pkey -aes192"),
         ("rsa", "pkey -des3"),
+        ("rsa", "pkcs8 -topk8 -v2 des3"),
+        ("rsa", "pkcs8 -topk8 -scrypt"),
         ("ec", "pkey"),
         ("ec", "ec -aes256"),
         ("ec", "ec -no_public"),
@@ -170,6 +177,7 @@ fn a_bad_file_is_named_and_changes_nothing() {
         ("tls-key-file", "old.key", "does not belong to"),
         ("tls-key-file", "node.crt", "no private key"),
         ("tls-key-file", "locked.key", "passphrase is not set"),
+        ("tls-ca-cert-file", "node.key", "no certificate"),
         ("tls-ca-cert-file", "old.crt", "has expired"),
         ("tls-ca-cert-dir", "missing", "No such file"),
     ] {
@@ -219,11 +227,12 @@ fn versions_ciphers_and_the_session_cache_follow_their_directives() {
     let made = Certificates::new();
     let TlsServer { server, port } = made.start(Program::Cairn, "");
     let (aes, chacha) = ("ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305");
-    let both = format!("-tls1_2 -cipher {aes}:{chacha}");
+    let (cbc, both) = ("ECDHE-ECDSA-AES128-SHA256", format!("-tls1_2 -cipher {aes}:{chacha}"));
     for (directives, options, expected) in [
         (format!("tls-ciphers {chacha}:{aes}"), both.as_str(), format!("Cipher is {aes}")),
         ("tls-prefer-server-ciphers yes".into(), &both, format!("Cipher is {chacha}")),
         ("tls-ciphersuites TLS_AES_128_GCM_SHA256".into(), "", "Cipher is TLS_AES_128_GCM_SHA256".into()),
+        (format!("tls-ciphers {cbc}"), "-tls1_2", format!("Cipher is {cbc}")),
         ("tls-protocols TLSv1.3".into(), "-tls1_2", "Cipher is (NONE)".into()),
         ("tls-protocols TLSv1.2".into(), "-tls1_3", "Cipher is (NONE)".into()),
     ] {
@@ -231,13 +240,36 @@ fn versions_ciphers_and_the_session_cache_follow_their_directives() {
         let output = handshake(&made, port, options);
         assert!(output.contains(&expected), "{directives}: {output}");
     }
+    check(&mut server.client(), "CONFIG SET tls-protocols \"TLSv1.2 TLSv1.3\" => +OK");
     for (directives, is_resumed) in
         [("tls-session-caching no", false), ("tls-session-caching yes", true), ("tls-session-cache-timeout 0", false)]
     {
         check(&mut server.client(), &format!("CONFIG SET {directives} => +OK"));
-        handshake(&made, port, "-sess_out session");
-        assert_eq!(handshake(&made, port, "-sess_in session").contains("Reused,"), is_resumed, "{directives}");
+        for kind in ["-tls1_2", "-tls1_2 -no_ticket", "-tls1_3"] {
+            made.shell("rm -f session");
+            assert!(handshake(&made, port, &format!("{kind} -sess_out session")).contains("+OK"));
+            let output = handshake(&made, port, &format!("{kind} -sess_in session"));
+            assert_eq!(output.contains("Reused,") && output.contains("+OK"), is_resumed, "{directives} {kind}");
+        }
     }
+}
+
+#[test]
+fn diffie_hellman_uses_its_file_or_the_parameters_of_openssl() {
+    let made = Certificates::new();
+    made.shell(
+        "openssl genrsa -out rsa.key 2048; openssl genpkey -genparam -algorithm DH -pkeyopt group:ffdhe3072 -out dh",
+    );
+    made.issue("rsa", "ca", "");
+    let own = made.path("rsa");
+    let TlsServer { server, port } =
+        made.start(Program::Cairn, &format!("--tls-cert-file {own}.crt --tls-key-file {own}.key --tls-ciphers DHE"));
+    for (file, bits) in [("dh", 3072), ("missing", 2048)] {
+        check(&mut server.client(), &format!("CONFIG SET tls-dh-params-file {} => +OK", made.path(file)));
+        let output = handshake(&made, port, "-tls1_2 -cipher DHE");
+        assert!(output.contains(&format!("DH, {bits} bits")) && output.contains("+OK"), "{output}");
+    }
+    assert!(server.log().contains(&format!("in place of {}: No such file", made.path("missing"))), "{}", server.log());
 }
 
 #[test]
