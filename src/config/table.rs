@@ -25,7 +25,6 @@ const ULONG_MAX: i128 = u64::MAX as i128;
 /// No limit for the number of arguments of a `Repeated` directive.
 const UNLIMITED: usize = usize::MAX;
 
-const NO_DHE: Support = NoEffect("Cairn exchanges keys only with elliptic curves.");
 const OWN_HANDSHAKES: Support = NoEffect("Handshakes run on the main thread, which serves no clients.");
 const NO_REWRITE: Support =
     NoEffect("Cairn writes no append-only file. It compacts the log of each slot in the background.");
@@ -126,9 +125,9 @@ section "TLS" {
     /// Password of the private key in tls-client-key-file, if it is encrypted.
     tls_client_key_file_pass: ByteString = unset(), "tls-client-key-file-pass", Text(TextFormat::Any),
         [MUTABLE SENSITIVE EMPTY_IS_UNSET], Supported;
-    /// File with Diffie-Hellman parameters, in PEM format. Only old versions of OpenSSL need it.
+    /// File with Diffie-Hellman parameters, in PEM format. Empty means those of OpenSSL.
     tls_dh_params_file: ByteString = unset(), "tls-dh-params-file", Text(TextFormat::Any),
-        [MUTABLE REAPPLY EMPTY_IS_UNSET], NO_DHE;
+        [MUTABLE REAPPLY EMPTY_IS_UNSET], Supported;
     /// File with the CA certificates that the server trusts, in PEM format.
     tls_ca_cert_file: ByteString = unset(), "tls-ca-cert-file", Text(TextFormat::Any), [MUTABLE REAPPLY EMPTY_IS_UNSET],
         Supported;
@@ -142,9 +141,9 @@ section "TLS" {
     tls_replication: bool = false, "tls-replication", Bool, [MUTABLE], Supported;
     /// Use TLS for the cluster bus and for MIGRATE.
     tls_cluster: bool = false, "tls-cluster", Bool, [MUTABLE], Supported;
-    /// Allowed TLS versions, such as "TLSv1.2 TLSv1.3". Empty means these two. Cairn has no older version.
+    /// Allowed TLS versions, such as "TLSv1.2 TLSv1.3". Empty means these two.
     tls_protocols: String = unset(), "tls-protocols", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
-    /// Allowed ciphers for TLS 1.2, in the syntax of OpenSSL. Cairn has those with ECDHE, and with AES-GCM or CHACHA20.
+    /// Allowed ciphers for TLS 1.2, in the syntax of OpenSSL.
     tls_ciphers: String = unset(), "tls-ciphers", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
     /// Allowed cipher suites for TLS 1.3.
     tls_ciphersuites: String = unset(), "tls-ciphersuites", Text(TextFormat::Any), [MUTABLE EMPTY_IS_UNSET], Supported;
@@ -152,9 +151,9 @@ section "TLS" {
     tls_prefer_server_ciphers: bool = false, "tls-prefer-server-ciphers", Bool, [MUTABLE], Supported;
     /// Allow clients to resume TLS sessions.
     tls_session_caching: bool = true, "tls-session-caching", Bool, [MUTABLE], Supported;
-    /// Maximum number of TLS sessions in the cache. 0, and values above 100,000, mean 100,000.
+    /// Maximum number of cached sessions of TLS 1.2 clients without tickets. 0, and values above 100,000, mean 100,000.
     tls_session_cache_size: u32 = 20480, "tls-session-cache-size", Integer(0, INT_MAX), [MUTABLE], Supported;
-    /// Seconds during which a TLS session can be resumed.
+    /// Seconds during which a TLS session can be resumed. 0 turns resumption off.
     tls_session_cache_timeout: u32 = 300, "tls-session-cache-timeout", Integer(0, INT_MAX), [MUTABLE], Supported;
     /// The field of a client certificate that names its ACL user.
     tls_auth_clients_user: CertificateUser = CertificateUser::Off, "tls-auth-clients-user",
