@@ -14,6 +14,7 @@
 use cairn::base::key_slot::SlotId;
 use cairn::log::stream_file::StreamMark;
 use cairn::replication::history::History;
+use cairn::replication::primary_start::ReplicaHistory;
 use cairn::replication::parallel_run::{KeySlots, Plan, Planner, RequestKind, StreamState};
 use cairn::replication::stream_parser::{InvalidStream, StreamParser};
 use cairn::resp::parser::{Parsed, PartialRequest, ProtocolError, RequestLimits, parse, resume_parse};
@@ -143,7 +144,10 @@ fn check_plan(input: &[u8], whole: &[Request]) {
 fn check_history(input: &[u8]) {
     if let Some(history) = History::parse(&[b"HISTORY ", &[b'a'; 40][..], b" ", input].concat()) {
         assert_eq!(history.branch_point(&history).map(|point| point.offset), Some(history.end.offset));
-        assert_eq!(History::parse(history.to_string().as_bytes()), Some(history));
+        assert!(history.covers(&history) && !history.is_ahead_of(&history));
+        assert_eq!(History::parse(history.to_string().as_bytes()).as_ref(), Some(&history));
+        let sent = ReplicaHistory { history, has_followed: input.len().is_multiple_of(2) };
+        assert_eq!(ReplicaHistory::parse(sent.to_string().as_bytes()), Some(sent));
     }
 }
 

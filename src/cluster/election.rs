@@ -20,6 +20,7 @@ use super::node::{Node, NodeKey, flag};
 use super::position::ShardData;
 use super::state::ClusterState;
 use super::step::{Action, LinkId, PrimaryLink};
+use crate::replication::takeover::Takeover;
 
 /// Delay of the vote request for each other replica with more data. A quarter of the node timeout is used instead if
 /// that is shorter.
@@ -71,9 +72,13 @@ impl ClusterState {
         };
         let is_forced = is_manual && !self.manual_failover.is_agreed();
         let is_stopped = !is_manual && self.settings.no_failover;
+        let has_data = self.environment.data != ShardData::Missing;
         match self.is_in_sync(self.myself()).filter(|_| !is_forced) {
-            Some(true) if !is_stopped && self.environment.data != ShardData::Missing => {}
+            Some(true) if !is_stopped && has_data && !self.has_obstacle_to(Takeover::InSyncElection) => {}
             Some(_) => return self.withdraw_from_election(),
+            None if is_manual && !is_forced && self.has_obstacle_to(Takeover::Handover) => {
+                return self.end_overdue_election(primary);
+            }
             None if is_stopped || !is_manual && self.data_forbids_election(primary) => {
                 return self.end_overdue_election(primary);
             }
@@ -96,6 +101,10 @@ impl ClusterState {
         } else {
             self.end_overdue_election(primary);
         }
+    }
+
+    fn has_obstacle_to(&self, takeover: Takeover) -> bool {
+        self.environment.obstacle.is_some_and(|obstacle| obstacle.forbids(takeover))
     }
 
     /// Stops waiting for votes if their deadline has passed.
@@ -141,7 +150,8 @@ impl ClusterState {
             ShardData::Earlier => has_waited,
             ShardData::Synced => has_waited || self.may_take_over_early(self.myself()) && !may_drop_commands,
         };
-        let is_old = is_too_old || !may_ask;
+        let takeover = Takeover::Election { accepts_old_data: settings.replica_validity_factor == 0 };
+        let is_old = is_too_old || !may_ask || self.has_obstacle_to(takeover) || self.expects_better_claim(primary);
         if is_old && !self.election.has_logged_old_data {
             tracing::warn!("This node cannot replace its primary now, because its data is too old.");
         }

@@ -30,6 +30,7 @@ impl ClusterState {
         }
         self.forget_expired();
         self.check_own_data();
+        self.check_data_claim();
         self.update_announcement();
         self.update_in_sync_set();
         self.repeat_meets();
@@ -185,6 +186,7 @@ impl ClusterState {
         };
         if let Some(key) = receiver {
             self.add_in_sync_extensions(self.node(key), &mut extensions);
+            extensions.data_claim = self.claim_for(self.node(key), &extensions.in_sync_sets);
             extensions.move_records = self.move_records_for(key);
             // Redis 8 uses the same extension type for its secret, so it must not get the address. Only Valkey has this flag.
             if is_to_cairn || self.node(key).has(flag::SHORT_HEADER) {
@@ -248,9 +250,10 @@ impl ClusterState {
         }
         self.read_identity(sender, header, extensions);
         self.read_in_sync_sets(sender, &extensions.in_sync_sets);
+        self.read_data_claim(sender, extensions);
         self.read_open_votes(&extensions.open_votes);
         self.close_votes(header, extensions, is_answer);
-        if !self.is_from_before_promotion(sender, header) {
+        if !self.is_from_before_promotion(sender, header) && !self.may_have_forgotten_promotion(sender, header) {
             self.read_role(sender, header);
             self.read_inherited_slots(sender, header, extensions);
             self.read_slots(link, sender, header);

@@ -30,6 +30,9 @@ const WAIT_MS: u64 = 2000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct AcksPeriod {
     started_ms: u64,
+    /// True if the data of this primary was not proven when the period began. Such a period acknowledges nothing, and
+    /// keeps the set as it is. See `data_claims`.
+    is_provisional: bool,
     /// End of the replication stream when the period began. `None` until the server reports this offset.
     first_offset: Option<u64>,
     /// Offset up to which replies may be sent. It is never below `first_offset`. `None` while a needed replica has no
@@ -104,7 +107,9 @@ impl ClusterState {
 
     /// Begins or ends the period, if the role, the slots or the directive have changed.
     pub(super) fn update_acks_period(&mut self) {
-        if !self.needs_acks() {
+        let has_new_proof =
+            self.has_proven_data() && self.acks_period.as_ref().is_some_and(|period| period.is_provisional);
+        if !self.needs_acks() || has_new_proof {
             self.acks_period = None;
         }
         let is_turned_off =
@@ -125,6 +130,7 @@ impl ClusterState {
     /// Takes over the set of the shard after a failover. The caller tells the other nodes.
     pub(super) fn inherit_in_sync_set(&mut self) {
         self.complete_own_data();
+        self.stored_claim = None;
         let newest = self.newest_set(self.myself());
         if self.needs_acks() || newest.is_some_and(|set| !set.members.is_empty()) {
             self.begin_acks_period(newest.map_or(0, |set| set.version.epoch).max(self.myself().config_epoch));
@@ -137,8 +143,11 @@ impl ClusterState {
         let known = self.newest_set(self.myself()).into_iter().flat_map(|set| &set.members);
         let replicas: Vec<NodeId> = known.copied().filter(|member| *member != id).collect();
         if self.needs_acks() {
-            self.acks_period = Some(AcksPeriod { started_ms: self.environment.now_ms, ..AcksPeriod::default() });
-            self.announce_set(epoch, [vec![id], replicas].concat());
+            let (started_ms, is_provisional) = (self.environment.now_ms, !self.has_proven_data());
+            self.acks_period = Some(AcksPeriod { started_ms, is_provisional, ..AcksPeriod::default() });
+            if !is_provisional || self.in_sync_set(self.myself()).is_none_or(|set| set.primary != id) {
+                self.announce_set(epoch, [vec![id], replicas].concat());
+            }
         } else {
             self.announce_set(epoch, Vec::new());
         }
@@ -147,7 +156,10 @@ impl ClusterState {
     fn announce_set(&mut self, epoch: u64, members: Vec<NodeId>) {
         let myself = self.myself();
         let known = self.newest_set(myself).into_iter().chain(self.in_sync_sets.get(&myself.id));
-        let number = known.map(|set| set.version.number.saturating_add(1)).fold(self.environment.now_ms, u64::max);
+        // The set of a provisional period must not replace a set that an old nodes.conf lacks.
+        let is_provisional = self.acks_period.as_ref().is_some_and(|period| period.is_provisional);
+        let lowest = if is_provisional { 1 } else { self.environment.now_ms };
+        let number = known.map(|set| set.version.number.saturating_add(1)).fold(lowest, u64::max);
         let version = SetVersion { epoch, number };
         let set = InSyncSet { primary: myself.id, shard_id: myself.shard_id, version, members };
         tracing::info!("The in-sync replicas are now {:?}.", set.replicas().collect::<Vec<_>>());
@@ -156,6 +168,11 @@ impl ClusterState {
             period.electable.extend(set.replicas());
         }
         self.store_set(set);
+    }
+
+    /// Returns the running period, if it may acknowledge writes and change the set.
+    fn proven_period(&self) -> Option<&AcksPeriod> {
+        self.acks_period.as_ref().filter(|period| !period.is_provisional && self.has_proven_data())
     }
 
     /// Returns the set of the running period.
@@ -184,7 +201,7 @@ impl ClusterState {
     }
 
     fn advance_acknowledged_offset(&mut self) {
-        let Some(period) = self.acks_period.as_ref().filter(|_| self.own_data.is_complete()) else { return };
+        let Some(period) = self.proven_period() else { return };
         let lowest = period.electable.iter().chain(&period.joining).map(|id| self.offset_of(id)).min().flatten();
         let is_enough = period.confirmed_count() >= self.settings.replica_acks;
         let offset = lowest.filter(|lowest| is_enough && period.first_offset.is_some_and(|first| *lowest >= first));
@@ -215,7 +232,7 @@ impl ClusterState {
             self.connected_links(|_, _| true)
                 .into_iter()
                 .for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
-        } else if self.acks_period.is_some() && !self.is_set_confirmed() {
+        } else if self.proven_period().is_some() && !self.is_set_confirmed() {
             let links = self.connected_links(|_, node| node.is_voter() && node.ping_sent_ms == 0);
             links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         }
@@ -226,7 +243,8 @@ impl ClusterState {
         self.acks_period.as_mut()?.joining.clear();
         // A replica lags only if it is behind N other replicas. So if all links are slow, the set stays the same.
         let offset = self.offset_of_enough_replicas()?.min(self.replica_progress.written_offset());
-        let period = self.acks_period.as_mut().filter(|_| self.own_data.is_complete())?;
+        self.proven_period()?;
+        let period = self.acks_period.as_mut()?;
         period.recent_offsets.truncate((LAG_MS_MAX / TICK_MS) as usize);
         period.recent_offsets.push_front(offset);
         let (period, set) = (self.acks_period.as_ref()?, self.own_set()?);
@@ -252,7 +270,7 @@ impl ClusterState {
 
     /// Marks the set as confirmed if a majority has confirmed it. Replies then stop waiting for the leaving replicas.
     pub(super) fn count_confirmations(&mut self) {
-        let is_due = !self.is_set_confirmed() && !self.has_open_vote(self.myself());
+        let is_due = self.proven_period().is_some() && !self.is_set_confirmed() && !self.has_open_vote(self.myself());
         let Some(set) = self.own_set().filter(|_| is_due) else { return };
         let is_asked = |node: &&Node| node.is_voter() && node.id != set.primary && !node.lacks_in_sync_sets();
         let voters: Vec<&Node> = self.nodes.values().filter(is_asked).collect();

@@ -12,6 +12,7 @@
 //! | `in_sync_primary` | the primary changes its set, and decides which replies it may send |
 //! | `in_sync_votes` | a voter confirms a primary or votes against it, never both |
 //! | `own_data` | a member knows if it has lost writes |
+//! | `data_claims` | a member that has started again proves that its directory is no old copy |
 //!
 //! All nodes store the newest set that each primary has announced, because each replica can become a voter. Any node
 //! may forward a set. A voter that knows no set of a shard may vote for any replica of this shard. This is safe,
@@ -29,8 +30,8 @@ use super::state::ClusterState;
 pub struct SetVersion {
     /// The epoch in which the node became the primary. This field does not change if the primary gets a newer epoch.
     pub epoch: u64,
-    /// A counter that is never below the Unix time in milliseconds. So it also grows after a start with an old
-    /// nodes.conf.
+    /// A counter. If the primary has proven its data, it is never below the Unix time in milliseconds. So it also grows
+    /// after a start with an old nodes.conf.
     pub number: u64,
 }
 
@@ -92,7 +93,7 @@ impl ClusterState {
     /// Returns true if `node` has all acknowledged writes of its shard. Returns `None` without `replica-acks`.
     pub(super) fn is_in_sync(&self, node: &Node) -> Option<bool> {
         let lacks_writes = match node.id == self.myself().id {
-            true => !self.own_data.is_complete(),
+            true => !self.can_prove_data(),
             false => node.has_announced(cairn_flag::LACKS_WRITES),
         };
         Some(self.in_sync_set(node)?.members.contains(&node.id) && !lacks_writes)
@@ -124,6 +125,9 @@ impl ClusterState {
                 if self.newest_set(self.myself()) == Some(set) {
                     // Another node has replaced this primary, or this primary has an old nodes.conf.
                     self.acks_period = None;
+                    if set.primary == self.myself().id && !set.members.is_empty() && !self.has_proven_data() {
+                        self.resume_forgotten_promotion(set.version.epoch);
+                    }
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::data_claims::DataClaim;
 use super::in_sync_set::InSyncSet;
 use super::in_sync_votes::{Confirmation, OpenVote};
 use super::moves::records::MoveRecord;
@@ -36,6 +37,8 @@ pub mod cairn_flag {
     pub const SET_CONFIRMED: u8 = 16;
     /// The sender keeps records of atomic moves, and answers questions about them.
     pub const MOVE_RECORDS: u8 = 32;
+    /// The sender is a replica that cannot take over now.
+    pub const DECLINES_TAKEOVER: u8 = 128;
 }
 
 /// What a node says about itself in each message.
@@ -106,6 +109,8 @@ pub struct Extensions {
     pub confirmation: Option<Confirmation>,
     /// Only in the heartbeat before a vote.
     pub open_votes: Vec<OpenVote>,
+    /// Only in heartbeats to Cairn nodes of the same shard.
+    pub data_claim: Option<DataClaim>,
     /// Only in heartbeats from a primary to its Cairn replicas, and to the other side of a move. A source that is in
     /// doubt sends its record to all Cairn nodes.
     pub move_records: Vec<MoveRecord>,

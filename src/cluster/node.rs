@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::data_claims::ReceivedClaim;
 use super::in_sync_votes::Confirmations;
 use super::message::{Announcement, cairn_flag};
 use super::node_id::NodeId;
@@ -125,6 +126,7 @@ pub struct Node {
     /// The bits of [`cairn_flag`] in the last heartbeat of the node. `None` before its first heartbeat.
     pub cairn_flags: Option<u8>,
     pub confirmations: Confirmations,
+    pub data_claim: Option<Box<ReceivedClaim>>,
     /// True if the node has announced `appendonly no`.
     pub has_no_log: bool,
     /// Time from which the node has had slots but no working replica, or 0.
@@ -177,6 +179,7 @@ impl Node {
             is_cairn: false,
             cairn_flags: None,
             confirmations: Confirmations::default(),
+            data_claim: None,
             has_no_log: false,
             orphaned_since_ms: 0,
             failure_reports: Vec::new(),
@@ -223,9 +226,10 @@ impl Node {
         self.shard_id == other.shard_id && self.config_epoch > other.config_epoch
     }
 
-    /// Returns true if the node works and is willing to replace its primary.
+    /// Returns true if the node works, and is willing and able to replace its primary.
     pub fn is_candidate(&self) -> bool {
         !self.has(flag::FAILED | flag::SUSPECTED | flag::NO_FAILOVER)
+            && !self.has_announced(cairn_flag::DECLINES_TAKEOVER)
     }
 
     pub fn is_valkey(&self) -> bool {

@@ -10,6 +10,8 @@
 //! A node is **doubtful** if it may have lost acknowledged writes. A doubtful replica does not ask for votes. A
 //! doubtful primary with `replica-acks` serves neither clients nor replicas, and hands over to an in-sync replica. If
 //! all in-sync replicas are doubtful too, the primary continues with its own data.
+//!
+//! A stored position can come from an old copy of the directory. So it also needs the proof of `data_claims`.
 
 use super::message::cairn_flag;
 use super::node::{Node, NodeKey};
@@ -34,20 +36,13 @@ impl OwnData {
 }
 
 impl ClusterState {
-    /// Records that the loaded data set has all changes of the earlier process. Call this before the first tick.
-    pub fn on_position_found(&mut self) {
-        if self.own_data == OwnData::Unchecked {
-            self.own_data = OwnData::Complete;
-        }
-    }
-
     /// Returns true if this node is in a shard with `replica-acks`, and has the writes that it has acknowledged there.
     pub fn keeps_acknowledged_writes(&self) -> bool {
         self.own_data.is_complete() && self.in_sync_set(self.myself()).is_some()
     }
 
-    /// Returns true if a sync with this primary could remove acknowledged writes from a replica.
-    pub fn must_refuse_replicas(&self) -> bool {
+    /// Returns true if this node is a doubtful primary. A sync could remove acknowledged writes from a replica.
+    pub(super) fn must_refuse_replicas(&self) -> bool {
         self.needs_acks() && !self.own_data.is_complete()
     }
 

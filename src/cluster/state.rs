@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::current_replicas::ReplicaProgress;
+use super::data_claims::StoredClaim;
 use super::election::Election;
 use super::in_sync_primary::AcksPeriod;
 use super::in_sync_set::InSyncSet;
@@ -122,6 +123,8 @@ pub struct ClusterState {
     pub(super) open_votes: Vec<OpenVote>,
     pub(super) acks_period: Option<AcksPeriod>,
     pub(super) own_data: OwnData,
+    /// The position from the start of this node, until it is proven.
+    pub(super) stored_claim: Option<StoredClaim>,
     /// Time when this node last replaced its primary, or 0.
     pub(super) promoted_ms: u64,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
@@ -182,6 +185,7 @@ impl ClusterState {
             open_votes: Vec::new(),
             acks_period: None,
             own_data: OwnData::Complete,
+            stored_claim: None,
             promoted_ms: 0,
             forgotten: BTreeMap::new(),
             has_recent_config: false,
@@ -492,6 +496,7 @@ impl ClusterState {
             (cairn_flag::ASKS_FOR_VOTES, self.election.is_asking()),
             (cairn_flag::HANDOVER, self.election.is_handover()),
             (cairn_flag::LACKS_WRITES, self.announces_lack_of_writes()),
+            (cairn_flag::DECLINES_TAKEOVER, self.declines_takeover()),
             (cairn_flag::SET_CONFIRMED, self.is_set_confirmed()),
         ];
         flags

@@ -9,6 +9,7 @@ use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::position::{ReplicationId, ShardData};
 use super::state::ClusterState;
 use crate::base::slot_set::SlotSet;
+use crate::replication::takeover::Obstacle;
 
 /// A connection of the cluster bus. Between two nodes there are two connections: each node opens one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -34,6 +35,8 @@ pub struct Environment {
     /// True if this replica has no data set of its shard. `data` is also missing if the replica only cannot use it now.
     pub has_lost_data: bool,
     pub primary_link: PrimaryLink,
+    /// The most serious reason against a takeover by this server.
+    pub obstacle: Option<Obstacle>,
 }
 
 impl Environment {

@@ -29,6 +29,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::data_claims::{DataClaim, StoredClaim};
 use super::in_sync_set::{InSyncSet, SetVersion};
 use super::in_sync_votes::{Confirmation, OpenVote};
 use super::message::{Body, Extensions, GossipEntry, Header, HeartbeatKind, Message, OpenSlot, message_flag};
@@ -41,6 +42,7 @@ use super::published::LIGHT_BYTES_MIN;
 use crate::base::key_slot::SlotId;
 use crate::base::quoting::is_address_byte;
 use crate::base::slot_set::SlotSet;
+use crate::replication::history::History;
 
 pub const HEADER_BYTES: usize = 2256;
 /// A receiver needs this many bytes to know the length of a message.
@@ -94,6 +96,8 @@ mod extension {
     pub const MOVE_RECORD: u16 = 0xCA09;
     /// Only between Cairn nodes: name[40] of the move, u8 answer.
     pub const MOVE_ANSWER: u16 = 0xCA0A;
+    /// Only between Cairn nodes: u8 kind, u64 epoch and u64 number of the stored set, the text of a history, a zero.
+    pub const DATA_CLAIM: u16 = 0xCA20;
 }
 
 /// What to do with bytes that are not a valid message.
@@ -273,6 +277,20 @@ fn encode_in_sync_extensions(extensions: &Extensions, out: &mut Vec<u8>) {
         let data = [candidate.as_bytes(), shard_id.as_bytes(), &epoch.to_be_bytes()[..]].concat();
         put_extension(out, extension::OPEN_VOTE, &data);
     }
+    if let Some(claim) = &extensions.data_claim {
+        let (kind, version, text) = match claim {
+            DataClaim::Pending => (0u8, SetVersion::default(), String::new()),
+            DataClaim::NoPosition => (1, SetVersion::default(), String::new()),
+            DataClaim::Outdated => (2, SetVersion::default(), String::new()),
+            DataClaim::Stored(StoredClaim { history, stored_set }) => (3, *stored_set, history.to_string()),
+            DataClaim::Complete(history) => (4, SetVersion::default(), history.to_string()),
+        };
+        put_extension(
+            out,
+            extension::DATA_CLAIM,
+            &[&[kind][..], &bytes_of(&version)[..], text.as_bytes(), &[0]].concat(),
+        );
+    }
 }
 
 fn put_extension(out: &mut Vec<u8>, kind: u16, data: &[u8]) {
@@ -311,6 +329,7 @@ impl Extensions {
             self.announcement.replication_id.is_some(),
             self.asks_for_takeover,
             self.confirmation.is_some(),
+            self.data_claim.is_some(),
         ];
         let listed = [
             self.forgotten.len(),
@@ -368,6 +387,19 @@ impl<'m> FieldReader<'m> {
 
     fn set_version(&mut self) -> Option<SetVersion> {
         Some(SetVersion { epoch: self.u64()?, number: self.u64()? })
+    }
+
+    fn data_claim(&mut self) -> Option<DataClaim> {
+        let (kind, stored_set) = (u8::from_be_bytes(self.array()?), self.set_version()?);
+        let history = || History::parse(text_until_zero(self.bytes)?.as_bytes());
+        Some(match kind {
+            0 => DataClaim::Pending,
+            1 => DataClaim::NoPosition,
+            2 => DataClaim::Outdated,
+            3 => DataClaim::Stored(StoredClaim { history: history()?, stored_set }),
+            4 => DataClaim::Complete(history()?),
+            _ => return None,
+        })
     }
 
     fn slots(&mut self) -> Option<Arc<SlotSet>> {
@@ -529,6 +561,10 @@ fn decode_extensions(count: u16, fields: &mut FieldReader<'_>) -> Option<Extensi
                 let (candidate, shard_id) = (data.node_id()?, data.node_id()?);
                 extensions.open_votes.push(OpenVote { candidate, shard_id, epoch: data.u64()? });
             }
+            // A claim that cannot be read proves nothing.
+            extension::DATA_CLAIM => {
+                extensions.data_claim = FieldReader { bytes: data }.data_claim().or(Some(DataClaim::Pending));
+            }
             extension::MOVE_RECORD => {
                 let mut data = FieldReader { bytes: data };
                 let (name, peer, epoch, slots) = (data.node_id()?, data.node_id()?, data.u64()?, data.slots()?);
@@ -552,6 +588,7 @@ mod tests {
     use super::*;
     use crate::base::random::Rng;
     use crate::cluster::message::Announcement;
+    use crate::replication::ids::ReplicationIds;
 
     fn message(body: Body) -> Message {
         let mut rng = Rng::from_seed(3);
@@ -649,7 +686,14 @@ mod tests {
             shard_id: NodeId::random(rng),
             epoch: rng.next_u64(),
         };
+        let mut ids = ReplicationIds::default();
+        (0..rng.below(12)).for_each(|offset| ids.branch(offset));
+        let history = ids.history(rng.below(1 << 40));
+        let stored = DataClaim::Stored(StoredClaim { history: history.clone(), stored_set: version(rng) });
+        let claims =
+            [DataClaim::Pending, DataClaim::NoPosition, DataClaim::Outdated, stored, DataClaim::Complete(history)];
         let extensions = Extensions {
+            data_claim: claims.get(rng.below(6) as usize).cloned(),
             in_sync_sets: (0..rng.below(4)).map(|_| set(rng)).collect(),
             confirmation: (rng.below(3) > 0)
                 .then(|| Confirmation { version: version(rng), has_seat: rng.below(2) == 0 }),

@@ -17,6 +17,7 @@ use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
 use crate::replication::replica_options::parse_unsigned;
 use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
+use crate::replication::takeover::{Obstacle, Takeover};
 use crate::resp::ReplyError;
 
 /// SYNC: starts a full sync. The replication stream follows.
@@ -43,8 +44,10 @@ pub fn psync(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
         engine.source_state().check_promotion(&request, &engine.replication.ids.lock())?;
         // The server may have started to load a data set after it admitted this command.
-        if engine.persistence.is_loading() {
-            return Err(ReplyError::new(LOADING_DATA_SET));
+        match engine.obstacle_to(Takeover::Handover) {
+            Some(Obstacle::Loading) => return Err(ReplyError::new(LOADING_DATA_SET)),
+            Some(_) => return Err(PsyncError::FailoverWithObstacle.into()),
+            None => {}
         }
         engine.become_primary();
         tracing::warn!("Primary mode enabled (failover request from {})", cx.session.handle.peer.address());
@@ -62,6 +65,7 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.session.is_connected_replica() {
         return Ok(());
     }
+    cx.engine().check_replica_data(cx.session, &request)?;
     cx.session.blocked_on = Some(BlockedOn::Psync(request));
     Ok(())
 }
@@ -82,7 +86,8 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
                 }
                 return Ok(());
             }
-            b"history" => {
+            option @ b"history" => {
+                set_replica_option(cx, option, value)?;
                 let history = cx.engine().stream_history();
                 cx.reply.raw(format!("+{history}\r\n").as_bytes());
                 return Ok(());
@@ -188,7 +193,7 @@ pub fn replicaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     let peer = cx.session.handle.peer.address();
     match state.decide(args[1], args[2]).map_err(replicaof_error)? {
-        RoleChange::StayPrimary => {}
+        RoleChange::StayPrimary => engine.trust_own_data(),
         RoleChange::StayReplica => {
             cx.reply.raw(b"+OK Already connected to specified master\r\n");
             return Ok(());

@@ -41,6 +41,7 @@ use crate::cluster::{Action, ClusterState, Environment, Input, LinkId, Settings,
 use crate::config::Config;
 use crate::metrics::counter::SharedCounter;
 use crate::replication::link_to_primary::{LinkEnd, LinkState};
+use crate::replication::takeover::Takeover;
 use crate::store::SlotState;
 
 /// Distance between the client port and the default bus port.
@@ -232,12 +233,11 @@ impl Engine {
             })
         });
         let has_lost_data = status.as_ref().is_some_and(|status| status.data == ShardData::Missing);
-        // A replica that cannot write its log or run a command of its primary no longer receives changes.
-        let status =
-            status.filter(|_| !self.is_replication_stopped() && self.effect_sink().is_none_or(|log| log.is_running()));
+        // A sync opens the gap before it changes the status. So read the gap last.
+        let obstacle = self.takeover_obstacle();
         let data = match &status {
             _ if primary.is_none() => ShardData::Synced,
-            Some(status) if !self.persistence.is_loading() => status.data,
+            Some(status) if !obstacle.is_some_and(|obstacle| obstacle.forbids(Takeover::Handover)) => status.data,
             _ => ShardData::Missing,
         };
         let primary_link = match status.map(|status| (status.link_state, status.link_end)) {
@@ -254,6 +254,7 @@ impl Engine {
             data,
             has_lost_data,
             primary_link,
+            obstacle,
         }
     }
 

@@ -7,9 +7,9 @@
 use super::state::Engine;
 use crate::base::clock;
 use crate::replication::link_error::LinkError;
-use crate::replication::link_to_primary::LinkToPrimary;
 use crate::replication::replica::{Handshake, HandshakeAction, ReplicaInfo};
 use crate::replication::rewind::RewindPlan;
+use crate::replication::takeover::{Gap, Obstacle};
 
 impl Engine {
     /// Returns true if a new attempt may begin: the log has space, no failed command stops replication, and the pause
@@ -29,6 +29,9 @@ impl Engine {
     pub fn replica_info(&self) -> ReplicaInfo {
         let config = self.config.load();
         let some = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let was_primary = self.replication.unshared_writes.since_ms().is_some();
+        let link = self.replication.role.with_link(|link| (link.has_followed(), link.gap()));
+        let (has_followed, gap) = link.unwrap_or_default();
         ReplicaInfo {
             user: config.masteruser.clone(),
             password: Some(config.masterauth.clone()).filter(|password| !password.is_empty()),
@@ -41,7 +44,9 @@ impl Engine {
             node_id: self.cluster.read(|state| state.myself().id.to_string()),
             primary_node_id: self.cluster.read(|state| Some(state.node(state.my_primary()?).id.to_string())).flatten(),
             history: self.stream_history(),
-            was_primary: self.replication.unshared_writes.since_ms().is_some(),
+            was_primary,
+            has_followed: has_followed && !was_primary,
+            must_catch_up: matches!(gap, Gap::Open(Obstacle::StoredPosition | Obstacle::MissedWrites)),
             must_promote_target: self.replication.failover.is_handing_over(),
             copy_slots: None,
         }
@@ -49,7 +54,8 @@ impl Engine {
 
     /// Starts the handshake on a new connection. Also returns the first command to send.
     pub fn begin_handshake(&self, generation: u64) -> (Handshake, Vec<u8>) {
-        self.replication.role.with_link_of(generation, LinkToPrimary::begin_handshake);
+        let offset = self.feeds.replication_stream.end();
+        self.replication.role.with_link_of(generation, |link| link.begin_handshake(offset));
         Handshake::start(self.replica_info())
     }
 
@@ -70,6 +76,18 @@ impl Engine {
                 Ok(_) => self.end_failover(),
                 Err(_) => self.abort_failover("Failover target rejected psync request"),
             }
+        }
+        if is_last {
+            let primary_offset = handshake.primary_history().map_or(0, |history| history.end.offset);
+            // A cluster knows by itself to which shard a data set belongs.
+            let shares_nothing = matches!(action, Ok(HandshakeAction::FullSync { shared_offset: None, .. }))
+                && !self.cluster.is_enabled();
+            self.replication.role.with_link_of(generation, |link| {
+                link.end_handshake(primary_offset);
+                if shares_nothing && !link.has_followed() {
+                    link.open_gap(Obstacle::NoPosition);
+                }
+            });
         }
         if let Ok(HandshakeAction::PartialSync { replication_id }) = &action {
             tracing::info!("Successful partial resynchronization with primary.");

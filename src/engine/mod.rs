@@ -41,6 +41,7 @@ pub mod slot_reservations;
 pub mod slots;
 pub mod state;
 pub mod statistics;
+mod takeover;
 pub mod tracked_keys;
 pub mod tracking;
 pub mod worker;

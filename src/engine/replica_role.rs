@@ -16,15 +16,18 @@ use super::clients::{ClientHandle, flag};
 use super::persistence_state::restriction;
 use super::state::Engine;
 use crate::base::clock;
+use crate::cluster::ClusterState;
 use crate::log::stream_file::StreamMark;
 use crate::replication::ids::ReplicationIds;
 use crate::replication::incoming_sync::{ClientAccess, SyncError};
 use crate::replication::link_to_primary::{
     IncomingSyncProgress, LinkEnd, LinkFault, LinkToPrimary, PrimaryAddress, ReplicaStatus, Role,
 };
+use crate::replication::primary_start::PrimaryStart;
 use crate::replication::psync::{Exactness, SourceState};
 use crate::replication::replica::ack_command;
 use crate::replication::rewind::RewindState;
+use crate::replication::takeover::Obstacle;
 use crate::store::DbIndex;
 
 type Link = LinkToPrimary<Arc<ClientHandle>>;
@@ -63,6 +66,8 @@ pub struct ReplicaRole {
     pub local_expiries: LocalExpiries,
     /// Offset up to which the stream is known to be on the disk. 0 if there is no log.
     pub(super) durable_offset: AtomicU64,
+    /// Only valid on a primary. A thread that holds this mutex takes no other lock.
+    pub(super) primary_start: Mutex<PrimaryStart>,
 }
 
 impl ReplicaRole {
@@ -102,6 +107,11 @@ impl ReplicaRole {
     /// Stores the reason why this replica closes its link, unless there was a newer REPLICAOF.
     pub fn set_fault(&self, generation: u64, fault: LinkFault) {
         self.with_link_of(generation, |link| link.on_fault(fault));
+    }
+
+    /// Records that this replica lacks writes, unless there was a newer REPLICAOF.
+    pub fn open_gap(&self, generation: u64, reason: Obstacle) {
+        self.with_link_of(generation, |link| link.open_gap(reason));
     }
 
     // ---- the link's thread --------------------------------------------------------------------------------------
@@ -166,7 +176,7 @@ impl Engine {
     pub fn source_state(&self) -> SourceState {
         if self.persistence.restrictions() & restriction::PRIMARY_DOWN != 0 {
             SourceState::ReplicaWithoutLink
-        } else if self.cluster.read(|state| state.must_refuse_replicas()) == Some(true) {
+        } else if self.cluster.read(|state| state.may_lack_writes_of_replicas()) == Some(true) {
             SourceState::PrimaryInDoubt
         } else if self.is_replica() {
             SourceState::Replica
@@ -185,6 +195,7 @@ impl Engine {
     /// error. The caller must hold the global lock exclusively.
     pub fn become_replica_of(&self, primary: PrimaryAddress) {
         let was_replica = self.is_replica();
+        let gap = if was_replica { None } else { self.gap_as_replica() };
         // The link thread reads the position as soon as it has a target. So the position must be final before.
         if !was_replica {
             // The stream is kept. If the new primary knows the replication id, this server can continue with a partial
@@ -193,7 +204,7 @@ impl Engine {
             stream.begin_relay(None, self.config.load().repl_backlog_size);
             self.change_replication_ids(|ids| ids.undo_unused_branch(stream.end()));
         }
-        self.set_link_target(Some(primary.clone()));
+        self.set_link_target(Some(primary.clone()), gap);
         self.set_replicaof(Some((primary.host, primary.port)));
         if was_replica {
             return;
@@ -212,7 +223,7 @@ impl Engine {
     /// Makes this server a primary. Its data set gets a new replication id. The caller must hold the global lock
     /// exclusively.
     pub fn become_primary(&self) {
-        self.set_link_target(None);
+        self.set_link_target(None, None);
         self.set_replicaof(None);
         let exactness = std::mem::take(&mut *self.replication.rewind.lock()).exactness();
         self.change_replication_ids(|ids| ids.promote(self.feeds.replication_stream.end(), exactness));
@@ -233,12 +244,15 @@ impl Engine {
         }
     }
 
-    fn set_link_target(&self, primary: Option<PrimaryAddress>) {
+    fn set_link_target(&self, primary: Option<PrimaryAddress>, gap: Option<Obstacle>) {
         let is_replica = primary.is_some();
         let mut state = self.replication.role.state.lock();
         if let Some(connection) = state.change(primary, clock::steady_ms()) {
             connection.set_flag(flag::FORMER_PRIMARY, true);
             connection.kill();
+        }
+        if let Some((link, reason)) = state.link_mut().zip(gap) {
+            link.open_gap(reason);
         }
         drop(state);
         self.replication.role.local_expiries.take_all();
@@ -360,7 +374,13 @@ impl Engine {
     /// Stores the connection on which the primary sends its stream. Returns false if there was a newer REPLICAOF.
     pub fn attach_link(&self, generation: u64, connection: &Arc<ClientHandle>) -> bool {
         let role = &self.replication.role;
+        let history = self.stream_history();
+        let on_sync = |state: &mut ClusterState| role.is_current(generation) && state.on_position_synced(history);
+        let must_catch_up = self.cluster.read(on_sync) == Some(true);
         let attach = |link: &mut Link| {
+            if must_catch_up {
+                link.open_gap(Obstacle::MissedWrites);
+            }
             link.on_synced(connection.clone());
             // The old value may be an offset of another primary.
             role.durable_offset.store(0, Ordering::Relaxed);

@@ -12,6 +12,7 @@ use crate::engine::session::CloseMode;
 use crate::engine::{Engine, OnExpired, Session, Worker};
 use crate::replication::command_failure::{CommandFailure, FailureCause, Reaction, reaction_to};
 use crate::replication::link_to_primary::LinkFault;
+use crate::replication::takeover::Obstacle;
 use crate::resp::ReplyError;
 
 /// Maximum number of bytes of a command name or an error in the text of a failure.
@@ -122,6 +123,7 @@ pub fn handle_failures_on_replica(worker: &Worker, session: &mut Session) {
     session.close_mode = CloseMode::CloseAfterReply;
     if let Some(generation) = link_generation(engine, session) {
         if failures.iter().any(|failure| failure.may_have_changed) {
+            engine.replication.role.open_gap(generation, Obstacle::FailedCommand);
             engine.require_full_sync();
         }
         engine.replication.role.set_fault(generation, fault);

@@ -5,7 +5,7 @@
 //! old primary:  --a---+--a--|        the writes after B are discarded
 //! new primary:  --a---+--b------->
 //! ```
-//! A Cairn primary sends its history in reply to `REPLCONF history ?`. Other primaries show their last two ids in INFO.
+//! A Cairn primary sends its history in reply to `REPLCONF history`. Other primaries show their last two ids in INFO.
 
 use std::fmt;
 
@@ -80,6 +80,21 @@ impl History {
             Some(StreamPoint { id: own.id.clone(), offset })
         };
         self.points().filter_map(shared).max_by_key(|point| point.offset)
+    }
+
+    /// Returns true if this stream is known to have all bytes of `other`.
+    pub fn covers(&self, other: &History) -> bool {
+        self.branch_point(other).is_some_and(|point| point.offset >= other.end.offset)
+    }
+
+    /// Returns true if this stream has all bytes of `other`, and more.
+    pub fn is_ahead_of(&self, other: &History) -> bool {
+        self.end.offset > other.end.offset && self.covers(other)
+    }
+
+    /// Returns the offset up to which the server has the stream with this id.
+    pub fn end_of(&self, id: &str) -> Option<u64> {
+        self.points().filter(|point| point.id == id).map(|point| point.offset.min(self.end.offset)).max()
     }
 
     /// Returns the history of a replica that has this stream up to `end`. The id of `end` can be missing in `self`, if

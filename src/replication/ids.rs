@@ -70,6 +70,15 @@ impl ReplicationIds {
         History { earlier, end: StreamPoint { id: self.current.clone(), offset: end } }
     }
 
+    /// Like [`ReplicationIds::history`], without the bytes of an id that no replica has got.
+    pub fn shared_history(&self, end: u64) -> History {
+        let mut history = self.history(end);
+        if let Some(shared) = history.earlier.pop_if(|_| self.is_provisional) {
+            history.end = shared;
+        }
+        history
+    }
+
     fn replace(&mut self, id: String, offset: u64, is_provisional: bool) {
         if self.earlier.len() == EARLIER_IDS_MAX {
             self.earlier.remove(0);
@@ -114,8 +123,13 @@ impl ReplicationIds {
 
     /// Like [`ReplicationIds::branch`], for a server that starts as a primary. It may soon learn that it is a replica.
     pub fn branch_at_start(&mut self, offset: u64) {
-        self.undo_unused_branch(offset);
-        self.replace(ReplicationIds::default().current, offset, true);
+        let id = ReplicationIds::default().current;
+        if self.is_provisional {
+            // No replica has the old id. So the previous id stays the last one that a replica can have.
+            self.current = id;
+        } else {
+            self.replace(id, offset, true);
+        }
     }
 
     /// Returns to the id from before the start, if the new id has no bytes and no replica knows it. `end` is the end of
@@ -237,6 +251,15 @@ mod tests {
         ids.branch(15);
         ids.undo_unused_branch(15);
         assert_ne!(ids.current(), "abc", "a promotion is final");
+    }
+
+    #[test]
+    fn writes_that_no_replica_has_got_are_not_shared_after_any_number_of_starts() {
+        let mut ids = ReplicationIds::of_primary("abc");
+        (15..35).for_each(|offset| ids.branch_at_start(offset));
+        assert_eq!(ids.shared_history(40), ReplicationIds::of_primary("abc").history(15));
+        ids.share();
+        assert_eq!(ids.shared_history(40), ids.history(40));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::link_error::LinkError;
 use super::sync_retry::SyncPause;
+use super::takeover::{Gap, Obstacle};
 use crate::config::Config;
 use crate::config::choices::PropagationError;
 
@@ -130,6 +131,11 @@ pub struct LinkToPrimary<C> {
     fault: Option<LinkFault>,
     /// The pause after the last failed full sync, with its start. A sync that succeeds removes it.
     pause: Option<(SyncPause, u64)>,
+    gap: Gap,
+    /// The end of the stream of the primary in the last handshake, or 0 if it is unknown.
+    primary_offset: u64,
+    /// True if the data set comes from the server at this address.
+    has_followed: bool,
 }
 
 impl<C> LinkToPrimary<C> {
@@ -144,6 +150,9 @@ impl<C> LinkToPrimary<C> {
             end: LinkEnd::Unknown,
             fault: None,
             pause: None,
+            gap: Gap::None,
+            primary_offset: 0,
+            has_followed: false,
         }
     }
 
@@ -157,6 +166,24 @@ impl<C> LinkToPrimary<C> {
 
     pub fn fault(&self) -> Option<&LinkFault> {
         self.fault.as_ref()
+    }
+
+    pub fn gap(&self) -> Gap {
+        self.gap
+    }
+
+    pub fn open_gap(&mut self, reason: Obstacle) {
+        self.gap.open(reason);
+    }
+
+    /// Returns true if the position of this replica comes from the server at this address.
+    pub fn has_followed(&self) -> bool {
+        self.has_followed && !matches!(self.gap, Gap::Open(Obstacle::NoPosition | Obstacle::FailedCommand))
+    }
+
+    /// Records that the start has found the position of the data set.
+    pub fn on_position_loaded(&mut self) {
+        (self.gap, self.has_followed) = (Gap::Open(Obstacle::StoredPosition), true);
     }
 
     /// Returns the status. If a connection exists, the caller must update `last_received_ms` and `unapplied_bytes`.
@@ -195,9 +222,16 @@ impl<C> LinkToPrimary<C> {
         self.enter(LinkState::Connecting);
     }
 
-    pub fn begin_handshake(&mut self) {
+    /// `offset` is the end of the stream of this replica.
+    pub fn begin_handshake(&mut self, offset: u64) {
         assert_eq!(self.state, LinkState::Connecting);
+        self.gap.settle(offset);
         self.enter(LinkState::Handshake);
+    }
+
+    /// Records the end of the stream of the primary, or 0 if the primary has not told it.
+    pub fn end_handshake(&mut self, primary_offset: u64) {
+        self.primary_offset = primary_offset;
     }
 
     /// Begins a full sync or a rewind, or stores its progress.
@@ -213,6 +247,7 @@ impl<C> LinkToPrimary<C> {
             let pause = SyncPause::after(fault, self.pause.map(|(previous, _)| previous), free_bytes);
             text += &format!(". The next full sync starts within {} seconds.", pause.length.as_secs());
             self.pause = Some((pause, now_ms));
+            self.gap.open(Obstacle::MissedWrites);
         }
         self.fault = Some(LinkFault::Retrying(text.clone()));
         self.enter(LinkState::Connect);
@@ -223,11 +258,17 @@ impl<C> LinkToPrimary<C> {
     pub fn on_synced(&mut self, connection: C) {
         assert!(self.connection.replace(connection).is_none(), "a replica has one link");
         (self.data, self.end, self.fault, self.pause) = (ShardData::Synced, LinkEnd::Unknown, None, None);
+        self.gap.on_synced(self.primary_offset);
+        self.has_followed = true;
         self.enter(LinkState::Connected);
     }
 
     /// Stores the reason why this replica closes its connection.
     pub fn on_fault(&mut self, fault: LinkFault) {
+        self.gap.open(match fault {
+            LinkFault::Stopped(_) => Obstacle::FailedCommand,
+            LinkFault::Retrying(_) => Obstacle::MissedWrites,
+        });
         self.fault = Some(fault);
     }
 
@@ -254,6 +295,7 @@ impl<C> LinkToPrimary<C> {
     /// Records that the data set is removed, or is incomplete for a while.
     pub fn on_data_lost(&mut self) {
         self.data = ShardData::Missing;
+        self.gap.open(Obstacle::NoPosition);
     }
 }
 
@@ -291,7 +333,9 @@ impl<C> Role<C> {
     /// Follows a new primary, or none. Returns the connection to the previous primary, which the caller must close.
     pub fn change(&mut self, primary: Option<PrimaryAddress>, now_ms: u64) -> Option<C> {
         self.generation += 1;
-        std::mem::replace(&mut self.link, primary.map(|primary| LinkToPrimary::new(primary, now_ms)))?.connection
+        let gap = self.link.as_ref().map_or(Gap::None, |link| link.gap);
+        let link = primary.map(|primary| LinkToPrimary { gap, ..LinkToPrimary::new(primary, now_ms) });
+        std::mem::replace(&mut self.link, link)?.connection
     }
 }
 
@@ -311,7 +355,7 @@ mod tests {
         assert_eq!(link.on_failure(&LinkError::ConnectTimeout, 20, 0), "Timeout connecting");
         assert_eq!((link.state, link.status().down_since_ms, link.pause(20)), (LinkState::Connect, 10, None));
         link.begin_attempt();
-        link.begin_handshake();
+        link.begin_handshake(0);
         link.on_sync_progress(IncomingSyncProgress::default());
         assert_eq!((link.state.name(), link.data, link.fault().is_some()), ("sync", ShardData::Missing, true));
         link.on_synced("socket");
@@ -355,6 +399,21 @@ mod tests {
         link.on_fault(LinkFault::Stopped(String::new()));
         assert!(link.must_stay_down(&config(PropagationError::Stop)));
         assert!(!link.must_stay_down(&config(PropagationError::Ignore)));
+    }
+
+    #[test]
+    fn a_stopped_replica_lacks_writes_until_it_has_caught_up_with_any_primary() {
+        let mut role = Role::default();
+        role.change(Some(PrimaryAddress::default()), 0);
+        role.link_mut().unwrap().on_fault(LinkFault::Stopped(String::new()));
+        role.change(Some(PrimaryAddress::default()), 0);
+        let link = role.link_mut().unwrap();
+        link.begin_attempt();
+        link.on_failure(&LinkError::ConnectTimeout, 0, 0);
+        assert_eq!(link.gap().obstacle(50), Some(Obstacle::FailedCommand));
+        link.end_handshake(100);
+        link.on_synced("socket");
+        assert_eq!([99, 100].map(|offset| link.gap().obstacle(offset)), [Some(Obstacle::MissedWrites), None]);
     }
 
     #[test]

@@ -10,6 +10,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
+use super::history::StreamPoint;
 use super::ids::{ReplicationIds, ResumePoint, is_replication_id};
 use super::link_error::ReplyFault;
 use crate::resp::ReplyError;
@@ -76,6 +77,12 @@ impl PsyncRequest {
         PsyncRequest { command: SyncCommand::Psync, replication_id: replication_id.to_vec(), offset }
     }
 
+    /// Returns the position of the replica, if the request names one.
+    pub fn position(&self) -> Option<StreamPoint> {
+        let id = str::from_utf8(&self.replication_id).ok().filter(|id| is_replication_id(id))?;
+        Some(StreamPoint { id: id.to_owned(), offset: self.offset? })
+    }
+
     /// Returns the offset at which the stream continues. `backlog` is `None` if the stream is off, and `end` is the end
     /// of the stream.
     pub fn resume_offset(
@@ -100,9 +107,11 @@ pub enum PsyncError {
     InTransaction,
     PrimaryDown,
     MayLackWrites,
+    OlderThanReplica,
     FailoverInCluster,
     FailoverOnPrimary,
     FailoverWithOtherId,
+    FailoverWithObstacle,
 }
 
 impl From<PsyncError> for ReplyError {
@@ -111,6 +120,13 @@ impl From<PsyncError> for ReplyError {
             PsyncError::InTransaction => "ERR Replication cannot begin inside a transaction",
             PsyncError::PrimaryDown => "NOMASTERLINK Can't SYNC while not connected with my master",
             PsyncError::MayLackWrites => "NOMASTERLINK Can't SYNC while an in-sync replica may have newer data",
+            PsyncError::OlderThanReplica => {
+                "NOMASTERLINK Can't SYNC: the primary has started with older data than a replica has. Promote that \
+                 replica, or send REPLICAOF NO ONE to the primary to discard the newer writes"
+            }
+            PsyncError::FailoverWithObstacle => {
+                "ERR PSYNC FAILOVER can't be sent to a replica that has stopped following."
+            }
             PsyncError::FailoverInCluster => "ERR PSYNC FAILOVER not allowed in cluster mode.",
             PsyncError::FailoverOnPrimary => "ERR PSYNC FAILOVER can't be sent to a master.",
             PsyncError::FailoverWithOtherId => "ERR PSYNC FAILOVER replid must match my replid.",
@@ -122,7 +138,7 @@ impl From<PsyncError> for ReplyError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceState {
     Primary,
-    /// A primary of a cluster that has started without its position, while an in-sync replica may have one.
+    /// A primary of a cluster whose in-sync replicas may have newer data.
     PrimaryInDoubt,
     Replica,
     ReplicaWithoutLink,

@@ -5,7 +5,7 @@
 //! replica: AUTH, if there is a password
 //!          REPLCONF listening-port, ip-address, capa, version, set-cluster-node-id
 //!          CLUSTER MYID, in a cluster
-//!          REPLCONF history ?, if this server has a stream
+//!          REPLCONF history own-history, if this server has a stream
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE or +FULLRESYNC: see `psync.rs`
@@ -19,6 +19,7 @@ use std::collections::VecDeque;
 
 use super::history::{History, StreamPoint};
 use super::link_error::{LinkError, ReplyFault};
+use super::primary_start::ReplicaHistory;
 use super::psync::{Exactness, PsyncReply};
 use super::rewind::{Branch, RewindPlan};
 use super::slot_copy;
@@ -50,6 +51,10 @@ pub struct ReplicaInfo {
     pub history: History,
     /// True if this server has been a primary since its last sync.
     pub was_primary: bool,
+    /// See [`ReplicaHistory::has_followed`].
+    pub has_followed: bool,
+    /// True if this server must learn the offset of the primary, to know when it has caught up.
+    pub must_catch_up: bool,
     /// The new primary is still a replica, and PSYNC must promote it (command FAILOVER).
     pub must_promote_target: bool,
     /// Set if this connection is only for a copy of these slots.
@@ -301,8 +306,9 @@ impl Handshake {
         if self.info.primary_node_id.is_some() {
             add(HandshakeStep::NodeIdLength, &["CLUSTER", "MYID"]);
         }
-        if self.info.history.end.offset > 0 {
-            add(HandshakeStep::History, &["REPLCONF", "history", "?"]);
+        if self.info.history.end.offset > 0 || self.info.must_catch_up {
+            let own = ReplicaHistory { history: self.info.history.clone(), has_followed: self.info.has_followed };
+            add(HandshakeStep::History, &["REPLCONF", "history", &own.to_string()]);
         }
         if let Some(slots) = &self.info.copy_slots {
             let mut bitmap = Vec::new();
@@ -401,7 +407,7 @@ mod tests {
             let full = format!("+FULLRESYNC {ID} 7");
             let lines = [&["+PONG", "+OK", "+OK", "+OK"], info, &[full.as_str()]].concat();
             let sent = run_handshake(replica_at(&id(own), 999), &lines);
-            assert!(sent[1].ends_with(" REPLCONF history ?"), "{}", sent[1]);
+            assert!(sent[1].ends_with(&format!(" REPLCONF history HISTORY {} 999", id(own))), "{}", sent[1]);
             assert_eq!(sent[5] == "INFO replication", info[0].starts_with('-'));
             assert_eq!(sent[sent.len() - 2], format!("PSYNC {} 1000", id(own)));
             assert_eq!(sent.iter().filter(|commands| commands.starts_with("PSYNC")).count(), 1);

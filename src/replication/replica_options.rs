@@ -1,6 +1,7 @@
 //! The options that a replica announces to its primary with REPLCONF, before it sends SYNC or PSYNC.
 
 use super::features::{Feature, Features};
+use super::primary_start::ReplicaHistory;
 use super::slot_copy;
 use crate::base::number::parse_i64;
 use crate::base::slot_set::SlotSet;
@@ -66,6 +67,7 @@ pub struct ReplicaOptions {
     pub rdb_content: SyncContent,
     /// The replica rewinds, and wants only a slot copy of these slots.
     pub copy_slots: Option<Box<SlotSet>>,
+    pub history: Option<ReplicaHistory>,
 }
 
 impl ReplicaOptions {
@@ -102,6 +104,8 @@ impl ReplicaOptions {
                 self.copy_slots = Some(Box::new(SlotSet::from_bytes(bitmap)));
                 self.rdb_only = true;
             }
+            // Earlier versions of Cairn send a question mark.
+            b"history" => self.history = ReplicaHistory::parse(value),
             b"rdb-at" => (self.rdb_content.moment_ms, self.rdb_only) = (Some(parse_unsigned(value)?), true),
             // The stream cannot continue the data set of an earlier moment.
             b"rdb-only" => self.rdb_only = parse_unsigned::<u64>(value)? == 1 || self.rdb_content.moment_ms.is_some(),

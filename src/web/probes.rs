@@ -3,14 +3,18 @@
 use crate::base::clock;
 use crate::engine::Engine;
 use crate::replication::link_to_primary::LinkState;
+use crate::replication::takeover::Obstacle;
 
 pub(super) fn why_not_ready(engine: &Engine) -> Option<&'static str> {
-    if engine.persistence.is_loading() {
-        Some("The server is loading its data.")
+    let obstacle = engine.obstacle_to_choice();
+    if obstacle == Some(Obstacle::Loading) {
+        obstacle.map(Obstacle::sentence)
     } else if engine.shutdown.is_scheduled() {
         Some("The server is shutting down.")
     } else if engine.replication.role.status().is_some_and(|status| status.link_state != LinkState::Connected) {
         Some("The replica has no link to its primary.")
+    } else if let Some(obstacle) = obstacle {
+        Some(obstacle.sentence())
     } else if engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(false) {
         Some("The cluster is down.")
     } else {

@@ -45,8 +45,42 @@ fn only_a_replica_with_all_acknowledged_writes_is_elected() {
     nodes[6].server.signal("CONT");
     wait_until("the replica gives up", || nodes[6].server.log().contains("it may lack acknowledged writes"));
     nodes[3].restart();
+    restart_without_data(&mut nodes[0]);
     wait_for_reply(&nodes, "GET bar", &Reply::bulk("1"));
     assert!(nodes[3].is_primary());
+}
+
+/// Returns a shard of two nodes whose processes have ended. The directory of `restored` lacks the last write.
+fn after_restore(restored: usize) -> Vec<Node> {
+    let mut nodes = start_cluster_with("cc", 1, &ARGUMENTS);
+    wait_for_reply(&nodes, "SET key 1", &Reply::ok());
+    nodes[restored].server.kill();
+    let older = nodes[restored].directory.copy();
+    nodes[restored].restart();
+    wait_for_reply(&nodes, "SET key 2", &Reply::ok());
+    nodes.iter_mut().for_each(|node| node.server.kill());
+    nodes[restored].directory = older;
+    nodes
+}
+
+#[test]
+fn a_restored_primary_hands_over() {
+    let mut nodes = after_restore(0);
+    nodes[0].restart();
+    assert!(nodes[0].run("SYNC").error().starts_with("NOMASTERLINK"));
+    nodes[1].restart();
+    wait_for_reply(&nodes, "GET key", &Reply::bulk("2"));
+    assert!(nodes[1].is_primary());
+}
+
+#[test]
+fn a_shard_with_a_restored_replica_comes_back() {
+    let mut nodes = after_restore(1);
+    nodes[1].restart();
+    assert_eq!(nodes[1].server.client().info("replication", "takeover_obstacle"), "stored-position");
+    nodes[0].restart();
+    wait_for_reply(&nodes, "GET key", &Reply::bulk("2"));
+    assert!(nodes[0].is_primary());
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod full_syncs;
 mod parallel_runs;
 mod restarts;
 mod rewinds;
+mod takeovers;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};

@@ -148,6 +148,11 @@ impl World {
         let is_forced = std::mem::take(&mut self.machines[id].may_lose_data);
         let (machine, now_ms) = (&self.machines[id], self.now_ms);
         let Some(old) = machine.data.primary.filter(|_| !is_forced).map(|old| &self.machines[old]) else { return };
+        if machine.state.as_ref().is_some_and(ClusterState::may_lack_writes_of_replicas) {
+            // The directory is older than a promotion. The node takes its role back only to hand over.
+            return;
+        }
+        assert!(!machine.data.has_stopped(), "{id} has stopped following, and becomes a primary at {now_ms}");
         assert!(machine.data.shard_data != ShardData::Missing, "{id} becomes a primary without data at {now_ms}");
         if old.lost_disk_ms.is_some() && old.lost_disk_ms >= machine.data.received_ms {
             // The machine has the data of a new node. The writes of the old primary are gone with its disk.

@@ -1,7 +1,7 @@
 //! The data sets of the simulated machines, and replication between them. It follows the server:
-//! - A start keeps the writes if the machine has a log. It loses the replication id and the offset, except in the runs
-//!   with `replica-acks`. These runs also model a power failure, which loses the position and the last writes.
-//! - The stream of a new process is off until its first full sync begins. Writes then do not change the offset.
+//! - A start keeps the writes and the position if the machine has a log. A power failure loses the position.
+//! - The replication ids, the choice of a partial sync and the gap of a replica are the real code of `replication/`.
+//! - The stream of a process without a position is off until its first full sync begins. Writes then do not change the offset.
 //! - A full sync begins after a delay, and takes some time. A partial sync is immediate.
 //! - A replica acknowledges its offset once a second, and if the stream asks for it.
 //! - A primary notices a full socket at its next write. The bytes that wait in the primary are lost if it is killed.
@@ -12,9 +12,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::world::{Machine, MachineId, World};
 use super::writes::{Content, Value};
-use crate::cluster::NodeId;
 use crate::cluster::current_replicas::{AckedLink, Acknowledgements};
-use crate::cluster::position::{ReplicationId, ShardData};
+use crate::cluster::position::ShardData;
+use crate::cluster::{ClusterState, NodeId};
+use crate::replication::history::{History, StreamPoint};
+use crate::replication::ids::ReplicationIds;
+use crate::replication::psync::{Exactness, PsyncRequest};
+use crate::replication::takeover::{Gap, Obstacle};
 
 /// `repl-diskless-sync-delay`
 const FULL_SYNC_DELAY_MS: u64 = 5000;
@@ -61,14 +65,12 @@ pub struct Data {
     pub content: Content,
     /// The content at the last sync for a move. A power failure keeps it.
     pub synced_content: Content,
-    /// `None` before the first start.
-    pub id: Option<ReplicationId>,
-    /// The replication ids before the promotions and starts of this machine, each with its last offset.
-    previous: Vec<(ReplicationId, u64)>,
+    pub ids: ReplicationIds,
+    pub gap: Gap,
     /// True from a loss of writes until the next sync.
     pub has_lost_writes: bool,
-    /// True if a power failure has made the stored position invalid.
-    has_lost_position: bool,
+    /// True if the next start finds no valid position.
+    pub has_lost_position: bool,
     /// The offset after the last write to each key, since the start or the promotion.
     pub key_offsets: BTreeMap<usize, u64>,
     pub offset: u64,
@@ -93,8 +95,8 @@ impl Default for Data {
         Data {
             content: None,
             synced_content: None,
-            id: None,
-            previous: Vec::new(),
+            ids: ReplicationIds::default(),
+            gap: Gap::None,
             has_lost_writes: false,
             has_lost_position: false,
             key_offsets: BTreeMap::new(),
@@ -117,23 +119,35 @@ impl Data {
         self.shard_data == ShardData::Synced
     }
 
-    /// Returns true if a partial sync with `primary` is possible.
-    fn can_continue(&self, primary: &Data) -> bool {
-        let is_at = |id| self.id == Some(id) || self.previous.contains(&(id, self.offset));
-        let has_history = |(id, end): (ReplicationId, u64)| is_at(id) && self.offset <= end;
-        primary.is_stream_on
-            && primary.id.map(|id| (id, primary.offset)).into_iter().chain(primary.previous.clone()).any(has_history)
+    pub fn has_stopped(&self) -> bool {
+        self.gap == Gap::Open(Obstacle::FailedCommand)
+    }
+
+    fn history(&self) -> History {
+        self.ids.history(self.offset)
+    }
+
+    /// Returns the ids of this replica after a sync that copies no data, or `None` if it needs a full sync.
+    fn ids_after_partial_sync(&self, primary: &Data) -> Option<ReplicationIds> {
+        let (history, backlog) = (primary.history(), primary.is_stream_on.then_some(0..=primary.offset));
+        let request = PsyncRequest::new(self.ids.current().as_bytes(), self.offset as i64 + 1);
+        if request.resume_offset(&primary.ids, backlog, primary.offset).is_ok() {
+            let mut ids = self.ids.clone();
+            if ids.current() != history.end.id {
+                ids.follow(&history.end.id, self.offset);
+            }
+            ids.learn(&history);
+            return Some(ids);
+        }
+        // The replica has an id of its own, but no bytes under this id. So its rewind changes only the ids.
+        let end = StreamPoint { id: history.end.id.clone(), offset: self.offset };
+        history.covers(&self.history()).then(|| ReplicationIds::of_history(&history.up_to(end)))
     }
 }
 
 impl World {
-    fn new_replication_id(&mut self) -> Option<ReplicationId> {
-        ReplicationId::parse(NodeId::random(&mut self.rng).as_bytes())
-    }
-
     /// Loads the data set after a start of the process.
     pub fn load_data(&mut self, id: MachineId, primary: Option<MachineId>) {
-        let replication_id = self.new_replication_id();
         let machine = &mut self.machines[id];
         let content = machine.data.content.filter(|_| machine.settings.has_log);
         let shard_data = match primary {
@@ -141,21 +155,32 @@ impl World {
             Some(_) if content.is_some() && machine.data.shard_data != ShardData::Missing => ShardData::Earlier,
             Some(_) => ShardData::Missing,
         };
-        let fresh = Data { content, id: replication_id, primary, shard_data, ..Data::default() };
+        let fresh = Data { content, primary, shard_data, ..Data::default() };
         let (old, data) = (std::mem::replace(&mut machine.data, fresh), &mut machine.data);
-        let Some(state) = machine.state.as_mut().filter(|_| machine.settings.replica_acks > 0) else { return };
         data.has_lost_writes = old.has_lost_writes || old.content != content;
-        if machine.settings.has_log && old.is_stream_on && !old.has_lost_position {
-            state.on_position_found();
-            (data.offset, data.written_offset, data.is_stream_on) = (old.offset, old.offset, true);
-            data.previous = old.previous;
-            if primary.is_none() {
-                data.previous.extend(old.id.map(|id| (id, old.offset)));
-            } else {
-                data.id = old.id;
-                data.shard_data = if state.keeps_acknowledged_writes() { ShardData::Earlier } else { shard_data };
-            }
+        if !machine.settings.has_log || !old.is_stream_on || old.has_lost_position {
+            return;
         }
+        let state = machine.state.as_mut().expect("the process has started");
+        state.on_position_loaded(old.ids.shared_history(old.offset));
+        state.stored_claim.take_if(|_| self.skips_proofs);
+        (data.ids, data.offset, data.written_offset, data.is_stream_on) = (old.ids, old.offset, old.offset, true);
+        if primary.is_none() {
+            data.ids.branch_at_start(data.offset);
+        } else {
+            data.ids.undo_unused_branch(data.offset);
+            data.gap.open(Obstacle::StoredPosition);
+            data.shard_data = if state.keeps_acknowledged_writes() { ShardData::Earlier } else { shard_data };
+        }
+    }
+
+    /// Lets a transaction of the primary fail on this replica. It connects again only after a start, or to a new primary.
+    pub fn stop_following(&mut self, id: MachineId) {
+        self.close_replication_links(id);
+        let data = &mut self.machines[id].data;
+        data.gap.open(Obstacle::FailedCommand);
+        (data.ids, data.link) = (ReplicationIds::default(), Link::Down { retry_ms: u64::MAX });
+        (data.has_lost_writes, data.has_lost_position) = (true, true);
     }
 
     /// Cuts the power of a machine. It loses its position and some of its last writes.
@@ -164,7 +189,7 @@ impl World {
         let (count, data) = (self.rng.below(60) as usize, &mut self.machines[id].data);
         let synced = self.writes.all_of(data.content).position(|write| Some(write) == data.synced_content);
         data.content = self.writes.all_of(data.content).nth(count.min(synced.unwrap_or(count)));
-        (data.has_lost_writes, data.has_lost_position) = (true, true);
+        data.has_lost_writes = true;
     }
 
     /// Drops the chunks of a primary that have not reached their replicas.
@@ -205,6 +230,7 @@ impl World {
             let has_data = is_same_shard && data.shard_data != ShardData::Missing;
             self.close_replication_links(id);
             let data = &mut self.machines[id].data;
+            data.ids.undo_unused_branch(data.offset);
             data.primary = primary;
             data.shard_data = if has_data { ShardData::Earlier } else { ShardData::Missing };
         }
@@ -212,10 +238,9 @@ impl World {
 
     pub fn become_primary(&mut self, id: MachineId) {
         self.close_replication_links(id);
-        let next_id = self.new_replication_id();
         let data = &mut self.machines[id].data;
-        data.previous.extend(std::mem::replace(&mut data.id, next_id).map(|id| (id, data.offset)));
-        (data.primary, data.shard_data) = (None, ShardData::Synced);
+        data.ids.promote(data.offset, Exactness::Exact);
+        (data.primary, data.shard_data, data.gap) = (None, ShardData::Synced, Gap::None);
         (data.is_stream_on, data.written_offset) = (true, data.offset);
     }
 
@@ -348,26 +373,43 @@ impl World {
         // A replica refuses a new node at the address of its primary.
         let primary_id = self.machines[id].state.as_ref().and_then(|state| Some(state.node(state.my_primary()?).id));
         let is_expected = source.state.as_ref().is_some_and(|state| Some(state.myself().id) == primary_id);
-        let refuses = source.state.as_ref().is_some_and(|state| state.must_refuse_replicas());
+        let refuses = source.state.as_ref().is_some_and(|state| state.may_lack_writes_of_replicas());
         if !is_expected || refuses || source.is_paused || source.data.primary.is_some() {
             self.machines[id].data.link = Link::Down { retry_ms: self.now_ms + PERIOD_MS };
             return;
         }
-        let Data { content, offset, id: replication_id, written_offset: unsent_offset, .. } = source.data;
+        let Data { content, offset, written_offset: unsent_offset, .. } = source.data;
         let mut feed = Feed { node_id, full_sync_ms: None, chunks: VecDeque::new(), acked_offset: None, unsent_offset };
-        let can_continue = self.machines[id].data.can_continue(&source.data);
+        let ids = self.machines[id].data.ids_after_partial_sync(&source.data);
+        let is_partial = ids.is_some();
         let arrival_ms = self.now_ms + self.machines[id].lag_ms;
         let data = &mut self.machines[id].data;
-        if can_continue {
+        data.gap.settle(data.offset);
+        if let Some(ids) = ids {
             feed.acked_offset = Some(data.offset);
             feed.chunks.push_back(Chunk { arrival_ms, content, offset, wants_ack: true });
-            (data.id, data.shard_data) = (replication_id, ShardData::Synced);
+            (data.ids, data.shard_data) = (ids, ShardData::Synced);
             (data.link, data.received_ms) = (Link::Up { ack_ms: 0 }, Some(self.now_ms));
         } else {
             feed.full_sync_ms = Some(self.now_ms + FULL_SYNC_DELAY_MS);
             data.link = Link::WaitingForFullSync;
         }
+        self.machines[primary].data.ids.share();
         self.machines[primary].data.feeds.insert(id, feed);
+        if is_partial {
+            self.attach_link(id, offset);
+        }
+    }
+
+    /// Does the steps of `Engine::attach_link`. `primary_offset` is the offset of the primary in the handshake.
+    fn attach_link(&mut self, id: MachineId, primary_offset: u64) {
+        let Machine { state: Some(state), data, .. } = &mut self.machines[id] else { return };
+        if state.on_position_synced(data.history()) {
+            data.gap.open(Obstacle::MissedWrites);
+        }
+        state.stored_claim.take_if(|_| self.skips_proofs);
+        data.gap.on_synced(primary_offset);
+        self.administer(id, ClusterState::on_synced);
     }
 
     /// Applies the chunks that have arrived, and acknowledges them if this is due.
@@ -382,11 +424,13 @@ impl World {
         if data.link == Link::WaitingForFullSync {
             data.link = Link::ReceivingFullSync;
         }
+        let mut has_loaded = false;
         while let Some(chunk) = feed.chunks.pop_front_if(|chunk| chunk.arrival_ms <= now_ms) {
             if data.link == Link::ReceivingFullSync {
-                data.previous.clear();
+                data.ids = ReplicationIds::of_primary(source.data.ids.current());
+                (data.has_lost_position, has_loaded) = (false, true);
             }
-            (data.content, data.id, data.offset) = (chunk.content, source.data.id, chunk.offset);
+            (data.content, data.offset) = (chunk.content, chunk.offset);
             (data.shard_data, data.is_stream_on, data.has_lost_writes) = (ShardData::Synced, true, false);
             if chunk.wants_ack {
                 data.link = Link::Up { ack_ms: now_ms };
@@ -398,6 +442,9 @@ impl World {
                 *ack_ms = now_ms + PERIOD_MS;
                 feed.acked_offset = Some(data.offset);
             }
+        }
+        if has_loaded {
+            self.attach_link(id, 0);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! After each event, these rules are checked (`checks`):
 //! - Two nodes never accept writes for one slot at the same time. The exceptions are a slot that has just moved, and
 //!   two cases with different epochs: a forced failover, and a majority that includes a replaced primary.
-//! - A replica without the data of its shard never becomes the primary, unless an operator forces this.
+//! - A replica never becomes the primary if it has no data of its shard or has stopped following, unless this is forced.
 //! - A handover loses no write. A failover before the node timeout loses only the last writes, if the primary has a log.
 //! - A node votes at most once in an epoch, also after a restart.
 //!
@@ -17,17 +17,19 @@
 //! | `network` | connections, delays and interruptions |
 //! | `writes` | the acknowledged writes, each with an id |
 //! | `data` | restarts and replication, with lag, full syncs and partial syncs |
+//! | `directories` | snapshots of the files of a machine, and their restore |
 //! | `clients` | reads and writes with `replica-acks`, and the check that they are linearizable |
 //! | `mover` | the connections and the keys of atomic moves |
 //! | `stop` | SIGTERM |
 //! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `slot_moves`, `atomic_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `restores`, `slot_moves`, `atomic_moves`, `single_node`, `large_clusters` | the tests |
 
 mod atomic_moves;
 mod checks;
 mod clients;
 mod data;
+mod directories;
 mod joining;
 mod large_clusters;
 mod mover;
@@ -35,6 +37,7 @@ mod network;
 mod operator;
 mod random_failures;
 mod replica_acks;
+mod restores;
 mod scenarios;
 mod single_node;
 mod slot_moves;

@@ -2,8 +2,8 @@
 
 use super::checks::sample_slots;
 use super::world::{MachineId, World};
-use crate::cluster::Settings;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::{ClusterState, Settings};
 
 const SEEDS: u64 = 200;
 const FAULTS: usize = 12;
@@ -28,7 +28,7 @@ fn random_fault(world: &mut World) -> String {
     let count = world.machines.len();
     let id = world.rng.below(count as u64) as MachineId;
     let is_running = world.machines[id].state.is_some();
-    match world.rng.below(18) {
+    match world.rng.below(20) {
         0 | 1 if is_running => world.kill(id),
         2 if is_running => world.cut_power(id),
         3 if is_running && world.lost_nodes.len() < LOST_NODES_MAX => {
@@ -82,6 +82,18 @@ fn random_fault(world: &mut World) -> String {
             log_fault(world, &format!("replicas lag by {lag_ms} ms, packets dropped: {is_dropped}, full: {is_full}"));
             return replace_soon(world, id);
         }
+        18 if world.responds(id) && world.machines[id].data.primary.is_some() => {
+            world.stop_following(id);
+            log_fault(world, &format!("{id} stops following"));
+            return replace_soon(world, id);
+        }
+        // Without `replica-acks`, a restored primary keeps its role.
+        19 if world.restorable_state(id).is_some_and(|stored| follows_as_before(world, id, &stored)) => {
+            world.restore_directory(id);
+            world.start(id);
+            log_fault(world, &format!("{id} has returned with an older directory"));
+            return replace_soon(world, id);
+        }
         _ => {
             for _ in 0..4 {
                 let slot = sample_slots().nth(world.rng.below(256) as usize).expect("a slot");
@@ -91,6 +103,12 @@ fn random_fault(world: &mut World) -> String {
         }
     }
     format!("{id} is changed")
+}
+
+/// Returns true if machine `id` is a replica of the same primary as in `stored`.
+fn follows_as_before(world: &World, id: MachineId, stored: &ClusterState) -> bool {
+    let primary_of = |state: &ClusterState| state.my_primary().map(|key| state.node(key).id);
+    primary_of(stored).is_some() && world.machines[id].state.as_ref().and_then(primary_of) == primary_of(stored)
 }
 
 /// Waits some seconds, and then stops, kills or replaces the primary of the shard of machine `id`.
@@ -156,6 +174,7 @@ fn run_seed(seed: u64) {
 /// Causes random faults and ends them. Then all nodes must agree again.
 pub fn break_and_heal(world: &mut World) {
     let timeout_ms = world.machines[0].settings.node_timeout_ms;
+    (0..world.machines.len()).for_each(|id| world.copy_directory(id));
     for _ in 0..FAULTS {
         let fault = random_fault(world);
         log_fault(world, &fault);

@@ -18,7 +18,7 @@ const HEALING_MS: u64 = 40_000;
 const SHAPES: [(usize, usize, usize); 8] =
     [(3, 2, 1), (3, 1, 1), (3, 2, 2), (3, 2, 1), (1, 2, 1), (2, 2, 1), (5, 2, 1), (3, 3, 1)];
 
-fn cluster_with(seed: u64, primaries: usize, replicas: usize, settings: &Settings) -> World {
+pub fn cluster_with(seed: u64, primaries: usize, replicas: usize, settings: &Settings) -> World {
     let mut world = World::new(seed, primaries * (replicas + 1), settings);
     (world.full_sync_ms, world.network.skips_encoding) = (50..1000, seed % 16 != 1);
     world.create_cluster(primaries, replicas);
@@ -29,30 +29,30 @@ fn cluster_with(seed: u64, primaries: usize, replicas: usize, settings: &Setting
 }
 
 /// Returns a cluster of three shards with `replica-acks 1`.
-fn cluster(seed: u64, replicas: usize, timeout_ms: u64) -> World {
+pub fn cluster(seed: u64, replicas: usize, timeout_ms: u64) -> World {
     cluster_with(seed, 3, replicas, &Settings { replica_acks: 1, ..settings(timeout_ms) })
 }
 
-fn assert_all_served(world: &mut World, limit_ms: u64) {
+pub fn assert_all_served(world: &mut World, limit_ms: u64) {
     let since_ms = world.now_ms;
     world.run_until(limit_ms, |world| world.clients.are_all_served_since(since_ms));
     world.clients.assert_linearizable();
 }
 
-fn assert_first_key_served(world: &mut World, limit_ms: u64) {
+pub fn assert_first_key_served(world: &mut World, limit_ms: u64) {
     let since_ms = world.now_ms;
     world.run_until(limit_ms, |world| world.clients.is_served_since(0, since_ms));
     world.clients.assert_linearizable();
 }
 
-fn assert_first_key_refused(world: &mut World, duration_ms: u64) {
+pub fn assert_first_key_refused(world: &mut World, duration_ms: u64) {
     for _ in 0..duration_ms / 100 {
         world.run(100);
         assert!(!world.running().any(|(id, state)| state.is_mine(first_slot()) && world.accepts_reads(id)));
     }
 }
 
-fn in_sync_count(world: &World, id: MachineId) -> Option<usize> {
+pub fn in_sync_count(world: &World, id: MachineId) -> Option<usize> {
     world.machines[id].state.as_ref()?.in_sync_replica_count()
 }
 
@@ -100,7 +100,7 @@ fn random_fault(world: &mut World, shards: usize) -> String {
     }
     let (is_running, may_lose) = (world.machines[id].state.is_some(), may_lose_writes(world, id, shards));
     let may_end = is_running && (may_lose || world.machines[id].settings.has_log);
-    let fault = match world.rng.below(22) {
+    let fault = match world.rng.below(27) {
         0..=2 if may_end => {
             world.kill(id);
             "is killed"
@@ -157,6 +157,18 @@ fn random_fault(world: &mut World, shards: usize) -> String {
             cut_network(world, id);
             "is in a partition, perhaps in one direction"
         }
+        22..=24 if may_lose && world.machines[id].settings.has_log && world.restorable_state(id).is_some() => {
+            world.restore_directory(id);
+            "gets an older directory"
+        }
+        25 => {
+            world.copy_directory(id);
+            "gets a snapshot"
+        }
+        26 if may_lose && world.responds(id) && is_replica(world, id) => {
+            world.stop_following(id);
+            "stops following"
+        }
         17 => {
             world.repair_network();
             "and all others have a network"
@@ -193,6 +205,7 @@ fn run_seed(seed: u64) {
     };
     let mut world = cluster_with(seed, shards, replicas, &settings);
     world.network.duplicates = seed.is_multiple_of(5);
+    (0..world.machines.len()).for_each(|id| world.copy_directory(id));
     for _ in 0..ROUNDS {
         for _ in 0..=world.rng.below(FAULTS_MAX) {
             let fault = random_fault(&mut world, shards);
@@ -228,6 +241,11 @@ fn run_until_next_fault(world: &mut World) {
 fn heal(world: &mut World) {
     world.repair_network();
     world.network.latencies_ms.clear();
+    for id in 0..world.machines.len() {
+        if world.machines[id].data.has_stopped() {
+            world.kill(id);
+        }
+    }
     start_all(world);
     world.run_until(HEALING_MS, |world| world.machines.iter().all(|machine| machine.stop.is_none()));
     start_all(world);
@@ -274,12 +292,13 @@ fn a_replica_outside_the_set_gets_no_vote_even_from_restarted_voters() {
         world.machines[6].is_paused = true;
         world.run(1000);
         assert_first_key_served(&mut world, 2000);
-        [0, 3, 1, 2].into_iter().for_each(|id| world.cut_power(id));
+        [0, 3].into_iter().for_each(|id| world.kill(id));
+        [1, 2].into_iter().for_each(|id| world.cut_power(id));
         [1, 2].into_iter().for_each(|id| world.start(id));
         world.resume(6);
         assert_first_key_refused(&mut world, 5 * TIMEOUT_MS);
         assert!(is_replica(&world, 6));
-        world.start(3);
+        [3, 0].into_iter().for_each(|id| world.start(id));
         assert_first_key_served(&mut world, 20_000);
     }
 }

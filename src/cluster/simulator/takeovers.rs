@@ -17,12 +17,17 @@ fn restart(world: &mut World, id: MachineId, down_ms: u64) {
     world.start(id);
 }
 
-/// Returns a cluster in which the primary was killed, is back as the primary, and has written for two seconds. The
+fn restart_without_position(world: &mut World, id: MachineId) {
+    world.machines[id].data.has_lost_position = true;
+    restart(world, id, 50);
+}
+
+/// Returns a cluster in which the primary was killed, is back without its position, and has written for two seconds. The
 /// full sync of its replica has not begun.
 fn after_restart_of_primary(seed: u64) -> World {
     let mut world = small_cluster(seed, &settings(TIMEOUT_MS));
     world.run(5000);
-    restart(&mut world, 0, 50);
+    restart_without_position(&mut world, 0);
     world.run(4000);
     assert!(world.accepts_writes(0) && !world.writes.missing(content(&world, 0), content(&world, 3)).is_empty());
     world
@@ -251,7 +256,7 @@ fn a_primary_that_needs_seconds_to_end_is_replaced_within_a_second() {
 fn all_nodes_learn_at_once_that_a_replica_has_its_first_write() {
     let mut world = small_cluster(1, &settings(TIMEOUT_MS));
     world.run(5000);
-    restart(&mut world, 0, 50);
+    restart_without_position(&mut world, 0);
     world.machines[0].writes_paused_until_ms = u64::MAX;
     world.run(12_000);
     let id = world.id_of(3);
@@ -315,7 +320,7 @@ fn a_high_offset_of_an_old_history_does_not_win_the_election() {
         world.create_cluster(3, 2);
         world.run(30_000);
         world.network.cut.extend([(0, 6), (6, 0)]);
-        restart(&mut world, 0, 50);
+        restart_without_position(&mut world, 0);
         world.run(10_000);
         world.machines[0].is_paused = true;
         let replicated = content(&world, 3);

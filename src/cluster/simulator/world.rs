@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use super::clients::Clients;
 use super::data::{Data, FULL_SYNC_MS, Link};
+use super::directories::Directory;
 use super::mover::Mover;
 use super::network::{End, Network};
 use super::operator::SlotMove;
@@ -16,9 +17,10 @@ use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
 use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
-use crate::cluster::position::ShardData;
+use crate::cluster::position::{ReplicationId, ShardData};
 use crate::cluster::step::{Action, Environment, Input, Origin, PrimaryLink};
 use crate::cluster::{ClusterState, NodeId, Settings, SlotSet};
+use crate::replication::takeover::Takeover;
 
 const TICK_MS: u64 = 100;
 pub const PORT: u16 = 7000;
@@ -70,6 +72,7 @@ pub struct Machine {
     /// Clock drift in parts per million. Positive if the clock is too fast.
     pub clock_drift: i64,
     pub data: Data,
+    pub snapshot: Option<Box<Directory>>,
     /// Time that the replication stream needs to reach this machine.
     pub lag_ms: u64,
     /// True if the network drops the packets of the replication link of this machine. The cluster bus still works.
@@ -121,6 +124,8 @@ pub struct World {
     pub lost_nodes: Vec<NodeId>,
     /// True after CLUSTER FAILOVER FORCE. It does not wait until the old primary has stopped writes.
     pub has_forced_failover: bool,
+    /// True if the nodes trust their stored positions. This shows that the checks notice the loss.
+    pub skips_proofs: bool,
 }
 
 impl World {
@@ -142,6 +147,7 @@ impl World {
             moves: BTreeMap::new(),
             lost_nodes: Vec::new(),
             has_forced_failover: false,
+            skips_proofs: false,
         };
         for id in 0..machine_count {
             let announced = NodeAddress { ip: String::new(), port: PORT, other_port: 0, bus_port: PORT + 10_000 };
@@ -157,6 +163,7 @@ impl World {
                 started_ms: 0,
                 clock_drift,
                 data: Data::default(),
+                snapshot: None,
                 lag_ms: 0,
                 drops_replication: false,
                 has_full_socket: false,
@@ -206,12 +213,13 @@ impl World {
         self.close_all(id);
     }
 
-    /// Ends the process, and loses what was not synced to the disk.
+    /// Ends the process, and loses its position and the changes of nodes.conf that were not synced.
     pub fn cut_power(&mut self, id: MachineId) {
         self.check_synced_config(id);
         self.drop_chunks_in_kernel(id);
         self.kill(id);
         self.machines[id].config = self.machines[id].synced_config.clone();
+        self.machines[id].data.has_lost_position = true;
     }
 
     /// Ends the process, and replaces its nodes.conf.
@@ -252,12 +260,15 @@ impl World {
 
     fn environment(&self, id: MachineId) -> Environment {
         let data = &self.machines[id].data;
+        let obstacle = data.gap.obstacle(data.offset);
+        let is_unusable = obstacle.is_some_and(|obstacle| obstacle.forbids(Takeover::Handover));
         Environment {
             now_ms: self.clock_ms(id),
-            replication_id: data.id,
+            replication_id: ReplicationId::parse(data.ids.current().as_bytes()),
             offset: data.offset,
             replication_age_ms: data.received_ms.map_or(u64::MAX, |received_ms| self.now_ms - received_ms),
-            data: data.shard_data,
+            data: if is_unusable { ShardData::Missing } else { data.shard_data },
+            obstacle,
             has_lost_data: data.shard_data == ShardData::Missing,
             primary_link: match data.link {
                 Link::Down { .. } | Link::WaitingForFullSync if data.is_drained => PrimaryLink::Drained,

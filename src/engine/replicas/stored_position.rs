@@ -14,7 +14,6 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 use crate::base::{clock, process, random};
-use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::effect::EffectSink;
@@ -22,6 +21,8 @@ use crate::log::storage::Storage;
 use crate::log::stream_file::{StoredStream, StreamFile, StreamHeader, StreamMark, StreamWriter, block_start};
 use crate::replication::history::History;
 use crate::replication::ids::ReplicationIds;
+use crate::replication::link_to_primary::LinkToPrimary;
+use crate::replication::primary_start::PrimaryStart;
 use crate::replication::psync::Exactness;
 use crate::replication::resume::{self, Doubt, LoadedLog, ResumedStream};
 use crate::replication::rewind::RewindState;
@@ -55,6 +56,10 @@ impl Engine {
         let result = change(&mut ids);
         if *ids != before {
             self.feeds.replication_stream.store_ids(ids.encode());
+        }
+        if ids.current() != before.current() {
+            // The position from the start says nothing about the new id.
+            self.trust_own_data();
         }
         result
     }
@@ -142,7 +147,10 @@ impl Engine {
         let _exclusive_guard = self.global_lock.lock_exclusive();
         match self.find_position(storage) {
             Ok(Some((stream, header))) => {
-                self.cluster.read(ClusterState::on_position_found);
+                let (history, role) = (stream.ids.shared_history(stream.end()), &self.replication.role);
+                *role.primary_start.lock() = PrimaryStart::Unchecked(Some(history.end.clone()));
+                role.with_link(LinkToPrimary::on_position_loaded);
+                self.cluster.read(|state| state.on_position_loaded(history));
                 return self.resume_stream(storage, stream, &header);
             }
             Ok(None) => {}

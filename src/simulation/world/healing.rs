@@ -2,6 +2,7 @@
 
 use super::roles::Form;
 use super::{Durability, World};
+use crate::replication::link_to_primary::LinkFault;
 use crate::simulation::checks::SyncReasons;
 use crate::simulation::server::Server;
 use crate::simulation::writes::WriteKind;
@@ -10,6 +11,11 @@ use crate::simulation::writes::WriteKind;
 const ROUNDS_MAX: usize = 12;
 /// Within this time, a delayed request notices that a failover has ended.
 const RETRY_MS: u64 = 20;
+
+/// Returns true if the primary has refused this replica, because the replica may have confirmed writes that it lacks.
+fn is_refused_as_newer(server: &Server) -> bool {
+    matches!(server.engine().link_fault(), Some(LinkFault::Retrying(text)) if text.contains("with older data"))
+}
 
 impl World {
     pub fn start_all(&mut self) {
@@ -62,6 +68,11 @@ impl World {
             self.act(id, Server::connect);
         }
         self.deliver_all(|_, _| true);
+        if self.ids().any(|id| self.server(id).is_some_and(is_refused_as_newer)) {
+            // A primary that has started again cannot know that the operator has chosen it.
+            assert_eq!(self.durability, Durability::ReplicaAcks);
+            self.command(self.primary, "REPLICAOF NO ONE");
+        }
         self.ids().all(|id| self.server(id).is_some_and(|server| id == self.primary || server.has_link()))
     }
 }

@@ -61,6 +61,14 @@ impl DataDirectory {
         self.directory.0.join(name)
     }
 
+    /// Returns a copy, as a snapshot of the volume makes it. The server must have ended.
+    pub fn copy(&self) -> DataDirectory {
+        let copy = DataDirectory::new();
+        let status = Command::new("cp").arg("-a").arg(self.path(".")).arg(copy.path(".")).status();
+        assert!(status.expect("cp runs").success());
+        copy
+    }
+
     /// Returns the files in `cairn-log` whose names start with `prefix`, sorted by name.
     pub fn log_files(&self, prefix: &str) -> Vec<PathBuf> {
         let entries = fs::read_dir(self.path("cairn-log")).expect("the log's directory");

@@ -1,0 +1,182 @@
+//! Tests with nodes that return with an older directory, or that stop following. With three shards, machine 0 is the
+//! first primary, and the machines 3 and 6 are its replicas.
+
+use super::replica_acks::{
+    assert_all_served, assert_first_key_refused, assert_first_key_served, cluster, cluster_with, in_sync_count,
+};
+use super::scenarios::{first_slot, is_replica, settings, small_cluster};
+use super::world::{MachineId, World};
+use super::writes::Content;
+use crate::cluster::Settings;
+use crate::cluster::admin::FailoverMode;
+
+const TIMEOUT_MS: u64 = 2000;
+const RECOVERY_MS: u64 = 15_000;
+const SHARD: [MachineId; 3] = [0, 3, 6];
+
+/// Lets the first shard write for a while. Returns writes that are acknowledged.
+fn write(world: &mut World) -> Content {
+    assert_first_key_served(world, RECOVERY_MS);
+    let content = world.machines[world.writer(first_slot()).expect("a primary")].data.content;
+    assert_first_key_served(world, RECOVERY_MS);
+    content
+}
+
+/// Returns a cluster with `replica-acks 1`, and a snapshot of machine `id`.
+fn with_snapshot(seed: u64, replicas: usize, id: MachineId) -> World {
+    let mut world = cluster(seed, replicas, TIMEOUT_MS);
+    world.copy_directory(id);
+    world
+}
+
+fn hand_over_to(world: &mut World, id: MachineId) {
+    world.administer(id, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(id) && in_sync_count(world, id) == Some(2));
+}
+
+/// Asserts that the shard serves its key again, and has lost none of these writes.
+fn assert_recovers(world: &mut World, acknowledged: Content) {
+    world.run_until(RECOVERY_MS, |world| world.writer(first_slot()).is_some());
+    let primary = world.writer(first_slot()).expect("a primary");
+    let lost = world.writes.missing(acknowledged, world.machines[primary].data.content);
+    assert!(lost.is_empty(), "acknowledged writes are lost");
+    assert_first_key_served(world, RECOVERY_MS);
+}
+
+#[test]
+fn a_restored_node_loses_no_write_in_any_order_of_starts() {
+    for (seed, [restored, second, third]) in (0..).zip([[3, 6, 0], [3, 0, 6], [0, 3, 6]]) {
+        let mut world = with_snapshot(seed, 2, restored);
+        let acknowledged = write(&mut world);
+        SHARD.into_iter().for_each(|id| world.kill(id));
+        world.restore_directory(restored);
+        world.start(restored);
+        assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+        assert_eq!(is_replica(&world, restored), restored != 0);
+        // Two nodes are enough.
+        world.start(second);
+        assert_recovers(&mut world, acknowledged);
+        world.start(third);
+        world.run_until(RECOVERY_MS, |world| SHARD.iter().any(|id| in_sync_count(world, *id) == Some(2)));
+    }
+}
+
+#[test]
+#[should_panic(expected = "acknowledged writes are lost")]
+fn a_restored_replica_that_trusts_its_position_loses_writes() {
+    let mut world = with_snapshot(0, 2, 3);
+    let acknowledged = write(&mut world);
+    world.skips_proofs = true;
+    SHARD.into_iter().for_each(|id| world.kill(id));
+    world.restore_directory(3);
+    world.start(3);
+    world.run_until(RECOVERY_MS, |world| !is_replica(world, 3));
+    [0, 6].into_iter().for_each(|id| world.start(id));
+    assert_recovers(&mut world, acknowledged);
+}
+
+#[test]
+fn a_restored_primary_that_returns_at_once_hands_over() {
+    for shards in [1, 3] {
+        let mut world = cluster_with(1, shards, 1, &Settings { replica_acks: 1, ..settings(15_000) });
+        world.copy_directory(0);
+        let acknowledged = write(&mut world);
+        world.restore_directory(0);
+        world.start(0);
+        assert_recovers(&mut world, acknowledged);
+        assert!(is_replica(&world, 0));
+    }
+}
+
+#[test]
+fn a_restored_replica_is_not_elected_while_it_catches_up() {
+    let mut world = with_snapshot(2, 1, 3);
+    let acknowledged = write(&mut world);
+    world.restore_directory(3);
+    world.machines[3].lag_ms = 1000;
+    world.start(3);
+    world.run_until(RECOVERY_MS, |world| world.machines[3].data.is_synced());
+    world.run(300);
+    world.drop_chunks_in_kernel(0);
+    world.kill(0);
+    world.run(3 * TIMEOUT_MS);
+    assert!(is_replica(&world, 3));
+    world.machines[3].lag_ms = 0;
+    world.start(0);
+    assert_recovers(&mut world, acknowledged);
+}
+
+/// In the old nodes.conf, machine 6 is in sync. It has as little data as the restored primary.
+#[test]
+fn a_restored_primary_does_not_bring_back_its_old_set() {
+    let mut world = cluster(3, 2, TIMEOUT_MS);
+    world.machines[6].drops_replication = true;
+    world.copy_directory(0);
+    world.run_until(RECOVERY_MS, |world| in_sync_count(world, 0) == Some(1));
+    let acknowledged = write(&mut world);
+    world.kill(3);
+    world.restore_directory(0);
+    world.machines[6].drops_replication = false;
+    world.start(0);
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    world.start(3);
+    assert_recovers(&mut world, acknowledged);
+}
+
+#[test]
+fn a_primary_whose_directory_is_older_than_its_promotion_hands_over() {
+    for restarts_shard in [false, true] {
+        let mut world = with_snapshot(4, 2, 3);
+        hand_over_to(&mut world, 3);
+        let acknowledged = write(&mut world);
+        world.restore_directory(3);
+        for id in SHARD.into_iter().filter(|id| restarts_shard || *id == 3) {
+            world.kill(id);
+            world.start(id);
+        }
+        assert_recovers(&mut world, acknowledged);
+        world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, 3));
+    }
+}
+
+#[test]
+fn the_primaries_continue_after_all_nodes_have_restarted() {
+    for (shards, replicas, replica_acks) in [(3, 1, 1), (3, 2, 2), (1, 2, 1), (3, 1, 0)] {
+        let mut world = cluster_with(5, shards, replicas, &Settings { replica_acks, ..settings(15_000) });
+        let count = world.machines.len();
+        (0..count).for_each(|id| world.kill(id));
+        (0..count).for_each(|id| world.start(id));
+        assert_all_served(&mut world, 8000);
+        assert!((shards..count).all(|id| is_replica(&world, id)));
+    }
+}
+
+#[test]
+fn without_replica_acks_a_restored_replica_waits_for_one_with_more_data() {
+    let mut world = World::new(6, 9, &Settings { replica_validity_factor: 0, ..settings(TIMEOUT_MS) });
+    world.create_cluster(3, 2);
+    world.run(1000);
+    world.copy_directory(3);
+    world.run(1000);
+    SHARD.into_iter().for_each(|id| world.kill(id));
+    world.restore_directory(3);
+    world.start(3);
+    world.run(TIMEOUT_MS * 3 / 4);
+    world.start(6);
+    world.run_until(RECOVERY_MS, |world| world.writer(first_slot()).is_some());
+    assert_eq!(world.writer(first_slot()), Some(6));
+}
+
+#[test]
+fn a_replica_that_has_stopped_following_gets_no_handover_and_is_not_elected() {
+    let mut world = small_cluster(7, &Settings { replica_validity_factor: 0, ..settings(TIMEOUT_MS) });
+    world.run(1000);
+    world.stop_following(3);
+    world.run(500);
+    world.terminate(0);
+    world.run_until(1000, |world| world.machines[0].state.is_none());
+    world.run(5 * TIMEOUT_MS);
+    assert!(is_replica(&world, 3));
+    world.start(0);
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(0));
+}
