@@ -3,6 +3,7 @@
 
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{CURSOR_END, EntryPosition, EntryTable};
+use super::hash::is_expiring_hash;
 use super::slot::{DbIndex, NO_EXPIRY_MS, SlotState};
 use crate::base::hash::KeyHasher;
 
@@ -123,6 +124,9 @@ impl Db {
     #[inline]
     pub(super) fn insert(&mut self, hash: u64, entry: Entry, hasher: &KeyHasher) -> EntryPosition {
         let (expiry_ms, part_expiry_ms) = (entry.view().expiry_ms(), entry.view().earliest_part_expiry_ms());
+        if part_expiry_ms.is_some() && is_expiring_hash(entry.view()) {
+            self.table.count_expiring_hash(true);
+        }
         let at = self.table.insert(hash, entry, hasher);
         self.update_expiry_stats(at, None, expiry_ms);
         if let Some(expiry_ms) = part_expiry_ms {
@@ -134,6 +138,9 @@ impl Db {
     pub(super) fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
         let entry = self.table.remove(at, hasher);
         self.update_expiry_stats(at, entry.view().expiry_ms(), None);
+        if is_expiring_hash(entry.view()) {
+            self.table.count_expiring_hash(false);
+        }
         entry
     }
 }

@@ -6,6 +6,7 @@ use super::change_guard::ChangeGuard;
 use super::db::Db;
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{CURSOR_END, EntryPosition, WordIndex, scan_position};
+use super::hash::is_expiring_hash;
 use super::other_dbs::ListedKey;
 use super::slot::{DbIndex, NO_EXPIRY_MS, SlotGuard};
 use crate::base::hash::KeyHasher;
@@ -52,6 +53,15 @@ impl<'a> DbRef<'a> {
         match self {
             DbRef::Table(db) => db.expiring_count(),
             DbRef::Listed(keys) => keys.iter().filter(|key| key.has_expiry()).count(),
+        }
+    }
+
+    /// Returns the number of hashes with at least one field that has an expiry.
+    #[inline]
+    pub(super) fn expiring_hash_count(self) -> usize {
+        match self {
+            DbRef::Table(db) => db.table.expiring_hash_count(),
+            DbRef::Listed(keys) => keys.iter().filter(|key| key.is_expiring_hash()).count(),
         }
     }
 
@@ -265,16 +275,27 @@ impl<'a> DbMut<'a, '_> {
     #[inline(always)]
     pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
         let change = ChangeGuard;
-        let (before, after, result) = self.keys().word(at).update(|entry| {
-            let before = entry.view().expiry_ms();
+        let ((before, was_expiring_hash), (after, is_expiring_hash), result) = self.keys().word(at).update(|entry| {
+            let before = (entry.view().expiry_ms(), is_expiring_hash(entry.view()));
             let result = edit(entry);
-            (before, entry.view().expiry_ms(), result)
+            (before, (entry.view().expiry_ms(), is_expiring_hash(entry.view())), result)
         });
         if before != after {
             self.on_expiry_change(at, before, after);
         }
+        if was_expiring_hash != is_expiring_hash {
+            self.count_expiring_hash(at, is_expiring_hash);
+        }
         change.complete();
         result
+    }
+
+    #[cold]
+    fn count_expiring_hash(&mut self, at: EntryPosition, is_expiring: bool) {
+        self.slot.change_db(self.index, |slot, _| match slot.keys_mut(self.index) {
+            KeysMut::Table(db) => db.table.count_expiring_hash(is_expiring),
+            KeysMut::Listed(keys) => keys[at.index].set_expiring_hash(is_expiring),
+        });
     }
 
     fn on_expiry_change(&mut self, at: EntryPosition, before: Option<u64>, after: Option<u64>) {

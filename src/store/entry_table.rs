@@ -71,15 +71,16 @@ pub struct WordIndex(pub(super) usize);
 #[derive(Default)]
 pub struct EntryTable {
     current: Buckets,
-    extra: Option<Box<LargeTableData>>,
+    extra: Option<Box<ExtraTableData>>,
 }
 
-/// Data that only large tables have.
+/// Data that few tables have: large ones, and those with expiring fields of hashes.
 #[derive(Default)]
-struct LargeTableData {
+struct ExtraTableData {
     rehash: Option<Rehash>,
     shrink_check: Option<ShrinkCheck>,
     expiry_ranges: ExpiryRanges,
+    expiring_hashes: usize,
 }
 
 /// The old bucket array during a rehash, and the next bucket to move.
@@ -101,6 +102,25 @@ impl EntryTable {
     pub(super) fn drain(mut self, mut take: impl FnMut(Entry)) {
         assert!(self.rehash().is_none());
         (0..self.current.bucket_count()).for_each(|bucket| self.current.drain_bucket(bucket, &mut take));
+    }
+
+    /// Returns the number of hashes with expiring fields. The table stores it for its `Db`, which has no room for it.
+    #[inline]
+    pub(super) fn expiring_hash_count(&self) -> usize {
+        self.extra.as_ref().map_or(0, |extra| extra.expiring_hashes)
+    }
+
+    /// Adds a hash to [`EntryTable::expiring_hash_count`], or subtracts one.
+    #[cold]
+    pub(super) fn count_expiring_hash(&mut self, is_added: bool) {
+        let count = &mut self.extra.get_or_insert_default().expiring_hashes;
+        *count = if is_added { *count + 1 } else { *count - 1 };
+        self.extra.take_if(|extra| {
+            extra.expiring_hashes == 0
+                && extra.rehash.is_none()
+                && extra.shrink_check.is_none()
+                && extra.expiry_ranges.is_empty()
+        });
     }
 
     #[inline]
@@ -302,7 +322,7 @@ impl EntryTable {
             return true;
         }
         if let Some(done) = self.extra.as_mut().and_then(|extra| extra.rehash.take()) {
-            self.extra.take_if(|extra| extra.expiry_ranges.is_empty());
+            self.extra.take_if(|extra| extra.expiry_ranges.is_empty() && extra.expiring_hashes == 0);
             // Unmapping a large array takes long, so a background thread does it.
             LAZYFREE_QUEUE.push(Box::new(done.old));
         }
@@ -336,7 +356,7 @@ impl EntryTable {
 
     fn drop_needless_expiry_ranges(&mut self) {
         if !ExpiryRanges::are_needed(self.len()) {
-            self.extra.take_if(|extra| extra.rehash.is_none());
+            self.extra.take_if(|extra| extra.rehash.is_none() && extra.expiring_hashes == 0);
             self.extra.iter_mut().for_each(|extra| extra.expiry_ranges = ExpiryRanges::default());
         }
     }

@@ -224,6 +224,24 @@ pub fn earliest_field_expiry_ms(entry: EntryRef<'_>) -> Option<u64> {
     HashRef::new(entry).earliest_expiry_ms()
 }
 
+/// Returns true if the entry is a hash, and one of its fields has an expiry.
+#[inline]
+pub(super) fn is_expiring_hash(entry: EntryRef<'_>) -> bool {
+    entry.value_type() == ValueType::Hash && entry.collection_encoding() != Encoding::Packed && has_field_expiry(entry)
+}
+
+#[inline(never)]
+fn has_field_expiry(entry: EntryRef<'_>) -> bool {
+    match HashRef::new(entry) {
+        HashRef::Packed(list, stride) => {
+            let read = |at| read_packed_field(list, stride, at);
+            std::iter::successors(read(list.first_offset()), |(_, next)| read(*next))
+                .any(|(field, _)| field.expiry_ms.is_some())
+        }
+        HashRef::Large(hash) => hash.earliest_expiry_ms().is_some(),
+    }
+}
+
 /// Returns the field at an offset, and the offset of the next field.
 #[inline]
 fn read_packed_field(list: Listpack<'_>, stride: usize, at: usize) -> Option<(HashField<'_>, usize)> {

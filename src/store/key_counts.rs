@@ -24,6 +24,8 @@ pub struct DbCounts {
     /// Keys that are not in hidden slots.
     pub visible_keys: u64,
     pub expiring_keys: u64,
+    /// Hashes with at least one field that has an expiry.
+    pub expiring_hashes: u64,
     /// Bytes of the hash tables, without the entries.
     pub table_bytes: u64,
 }
@@ -40,7 +42,13 @@ impl DbCounts {
     pub(super) fn of(db: DbRef<'_>, is_hidden: bool) -> DbCounts {
         let keys = db.len() as u64;
         let visible_keys = if is_hidden { 0 } else { keys };
-        DbCounts { keys, visible_keys, expiring_keys: db.expiring_count() as u64, table_bytes: db.table_bytes() as u64 }
+        DbCounts {
+            keys,
+            visible_keys,
+            expiring_keys: db.expiring_count() as u64,
+            expiring_hashes: db.expiring_hash_count() as u64,
+            table_bytes: db.table_bytes() as u64,
+        }
     }
 
     /// Returns true if eviction must weigh the slot again after a change from these counts to `after`. In a hash table,
@@ -65,6 +73,7 @@ impl DbCounts {
         self.keys = operation(self.keys, other.keys);
         self.visible_keys = operation(self.visible_keys, other.visible_keys);
         self.expiring_keys = operation(self.expiring_keys, other.expiring_keys);
+        self.expiring_hashes = operation(self.expiring_hashes, other.expiring_hashes);
         self.table_bytes = operation(self.table_bytes, other.table_bytes);
     }
 }

@@ -13,6 +13,7 @@ use super::db_access::{DbRef, KeysMut};
 use super::db_tables::DbTables;
 use super::entry::{Entry, EntryRef};
 use super::entry_table::{EntryPosition, EntryTable, WordIndex};
+use super::hash::is_expiring_hash;
 use super::slot::{DbIndex, NO_EXPIRY_MS};
 use crate::base::hash::KeyHasher;
 use crate::base::relocator::Relocator;
@@ -23,7 +24,8 @@ const LISTED_KEYS_MAX: usize = 512;
 /// A key of a database that has no table in this slot.
 pub struct ListedKey {
     pub(super) word: Word,
-    /// Little-endian. Bit 0 is [`ListedKey::has_expiry`], and the other bits are [`ListedKey::earliest_expiry_ms`].
+    /// Little-endian. Bit 0 is [`ListedKey::has_expiry`], and bit 1 is [`ListedKey::is_expiring_hash`]. The other bits
+    /// are [`ListedKey::earliest_expiry_ms`].
     expiry: [u8; 6],
     db: DbIndex,
 }
@@ -31,13 +33,14 @@ pub struct ListedKey {
 const _: () = assert!(size_of::<ListedKey>() == 16);
 
 impl ListedKey {
-    /// The stored form of [`NO_EXPIRY_MS`]. As a time, it is after the year 6000.
-    const NEVER: u64 = (1 << 47) - 1;
+    /// The stored form of [`NO_EXPIRY_MS`]. As a time, it is after the year 4000.
+    const NEVER: u64 = (1 << 46) - 1;
 
     fn new(db: DbIndex, hash: u64, entry: Entry) -> ListedKey {
         let (earliest_ms, has_expiry) = (entry.view().next_expiry_ms(), entry.view().expiry_ms().is_some());
         let mut key = ListedKey { word: Word::new(hash, entry), expiry: [0; 6], db };
         key.set_expiry(earliest_ms, has_expiry);
+        key.set_expiring_hash(is_expiring_hash(key.word.entry()));
         key
     }
 
@@ -45,10 +48,18 @@ impl ListedKey {
         self.expiry[0] & 1 == 1
     }
 
+    pub(super) fn is_expiring_hash(&self) -> bool {
+        self.expiry[0] & 2 == 2
+    }
+
+    pub(super) fn set_expiring_hash(&mut self, is_expiring: bool) {
+        self.expiry[0] = self.expiry[0] & !2 | u8::from(is_expiring) << 1;
+    }
+
     /// Returns a lower bound of the expiry times of the key and its parts, in Unix milliseconds.
     pub(super) fn earliest_expiry_ms(&self) -> u64 {
         let [a, b, c, d, e, f] = self.expiry;
-        match u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) >> 1 {
+        match u64::from_le_bytes([a, b, c, d, e, f, 0, 0]) >> 2 {
             Self::NEVER => NO_EXPIRY_MS,
             earliest_ms => earliest_ms,
         }
@@ -56,7 +67,8 @@ impl ListedKey {
 
     pub(super) fn set_expiry(&mut self, earliest_ms: u64, has_expiry: bool) {
         let stored = if earliest_ms == NO_EXPIRY_MS { Self::NEVER } else { earliest_ms.min(Self::NEVER - 1) };
-        self.expiry.copy_from_slice(&(stored << 1 | u64::from(has_expiry)).to_le_bytes()[..6]);
+        let flags = self.expiry[0] & 2 | u8::from(has_expiry);
+        self.expiry.copy_from_slice(&(stored << 2 | u64::from(flags)).to_le_bytes()[..6]);
     }
 }
 
@@ -202,8 +214,10 @@ impl OtherDbs {
         }
         let listed = DbRef::Listed(&self.listed[range.clone()]);
         let (earliest_expiry_ms, expiring_keys) = (listed.earliest_expiry_ms(), listed.expiring_count() as u32);
-        let table = self
+        let expiring_hashes = listed.expiring_hash_count();
+        let mut table = self
             .edit_list(|keys| EntryTable::of_few(keys.drain(range).map(|mut key| (key.word.tag(), key.word.take()))));
+        (0..expiring_hashes).for_each(|_| table.count_expiring_hash(true));
         Db::from_table(index, table, earliest_expiry_ms, expiring_keys)
     }
 
