@@ -58,6 +58,13 @@ EXPECTATIONS = (
         ),
     ),
     Expectation(
+        "tests/unit/acl.tcl",
+        "ACL LOAD keeps the connections of a user that still exists",
+        "unit/acl",
+        ("ACL load and save", "ACL load and save with restricted channels"),
+        (("LIST} e\n        assert_match {*I/O error*}", "LIST} e\n        assert_match {*alice*}"),),
+    ),
+    Expectation(
         "tests/unit/type/zset.tcl",
         "scores have only the necessary digits, not always 17, so the tests compare them as numbers",
         "unit/type/zset",

@@ -86,15 +86,15 @@ impl Users {
         removed
     }
 
-    /// Replaces all users. If `users` has no default user, `default` becomes the default user. The default user keeps
-    /// its id, so that its sessions stay logged in.
+    /// Replaces all users. If `users` has no default user, `default` becomes the default user. A user whose name exists
+    /// keeps its id, so that its sessions stay logged in.
     pub fn replace_all(&self, users: Vec<User>, default: User) {
         let mut by_name = self.by_name.write();
-        let default_id = by_name[DEFAULT_NAME].id;
-        let mut fresh: UsersByName = users.into_iter().map(|user| (user.name.clone(), Arc::new(user))).collect();
-        let mut default = fresh.remove(DEFAULT_NAME).map_or(default, |user| User::clone(&user));
-        default.id = default_id;
-        fresh.insert(DEFAULT_NAME.into(), Arc::new(default));
+        let mut fresh = UsersByName::new();
+        for mut user in std::iter::once(default).chain(users) {
+            user.id = by_name.get(&user.name).map_or(user.id, |old| old.id);
+            fresh.insert(user.name.clone(), Arc::new(user));
+        }
         *by_name = fresh;
         self.generation.fetch_add(1, Ordering::Release);
     }
