@@ -209,33 +209,9 @@ pub fn executable_path() -> String {
     std::env::current_exe().map_or_else(|_| String::new(), |path| path.to_string_lossy().into_owned())
 }
 
-/// Returns true if the peer has closed the socket and all its data was read. The socket must be open on this side.
-pub fn is_closed_by_peer(socket: i32) -> bool {
-    let mut byte = 0u8;
-    // SAFETY: the pointer is to a live byte, and `recv` writes at most one byte.
-    let count =
-        unsafe { libc::recv(socket, std::ptr::from_mut(&mut byte).cast(), 1, libc::MSG_PEEK | libc::MSG_DONTWAIT) };
-    count == 0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_socket_closed_by_the_peer_is_detected() {
-        use std::io::{Read, Write};
-        use std::os::fd::AsRawFd;
-
-        let (mut here, mut there) = std::os::unix::net::UnixStream::pair().unwrap();
-        assert!(!is_closed_by_peer(here.as_raw_fd()));
-        there.write_all(b"x").unwrap();
-        drop(there);
-        assert!(!is_closed_by_peer(here.as_raw_fd()), "there is something to read");
-        here.read_exact(&mut [0]).unwrap();
-        assert!(is_closed_by_peer(here.as_raw_fd()));
-        assert!(!is_closed_by_peer(-1), "no socket");
-    }
 
     #[test]
     fn properties_of_this_process_are_read() {

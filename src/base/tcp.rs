@@ -1,4 +1,4 @@
-//! The receive buffer that the kernel keeps for a TCP socket.
+//! The receiving side of a socket in the kernel: its buffer, and what the peer has done.
 
 #![allow(unsafe_code)]
 
@@ -6,6 +6,29 @@ use std::io;
 use std::sync::LazyLock;
 
 use super::process;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerStatus {
+    Silent,
+    /// The socket has unread input.
+    HasSent,
+    /// The peer has closed its sending side, or has reset the connection. The socket may still have unread input.
+    Closed,
+}
+
+/// Returns what the peer of a TCP or Unix socket has done. Does not wait, and reads nothing.
+pub fn peer_status(socket: i32) -> PeerStatus {
+    let mut request = libc::pollfd { fd: socket, events: libc::POLLIN | libc::POLLRDHUP, revents: 0 };
+    // SAFETY: the pointer is to one live `pollfd`, and the count is 1.
+    while unsafe { libc::poll(&mut request, 1, 0) } < 0
+        && io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
+    {}
+    match request.revents {
+        events if events & libc::POLLRDHUP != 0 => PeerStatus::Closed,
+        events if events & libc::POLLIN != 0 => PeerStatus::HasSent,
+        _ => PeerStatus::Silent,
+    }
+}
 
 /// Enlarges the receive buffer of an open TCP socket to at least `bytes`. Linux limits this to half of `tcp_rmem`.
 ///
@@ -31,4 +54,23 @@ pub fn set_low_water_mark(socket: i32, bytes: i32) -> io::Result<()> {
         return Err(io::Error::last_os_error());
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn the_close_of_the_peer_is_seen_behind_unread_input() {
+        let (here, mut there) = UnixStream::pair().unwrap();
+        assert_eq!([here.as_raw_fd(), -1].map(peer_status), [PeerStatus::Silent; 2]);
+        there.write_all(b"x").unwrap();
+        assert_eq!(peer_status(here.as_raw_fd()), PeerStatus::HasSent);
+        there.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(peer_status(here.as_raw_fd()), PeerStatus::Closed);
+    }
 }

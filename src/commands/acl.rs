@@ -8,7 +8,7 @@ use crate::acl::rule::has_spaces;
 use crate::acl::user::{DEFAULT_NAME, SharedUser};
 use crate::acl::{Selector, User};
 use crate::base::random;
-use crate::engine::clients::ClientHandle;
+use crate::engine::clients::{ClientHandle, ClientKind};
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::session::CloseMode;
 use crate::execution::acl_check::{self, rule_context};
@@ -51,33 +51,30 @@ pub fn setuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     }
     let engine = cx.engine();
     let rules = rule_context(&engine.config.load());
-    let mut changed = None;
     let change = |before: Option<&User>| {
         let new_user = || User::new(name, engine.users.next_id(), rules);
-        let after = before.cloned().unwrap_or_else(new_user).with_rules(&args[3..], rules)?;
-        changed = Some(after.clone());
-        Ok(after)
+        before.cloned().unwrap_or_else(new_user).with_rules(&args[3..], rules)
     };
     let before = engine
         .users
         .update(name, change)
         .map_err(|error| ReplyError::Bytes([b"ERR ", &acl_check::set_user_error_text(&error)[..]].concat()))?;
-    if let (Some(_), Some(after)) = (before, changed) {
-        close_subscribers(cx, &after);
+    if before.is_some() {
+        close_subscribers(cx, engine.users.get(name).as_slice());
     }
     cx.reply.ok();
     Ok(())
 }
 
-/// Closes each connection of `user` that is subscribed to a forbidden channel.
-fn close_subscribers(cx: &mut Cx<'_>, user: &User) {
-    if user.selectors().any(Selector::allows_all_channels) {
+/// Closes each connection of these users that is subscribed to a forbidden channel. `users` is sorted by name.
+fn close_subscribers(cx: &mut Cx<'_>, users: &[SharedUser]) {
+    if users.iter().all(|user| user.selectors().any(Selector::allows_all_channels)) {
         return;
     }
-    let name = &user.name[..];
     let mut closed = BTreeSet::new();
     cx.engine().pubsub.for_each(|kind, channel, client| {
-        if !user.allows_channel(channel, kind == SubscriptionKind::Pattern) && client.names.lock().user == name {
+        let found = users.binary_search_by(|user| user.name[..].cmp(&client.names.lock().user));
+        if found.is_ok_and(|at| !users[at].allows_channel(channel, kind == SubscriptionKind::Pattern)) {
             closed.insert(client.id);
         }
     });
@@ -107,7 +104,7 @@ fn close_clients(cx: &mut Cx<'_>, mut should_close: impl FnMut(&ClientHandle) ->
     let own_id = cx.session.handle.id;
     let mut closes_self = false;
     cx.engine().clients.for_each(|client| {
-        if should_close(client) {
+        if client.kind() != ClientKind::Primary && should_close(client) {
             if client.id == own_id {
                 closes_self = true;
             } else {
@@ -215,12 +212,14 @@ fn check_acl_file(cx: &Cx<'_>) -> CommandResult {
     Ok(())
 }
 
-/// ACL LOAD. Closes the connections of all users except the default user, because the file replaces these users.
+/// ACL LOAD. Closes the connections whose user is gone, or may no longer use a subscribed channel.
 pub fn load(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     check_acl_file(cx)?;
     acl_check::load_file(&cx.engine().users, cx.config())
         .map_err(|reason| ReplyError::Bytes(format!("ERR {reason}").into_bytes()))?;
-    close_clients(cx, |client| client.names.lock().user != DEFAULT_NAME);
+    let users = cx.engine().users.all();
+    close_clients(cx, |client| users.binary_search_by(|user| user.name[..].cmp(&client.names.lock().user)).is_err());
+    close_subscribers(cx, &users);
     cx.reply.ok();
     Ok(())
 }

@@ -82,7 +82,7 @@ pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// CLIENT LIST [filter value ...]
 pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let listed = ClientFilter::parse(cx, &args[2..], Purpose::List)?.find(cx);
-    let mut text = String::with_capacity(listed.len() * 320);
+    let mut text = String::with_capacity(listed.len() * 480);
     let caller = &cx.session.handle;
     listed.iter().for_each(|client| write_client_info(caller, args, client, &mut text));
     cx.reply.verbatim("txt", &text);
@@ -316,7 +316,8 @@ mod tests {
         assert_eq!(
             names.join(" "),
             "id addr laddr fd name age idle flags db sub psub ssub multi qbuf qbuf-free argv-mem multi-mem rbs rbp obl oll \
-             omem tot-mem events cmd user redir resp lib-name lib-ver"
+             omem tot-mem events cmd user redir resp lib-name lib-ver watch omem-shared omem-unshared io-thread tot-net-in \
+             tot-net-out tot-cmds read-events avg-pipeline-len-sum avg-pipeline-len-cnt"
         );
         assert!(line.contains(" name=me ") && line.contains(" cmd=client|info user=default "), "{line}");
         server.run("MULTI");

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use super::arguments::ArgumentReader;
 use crate::base::clock;
 use crate::base::number::parse_i64;
-use crate::engine::clients::{ClientHandle, Peer, flag};
-use crate::execution::client_info::field_value;
+use crate::engine::clients::{ClientHandle, ClientKind, Peer, flag};
+use crate::execution::client_info::{field_value, flag_letters};
 use crate::execution::context::Cx;
 use crate::resp::ReplyError;
 
@@ -34,12 +34,14 @@ impl ClientType {
         }
     }
 
-    fn of(client: &ClientHandle) -> ClientType {
-        match () {
-            () if client.has_flag(flag::REPLICA) => ClientType::Replica,
-            () if client.has_flag(flag::PRIMARY) => ClientType::Primary,
-            () if client.has_flag(flag::PUBSUB) => ClientType::PubSub,
-            () => ClientType::Normal,
+    /// Returns `None` for the source of a move, so that no filter by type ends a move.
+    fn of(client: &ClientHandle) -> Option<ClientType> {
+        match client.kind() {
+            ClientKind::Normal | ClientKind::Monitor => Some(ClientType::Normal),
+            ClientKind::Subscriber => Some(ClientType::PubSub),
+            ClientKind::Replica => Some(ClientType::Replica),
+            ClientKind::Primary => Some(ClientType::Primary),
+            ClientKind::MoveSource => None,
         }
     }
 }
@@ -120,7 +122,7 @@ impl<'a> Condition<'a> {
         let seconds_since = |time_ms: u64| clock::steady_ms().saturating_sub(time_ms) / 1000;
         match *self {
             Condition::Ids(ref ids) => ids.contains(&client.id),
-            Condition::Type(wanted) => ClientType::of(client) == wanted,
+            Condition::Type(wanted) => ClientType::of(client) == Some(wanted),
             Condition::User(user) => client.names.lock().user == user,
             Condition::Address(address) => is_same(client.peer.address(), address),
             Condition::LocalAddress(address) => is_same(client.peer.local_address(), address),
@@ -132,7 +134,7 @@ impl<'a> Condition<'a> {
             Condition::LibraryVersion(version) => is_named(&client.names.lock().library_version, version),
             Condition::Database(db) => i64::from(client.db.load(Ordering::Relaxed)) == db,
             Condition::Flags(wanted) => {
-                let letters = flag::letters(client.flags.load(Ordering::Relaxed));
+                let letters = flag_letters(client);
                 wanted.iter().all(|letter| letters.as_bytes().contains(letter))
             }
             Condition::Capabilities(wanted) => wanted.is_empty() || client.has_flag(flag::FOLLOWS_REDIRECTS),
@@ -199,7 +201,7 @@ impl<'a> ClientFilter<'a> {
             _ => clients.all(),
         };
         found.retain(|client| {
-            let is_skipped = client.has_flag(flag::CLOSE_ASAP) || self.skips_self && client.id == own_id;
+            let is_skipped = client.is_killed() || self.skips_self && client.id == own_id;
             let mut others = self.conditions.iter().filter(|(name, _)| name != "ID");
             !is_skipped && others.all(|(name, condition)| condition.is_met(client, own_id) != name.starts_with("NOT-"))
         });

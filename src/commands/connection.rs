@@ -70,7 +70,8 @@ pub fn reset(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     session.set_protocol(Protocol::Resp2);
     cx.reply.protocol = Protocol::Resp2;
     session.log_out(&cx.worker.engine.users);
-    (session.no_touch, session.reads_replicas, session.is_debugging_scripts) = (false, false, false);
+    (session.no_touch, session.is_debugging_scripts) = (false, false);
+    session.set_reads_replicas(false);
     if session.reply_mode == ReplyMode::Off {
         session.reply_mode = ReplyMode::On;
     }

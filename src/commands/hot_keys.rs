@@ -136,7 +136,7 @@ fn write_report(reply: &mut ReplyWriter<'_>, report: &HotKeyReport, slots: &Slot
         (true, "collection-duration-ms", report.duration_ms),
         (options.tracks_cpu, "total-cpu-time-user-ms", cpu.user_us / 1000),
         (options.tracks_cpu, "total-cpu-time-sys-ms", cpu.system_us / 1000),
-        (options.tracks_network, "total-net-bytes", totals.with_keys.bytes),
+        (options.tracks_network, "total-net-bytes", totals.sampled.bytes),
     ];
     numbers.retain(|(is_shown, ..)| *is_shown);
     let mut lists = vec![

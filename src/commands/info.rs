@@ -15,7 +15,6 @@ use crate::base::slot_set::SlotSet;
 use crate::base::version::CAIRN_VERSION;
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
-use crate::engine::clients::flag;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::engine::pubsub::SubscriptionKind;
 use crate::execution::admission::Admission;
@@ -210,11 +209,10 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
 
 fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     let engine = cx.engine();
-    let (mut input_bytes_max, mut output_bytes_max, mut blocked) = (0, 0, 0);
+    let (mut input_bytes_max, mut output_bytes_max, census) = (0, 0, engine.clients.census(clock::steady_ms()));
     engine.clients.for_each(|client| {
         input_bytes_max = input_bytes_max.max(client.query_buffer_bytes.load(Ordering::Relaxed));
         output_bytes_max = output_bytes_max.max(client.output_bytes.load(Ordering::Relaxed));
-        blocked += u32::from(client.has_flag(flag::BLOCKED));
     });
     text.heading("Clients");
     text.field("connected_clients", engine.clients.count().saturating_sub(engine.replication.replicas.count()));
@@ -222,10 +220,14 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("maxclients", cx.config().maxclients);
     text.field("client_recent_max_input_buffer", input_bytes_max);
     text.field("client_recent_max_output_buffer", output_bytes_max);
-    text.field("blocked_clients", blocked);
-    let blocked_counts = BlockedCounts::count(cx, blocked > 0);
+    text.field("blocked_clients", census.blocked);
+    let blocked_counts = BlockedCounts::count(cx, census.blocked > 0);
     text.field("tracking_clients", cx.engine().tracking.client_count());
+    text.field("pubsub_clients", census.subscribed);
+    text.field("watching_clients", census.watching);
     text.field("clients_in_timeout_table", blocked_counts.with_timeout);
+    text.field("active_clients", census.active);
+    text.field("total_watched_keys", census.watched_keys);
     text.field("total_blocking_keys", blocked_counts.keys);
     text.field("total_blocking_keys_on_nokey", blocked_counts.keys_on_nokey);
 }
@@ -490,6 +492,11 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("dump_payload_sanitizations", 0);
     text.field("total_reads_processed", reads);
     text.field("total_writes_processed", engine.statistics.worker_total(|stats| stats.writes_processed.get()));
+    let pipelines = engine.statistics.worker_total(|stats| stats.pipelines.count.get());
+    let requests = engine.statistics.worker_total(|stats| stats.pipelines.requests.get());
+    text.field("avg_pipeline_length_sum", requests);
+    text.field("avg_pipeline_length_cnt", pipelines);
+    text.field("avg_pipeline_length", format_args!("{:.2}", requests as f64 / pipelines.max(1) as f64));
     text.zeros(&[
         "io_threaded_reads_processed",
         "io_threaded_writes_processed",
@@ -686,7 +693,10 @@ fn keyspace(cx: &mut Cx<'_>, text: &mut InfoText) {
         let ttl_ms = if counts.expiring_keys > 0 { cx.keyspace.average_ttl_ms(index as DbIndex) } else { 0 };
         text.field(
             &format!("db{index}"),
-            format_args!("keys={},expires={},avg_ttl={ttl_ms}", counts.keys, counts.expiring_keys),
+            format_args!(
+                "keys={},expires={},avg_ttl={ttl_ms},subexpiry={}",
+                counts.keys, counts.expiring_keys, counts.expiring_hashes
+            ),
         );
     }
 }
@@ -754,7 +764,7 @@ mod tests {
             assert!(names.insert(name), "{name} twice");
         }
         for expected in [
-            "\r\ndb4:keys=1,expires=0,avg_ttl=0\r\n",
+            "\r\ndb4:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n",
             "\r\nerrorstat_ERR:count=2\r\n",
             "\r\nkeyspace_hits:1\r\n",
             "cmdstat_get:calls=1,",
@@ -767,7 +777,7 @@ mod tests {
             assert!(text.contains(expected), "{expected}: {text}");
         }
         let ttl: u64 =
-            text.split("db0:keys=2,expires=1,avg_ttl=").nth(1).unwrap().split("\r\n").next().unwrap().parse().unwrap();
+            text.split("db0:keys=2,expires=1,avg_ttl=").nth(1).unwrap().split(',').next().unwrap().parse().unwrap();
         assert!((990_000..=1_000_000).contains(&ttl), "{ttl}");
     }
 

@@ -6,7 +6,7 @@ use super::arguments::ArgumentReader;
 use super::command::write_help;
 use crate::base::memory::{self, AllocatorStats};
 use crate::base::process;
-use crate::engine::clients::flag;
+use crate::engine::clients::ClientKind;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::key_counts::DbCounts;
@@ -51,7 +51,7 @@ impl MemoryStats {
         let stream = engine.feeds.replication_stream.backlog_info().unwrap_or_default();
         let (mut clients_bytes, mut replicas_bytes) = (0, stream.cursor_bytes);
         engine.clients.for_each(|client| {
-            let of_class = if client.has_flag(flag::REPLICA) { &mut replicas_bytes } else { &mut clients_bytes };
+            let of_class = if client.kind() == ClientKind::Replica { &mut replicas_bytes } else { &mut clients_bytes };
             *of_class += client.memory_bytes() as u64;
         });
         let resident = process::resident_memory();

@@ -118,6 +118,7 @@ fn propagate_message(cx: &mut Cx<'_>, args: &[&[u8]], is_sharded: bool) {
 
 /// PUBLISH channel message
 pub fn publish(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    cx.worker.broadcast_invalidations();
     cx.worker.wakes.borrow_mut().count_publish(args[2]);
     let receivers = cx.engine().pubsub.publish(args[1], args[2], &mut cx.worker.wakes.borrow_mut());
     propagate_message(cx, args, false);
@@ -127,6 +128,7 @@ pub fn publish(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// SPUBLISH shardchannel message
 pub fn spublish(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    cx.worker.broadcast_invalidations();
     cx.worker.wakes.borrow_mut().count_publish(args[2]);
     let receivers = cx.engine().pubsub.publish_to_shard(args[1], args[2], &mut cx.worker.wakes.borrow_mut());
     propagate_message(cx, args, true);

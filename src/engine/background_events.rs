@@ -36,20 +36,19 @@ impl<'a> BackgroundEvents<'a> {
     #[inline]
     pub fn fields_changed(&mut self, class: u32, event: &str, db: DbIndex, key: &[u8], fields: &[impl AsRef<[u8]>]) {
         let engine = self.engine;
-        if self.enabled_events & class != 0 {
-            notify::publish(&engine.pubsub, self.enabled_events, db, event, key, fields, &mut self.wakes);
-        }
         if engine.keyspace.is_tracking_active() {
             let (changed, wakes) = (&mut self.broadcast_keys, &mut self.wakes);
             engine.tracking.invalidate(&engine.clients, key, 0, true, changed, wakes);
+        }
+        if self.enabled_events & class != 0 && engine.pubsub.may_have_event_subscribers() {
+            engine.tracking.broadcast(&mut self.broadcast_keys, &mut self.wakes, &engine.clients);
+            notify::publish(&engine.pubsub, self.enabled_events, db, event, key, fields, &mut self.wakes);
         }
     }
 }
 
 impl Drop for BackgroundEvents<'_> {
     fn drop(&mut self) {
-        if !self.broadcast_keys.is_empty() {
-            self.engine.tracking.broadcast(&mut self.broadcast_keys, &mut self.wakes, &self.engine.clients);
-        }
+        self.engine.tracking.broadcast(&mut self.broadcast_keys, &mut self.wakes, &self.engine.clients);
     }
 }

@@ -22,15 +22,16 @@
 //! clients that no longer wait. `start_serving` returns false for them.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use smallvec::SmallVec;
 
-use super::clients::ClientHandle;
+use super::clients::{ClientHandle, ClientState};
 use super::registration_cleanup::KeyRegistration;
 use super::state::Engine;
 use crate::acl::user::SharedUser;
 use crate::base::key_slot::SlotId;
+use crate::base::tcp::{self, PeerStatus};
 use crate::resp::Protocol;
 use crate::store::blocked_clients::{BlockedClientHandle, QueuedClient};
 use crate::store::{DbIndex, SlotData, ValueType};
@@ -87,6 +88,8 @@ pub struct BlockedCall {
     pub db: DbIndex,
     pub protocol: Protocol,
     pub no_touch: bool,
+    /// True if CLIENT TRACKING records the keys that the command reads.
+    pub tracks_reads: bool,
     /// True if the client switched off the reply to this command with CLIENT REPLY.
     pub no_reply: bool,
     /// The user who sent the command, as of `users_generation`. If the ACL users have changed since then, the
@@ -114,11 +117,17 @@ pub struct BlockedClient {
     state: AtomicU8,
     /// When the command runs again even if no key changes: a value of `clock::steady_ms`, or [`NEVER`].
     retry_ms: AtomicU64,
+    /// Time for which the command has run so far, in nanoseconds.
+    run_ns: AtomicU64,
+    /// True while the connection reads input that the socket no longer shows, and after the end of the input.
+    is_reading: AtomicBool,
 }
 
 const NEVER: u64 = u64::MAX;
 /// Time after which a due retry is requested again. Each run of the command replaces this time.
 const RETRY_AGAIN_MS: u64 = 1000;
+/// Time for the connection of a client to read its input, before the client is served.
+const READ_INPUT_MS: u64 = 1;
 
 impl BlockedClient {
     /// Puts a client into the queue of each of its keys. `with_slot` must run the closure on the given slot, which the
@@ -128,8 +137,14 @@ impl BlockedClient {
         ticket: u64,
         mut with_slot: impl FnMut(SlotId, &mut dyn FnMut(&mut SlotData)),
     ) -> Arc<BlockedClient> {
-        let blocked =
-            Arc::new(BlockedClient { call, ticket, state: AtomicU8::new(WAITING), retry_ms: AtomicU64::new(NEVER) });
+        let blocked = Arc::new(BlockedClient {
+            call,
+            ticket,
+            state: AtomicU8::new(WAITING),
+            retry_ms: AtomicU64::new(NEVER),
+            run_ns: AtomicU64::new(0),
+            is_reading: AtomicBool::new(false),
+        });
         *blocked.call.client.blocked_on_keys.lock() = Some(blocked.clone());
         for key in &blocked.call.keys {
             let queued =
@@ -157,14 +172,49 @@ impl BlockedClient {
         self.state.load(Ordering::Acquire) == WAITING
     }
 
-    /// Starts to serve the client. Returns false if the client no longer waits. The caller must have locked all slots
-    /// of the client.
-    pub fn start_serving(&self) -> bool {
-        self.change_state(WAITING, SERVING)
+    /// Adds the time of a run of the command. Returns the time of all runs.
+    pub fn add_run_time(&self, nanos: u64) -> u64 {
+        self.run_ns.fetch_add(nanos, Ordering::Relaxed) + nanos
+    }
+
+    /// Starts to serve the client. Returns false if the client no longer waits, or may not get the reply. The caller
+    /// must have locked all slots of the client.
+    pub fn start_serving(&self, now_ms: u64) -> bool {
+        if !self.change_state(WAITING, SERVING) {
+            return false;
+        }
+        if !self.can_get_reply(now_ms) {
+            self.resume_waiting(now_ms);
+            return false;
+        }
+        self.call.client.begin_reply();
+        true
+    }
+
+    /// Returns false if the connection has ended or may have ended, even if its worker does not know it yet. The socket
+    /// stays open during this call, because `on_disconnect` waits while the client is being served.
+    fn can_get_reply(&self, now_ms: u64) -> bool {
+        let client = &self.call.client;
+        let peer = tcp::peer_status(client.file_descriptor);
+        if client.state() != ClientState::Open || peer == PeerStatus::Closed {
+            return false;
+        }
+        // New input can be the alert that closes TLS. Only the connection can decrypt it.
+        let is_unknown = client.has_tls() && (peer == PeerStatus::HasSent || self.is_reading.load(Ordering::SeqCst));
+        if is_unknown {
+            self.retry_at(now_ms + READ_INPUT_MS);
+        }
+        !is_unknown
+    }
+
+    /// The connection sets this before it reads input, and clears it if the input has not ended.
+    pub fn set_reading(&self, is_reading: bool) {
+        self.is_reading.store(is_reading, Ordering::SeqCst);
     }
 
     /// Lets a client wait again, because there was no data for it. If its deadline has passed, wakes its connection.
     pub fn resume_waiting(&self, now_ms: u64) {
+        self.call.client.cancel_reply();
         self.state.store(WAITING, Ordering::Release);
         if self.is_past_deadline(now_ms) {
             self.call.client.wake();

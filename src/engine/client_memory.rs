@@ -2,7 +2,7 @@
 //! clients are disconnected.
 //!
 //! Each connection updates its own share of the sum when its buffers change. So a check of the limit reads only this
-//! sum. Clients that must not be evicted, and clients that are about to close, are not counted.
+//! sum. Links, killed clients and clients with NO-EVICT are not counted.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,7 +15,7 @@ impl Clients {
     /// Updates the share of a client in the sum of all buffers.
     #[inline]
     pub fn update_memory_usage(&self, client: &ClientHandle) {
-        let bytes = if client.has_flag(flag::NO_EVICT | flag::CLOSE_ASAP | flag::REPLICA | flag::PRIMARY) {
+        let bytes = if client.kind().is_link() || client.is_killed() || client.has_flag(flag::NO_EVICT) {
             0
         } else {
             client.memory_bytes()
@@ -64,7 +64,7 @@ impl Clients {
             if !self.is_above(limit) {
                 break;
             }
-            if client.has_flag(flag::CLOSE_ASAP) {
+            if client.is_killed() {
                 continue;
             }
             tracing::info!("Evicting client id={} addr={} tot-mem={bytes}", client.id, client.peer.address());
@@ -101,11 +101,7 @@ mod tests {
         let mut evicted_ids = |limit: u64| {
             config.maxmemory_clients = MemoryOrPercent::Bytes(limit);
             clients.evict_over_limit(&config, &stats);
-            handles
-                .iter()
-                .filter(|handle| handle.has_flag(flag::CLOSE_ASAP))
-                .map(|handle| handle.id)
-                .collect::<Vec<_>>()
+            handles.iter().filter(|handle| handle.is_killed()).map(|handle| handle.id).collect::<Vec<_>>()
         };
         assert!(evicted_ids(0).is_empty());
         assert!(evicted_ids(1 << 63).is_empty() && evicted_ids(u64::MAX).is_empty());

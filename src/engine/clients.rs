@@ -2,19 +2,29 @@
 //!
 //! Each connection belongs to one worker. Other threads share its [`ClientHandle`]. After each batch, the worker
 //! updates the values in the handle that CLIENT LIST shows. Other threads send messages and requests to the connection
-//! through its mailbox.
+//! through its mailbox. Each connection has one [`ClientKind`], which decides its limits, and one [`ClientState`].
 
+mod kind;
+mod state;
+
+use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
+pub use self::kind::ClientKind;
+use self::state::AtomicState;
+pub use self::state::ClientState;
 use super::blocking::{BlockedClient, UnblockReason};
 use super::mailbox::{ConnectionRequests, Mailbox, Message, MessageBuffer, SocketWriter};
+use crate::metrics::Counter;
+use crate::metrics::stats::PipelineCounts;
 use crate::resp::Protocol;
+use crate::store::WatchFlag;
 
 /// The two addresses of a client's connection.
 #[derive(Clone, Debug)]
@@ -48,15 +58,12 @@ impl Peer {
     }
 }
 
-/// Bits of [`ClientHandle::flags`]. CLIENT LIST shows most of them as letters.
+/// Bits of the flags of a [`ClientHandle`]. CLIENT LIST shows most of them as letters.
 pub mod flag {
     pub const MONITOR: u32 = 1 << 0;
     pub const MULTI: u32 = 1 << 1;
-    pub const CLOSE_AFTER_REPLY: u32 = 1 << 2;
     pub const BLOCKED: u32 = 1 << 3;
-    pub const CLOSE_ASAP: u32 = 1 << 4;
     pub const UNIX_SOCKET: u32 = 1 << 5;
-    pub const DIRTY_CAS: u32 = 1 << 6;
     pub const NO_EVICT: u32 = 1 << 7;
     pub const NO_TOUCH: u32 = 1 << 8;
     pub const TRACKING: u32 = 1 << 9;
@@ -68,10 +75,6 @@ pub mod flag {
     pub const TRACKING_BROKEN: u32 = 1 << 12;
     /// The client has subscriptions.
     pub const PUBSUB: u32 = 1 << 13;
-    /// The client is a replica and receives the replication stream.
-    pub const REPLICA: u32 = 1 << 14;
-    /// The client is the primary of this server.
-    pub const PRIMARY: u32 = 1 << 15;
     /// The client was the primary of this server before a change of the role. Set under the exclusive global lock.
     pub const FORMER_PRIMARY: u32 = 1 << 16;
     /// The client is the primary, and this server could not send it an acknowledgement.
@@ -81,30 +84,17 @@ pub mod flag {
     pub const TLS: u32 = 1 << 19;
     /// The client has sent CLIENT IMPORT-SOURCE ON.
     pub const IMPORT_SOURCE: u32 = 1 << 20;
+    /// The client has sent READONLY.
+    pub const READS_REPLICAS: u32 = 1 << 21;
+}
 
-    const LETTERS: &[(u32, char)] = &[
-        (REPLICA, 'S'),
-        (PRIMARY, 'M'),
-        (MONITOR, 'O'),
-        (PUBSUB, 'P'),
-        (MULTI, 'x'),
-        (BLOCKED, 'b'),
-        (TRACKING, 't'),
-        (TRACKING_BROKEN, 'R'),
-        (TRACKING_BROADCAST, 'B'),
-        (DIRTY_CAS, 'd'),
-        (CLOSE_AFTER_REPLY, 'c'),
-        (CLOSE_ASAP, 'A'),
-        (UNIX_SOCKET, 'U'),
-        (NO_EVICT, 'e'),
-        (NO_TOUCH, 'T'),
-        (IMPORT_SOURCE, 'I'),
-    ];
-
-    pub fn letters(flags: u32) -> String {
-        let letters: String = LETTERS.iter().filter(|(bit, _)| flags & bit != 0).map(|(_, letter)| *letter).collect();
-        if letters.is_empty() { "N".into() } else { letters }
-    }
+/// The keys that a client watches, for INFO and CLIENT LIST.
+#[derive(Default)]
+pub struct WatchSummary {
+    /// A hash of each key with its database.
+    pub key_hashes: Vec<u64>,
+    /// Becomes true when one of the keys changes. `None` if there are no keys.
+    pub flag: Option<WatchFlag>,
 }
 
 /// The part of a client that other threads can access.
@@ -114,13 +104,16 @@ pub struct ClientHandle {
     pub file_descriptor: i32,
     pub worker: usize,
     pub connected_ms: u64,
-    pub flags: AtomicU32,
+    /// Set when the connection becomes a link.
+    link_kind: OnceLock<ClientKind>,
+    state: AtomicState,
+    flags: AtomicU32,
     pub last_active_ms: AtomicU64,
     pub db: AtomicU16,
     pub protocol: AtomicU8,
     /// Number of queued commands of a transaction, or -1 outside of a transaction.
     pub queued_commands: AtomicI64,
-    pub watched_keys: AtomicU32,
+    pub watched: Mutex<WatchSummary>,
     pub last_command: AtomicU16,
     /// Number of subscriptions, indexed by [`SubscriptionKind`](super::pubsub::SubscriptionKind).
     pub subscription_counts: [AtomicU32; 3],
@@ -141,7 +134,10 @@ pub struct ClientHandle {
     pub(super) closing_bytes: AtomicUsize,
     pub input_bytes_total: AtomicU64,
     pub output_bytes_total: AtomicU64,
-    pub commands_total: AtomicU64,
+    /// Number of commands that have ended, with those in transactions and scripts.
+    pub commands_total: Counter,
+    pub reads_total: Counter,
+    pub pipelines: PipelineCounts,
     pub names: Mutex<ClientNames>,
     /// The blocked command, if the client waits for keys. CLIENT UNBLOCK reads this field.
     pub blocked_on_keys: Mutex<Option<Arc<BlockedClient>>>,
@@ -218,12 +214,14 @@ impl ClientHandle {
             file_descriptor,
             worker,
             connected_ms: now_ms,
+            link_kind: OnceLock::new(),
+            state: AtomicState::default(),
             flags: AtomicU32::new(flags),
             last_active_ms: AtomicU64::new(now_ms),
             db: AtomicU16::new(0),
             protocol: AtomicU8::new(2),
             queued_commands: AtomicI64::new(-1),
-            watched_keys: AtomicU32::new(0),
+            watched: Mutex::default(),
             last_command: AtomicU16::new(NO_COMMAND),
             subscription_counts: Default::default(),
             tracked_prefix_count: AtomicU32::new(0),
@@ -238,7 +236,9 @@ impl ClientHandle {
             closing_bytes: AtomicUsize::new(0),
             input_bytes_total: AtomicU64::new(0),
             output_bytes_total: AtomicU64::new(0),
-            commands_total: AtomicU64::new(0),
+            commands_total: Counter::zero(),
+            reads_total: Counter::zero(),
+            pipelines: PipelineCounts::default(),
             names: Mutex::new(ClientNames { user: "default".into(), ..ClientNames::default() }),
             blocked_on_keys: Mutex::default(),
             wait_state: WaitState::default(),
@@ -249,6 +249,42 @@ impl ClientHandle {
     /// Creates a handle for commands that no client sent.
     pub fn placeholder() -> ClientHandle {
         ClientHandle::new(0, Peer::Unix { path: String::new() }, -1, 0, 0)
+    }
+
+    #[inline]
+    pub fn kind(&self) -> ClientKind {
+        match self.link_kind.get() {
+            Some(kind) => *kind,
+            None if self.has_flag(flag::PUBSUB) => ClientKind::Subscriber,
+            None if self.has_flag(flag::MONITOR) => ClientKind::Monitor,
+            None => ClientKind::Normal,
+        }
+    }
+
+    /// Makes the connection a link of this kind. A link of another kind is closed instead.
+    pub fn become_link(&self, kind: ClientKind) {
+        assert!(kind.is_link());
+        if *self.link_kind.get_or_init(|| kind) != kind {
+            self.kill();
+        } else if kind == ClientKind::Primary {
+            // No ACL user applies. So a change of a user, or CLIENT KILL USER, does not close the link.
+            self.names.lock().user = b"(superuser)".to_vec();
+        }
+    }
+
+    #[inline]
+    pub fn state(&self) -> ClientState {
+        self.state.load()
+    }
+
+    /// Moves the connection to a later state. Only its own task calls this. Other threads use [`ClientHandle::kill`].
+    pub fn advance_state(&self, state: ClientState) {
+        self.state.advance(state);
+    }
+
+    #[inline]
+    pub fn is_killed(&self) -> bool {
+        self.state() == ClientState::Killed
     }
 
     pub fn has_flag(&self, flag: u32) -> bool {
@@ -304,9 +340,19 @@ impl ClientHandle {
         self.mailbox.refuse_messages();
     }
 
+    /// See [`Mailbox::begin_reply`].
+    pub(super) fn begin_reply(&self) {
+        self.mailbox.begin_reply();
+    }
+
+    /// See [`Mailbox::cancel_reply`].
+    pub(super) fn cancel_reply(&self) {
+        self.mailbox.cancel_reply();
+    }
+
     /// Closes the connection as soon as its task runs.
     pub fn kill(&self) {
-        self.set_flag(flag::CLOSE_ASAP, true);
+        self.state.advance(ClientState::Killed);
         self.mailbox.send_request(|requests| requests.kill = true);
     }
 
@@ -380,6 +426,20 @@ impl ClientHandle {
     }
 }
 
+/// A client counts as active for this time after its last request.
+const ACTIVE_MS: u64 = 512;
+
+/// Numbers of clients, by what they do.
+#[derive(Default)]
+pub struct ClientCensus {
+    pub active: usize,
+    pub blocked: usize,
+    pub subscribed: usize,
+    pub watching: usize,
+    /// Number of different keys that the clients watch.
+    pub watched_keys: usize,
+}
+
 /// All connected clients.
 #[derive(Default)]
 pub struct Clients {
@@ -441,6 +501,20 @@ impl Clients {
     /// Calls `work` for each client, in any order.
     pub fn for_each(&self, mut work: impl FnMut(&ClientHandle)) {
         self.by_id.iter().for_each(|handle| work(&handle));
+    }
+
+    /// Counts the clients for INFO. Killed clients do not count.
+    pub fn census(&self, now_ms: u64) -> ClientCensus {
+        let (mut census, mut key_hashes) = (ClientCensus::default(), HashSet::new());
+        for client in self.by_id.iter().filter(|client| !client.is_killed()) {
+            let watched = client.watched.lock();
+            key_hashes.extend(watched.key_hashes.iter().copied());
+            census.watching += usize::from(!watched.key_hashes.is_empty());
+            census.blocked += usize::from(client.has_flag(flag::BLOCKED));
+            census.subscribed += usize::from(client.kind() == ClientKind::Subscriber);
+            census.active += usize::from(now_ms < client.last_active_ms.load(Ordering::Relaxed) + ACTIVE_MS);
+        }
+        ClientCensus { watched_keys: key_hashes.len(), ..census }
     }
 
     // ---- MONITOR ------------------------------------------------------------------------------------------------

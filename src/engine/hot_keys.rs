@@ -47,8 +47,6 @@ pub struct UsageTotals {
     pub all: Usage,
     pub in_selected_slots: Usage,
     pub sampled: Usage,
-    /// The sampled requests that have keys.
-    pub with_keys: Usage,
 }
 
 pub struct HotKeyReport {
@@ -143,7 +141,7 @@ pub struct StillTracking;
 
 #[derive(Default)]
 pub struct HotKeys {
-    /// True if `tracking` exists and has no end. Workers read it once for each batch.
+    /// True if `tracking` exists and has no end.
     is_active: AtomicBool,
     tracking: RwLock<Option<Tracking>>,
 }
@@ -186,7 +184,7 @@ impl HotKeys {
         !tracking.is_overdue()
     }
 
-    /// Counts a request. Its keys share its usage equally.
+    /// Counts a command that has keys. They share its usage equally.
     pub fn record(&self, worker: usize, keys: &[&[u8]], usage: Usage) {
         let guard = self.tracking.read();
         let Some(tracking) = guard.as_ref().filter(|tracking| tracking.end.is_none()) else { return };
@@ -195,7 +193,8 @@ impl HotKeys {
             self.stop_if(Tracking::is_overdue);
             return;
         }
-        let (options, counts) = (&tracking.options, &mut *tracking.workers[worker].lock());
+        // A thread that is no worker uses the tables of a worker.
+        let (options, counts) = (&tracking.options, &mut *tracking.workers[worker % tracking.workers.len()].lock());
         counts.totals.all.add(usage);
         if options.slots.as_ref().is_some_and(|slots| !keys.iter().any(|key| slots.contains(SlotId::of_key(key)))) {
             return;
@@ -205,10 +204,8 @@ impl HotKeys {
             return;
         }
         counts.totals.sampled.add(usage);
-        let share =
-            Usage { nanos: usage.nanos / keys.len().max(1) as u64, bytes: usage.bytes / keys.len().max(1) as u64 };
+        let share = Usage { nanos: usage.nanos / keys.len() as u64, bytes: usage.bytes / keys.len() as u64 };
         for key in keys.iter().map(|key| &key[..key.len().min(KEY_BYTES_MAX)]) {
-            counts.totals.with_keys.add(share);
             if options.tracks_cpu {
                 counts.by_nanos.add(key, share.nanos);
             }
@@ -234,7 +231,6 @@ impl HotKeys {
             totals.all.add(part.all);
             totals.in_selected_slots.add(part.in_selected_slots);
             totals.sampled.add(part.sampled);
-            totals.with_keys.add(part.with_keys);
         }
         Some(HotKeyReport {
             options: tracking.options.clone(),

@@ -7,6 +7,8 @@
 //! A sender may wake the connection later, at the end of its batch. So a connection that gets a hundred messages is
 //! woken once. Short messages are copied into one buffer. Long messages are shared by all clients that get them.
 //!
+//! The reply to a blocked command has its place among the messages, see [`Mailbox::begin_reply`].
+//!
 //! On a busy machine, the connection's thread may run late and delay the messages. So an idle connection lets other
 //! threads use its socket, see [`SocketAccess`]. Then the sender writes the messages itself. For example, it writes to
 //! the subscribers before it replies to PUBLISH.
@@ -192,7 +194,7 @@ pub struct Mailbox {
 pub struct ConnectionRequests {
     /// Close the connection at once, without sending the remaining output.
     pub kill: bool,
-    /// Send this reply to the command on which the client is blocked.
+    /// Send this reply to the command on which the client is blocked. It follows the messages that came with it.
     pub reply: Option<Vec<u8>>,
     /// Run the blocked command again. One of its keys changed, and the thread that changed it could not run the
     /// command.
@@ -216,6 +218,8 @@ impl ConnectionRequests {
 #[derive(Default)]
 struct MailboxState {
     messages: MessageBuffer,
+    /// The messages that must follow the reply to a blocked command. Set until the connection takes this reply.
+    after_reply: Option<MessageBuffer>,
     requests: ConnectionRequests,
     socket_access: SocketAccess,
     /// True after [`Mailbox::refuse_messages`].
@@ -241,6 +245,10 @@ impl Mailbox {
         if state.refuses_messages {
             return false;
         }
+        if let Some(later) = &mut state.after_reply {
+            later.push(message.type_byte(protocol), &message.rest);
+            return false;
+        }
         state.messages.push(message.type_byte(protocol), &message.rest);
         // Only a holder of the lock clears the flag.
         !self.has_messages() && !self.has_new.swap(true, Ordering::AcqRel)
@@ -253,8 +261,28 @@ impl Mailbox {
         if state.refuses_messages {
             return false;
         }
+        if let Some(later) = &mut state.after_reply {
+            later.push_background(message.type_byte(protocol), &message.rest);
+            return false;
+        }
         state.messages.push_background(message.type_byte(protocol), &message.rest);
         !self.has_new.swap(true, Ordering::AcqRel)
+    }
+
+    /// Fixes the place of the reply to a blocked command: after the messages that have arrived, and before all later
+    /// ones. The caller must then send the reply as a request, or call [`Mailbox::cancel_reply`].
+    pub fn begin_reply(&self) {
+        self.state.lock().after_reply.get_or_insert_default();
+    }
+
+    /// Undoes [`Mailbox::begin_reply`], because the client stays blocked.
+    pub fn cancel_reply(&self) {
+        let mut state = self.state.lock();
+        let Some(mut later) = state.after_reply.take().filter(|later| !later.is_empty()) else { return };
+        state.messages.append(&mut later);
+        self.has_new.store(true, Ordering::Release);
+        drop(state);
+        self.wake();
     }
 
     /// Drops the waiting messages, and all later ones. [`ConnectionRequests`], such as `kill`, are still accepted.
@@ -270,30 +298,34 @@ impl Mailbox {
         self.wake();
     }
 
-    /// Moves all messages into `buffer`, which must be empty. Returns the pending requests.
+    /// Moves all messages into `buffer`, which must be empty. Returns the pending requests. If they include a reply,
+    /// the messages that follow it stay for the next call, and nobody wakes the connection for them.
     #[inline]
     pub fn receive(&self, buffer: &mut MessageBuffer) -> ConnectionRequests {
         if !self.has_messages() {
             return ConnectionRequests::default();
         }
         let mut state = self.state.lock();
-        self.has_new.store(false, Ordering::Release);
         // The two buffers are swapped, so that both keep their memory.
         std::mem::swap(&mut state.messages, buffer);
+        if state.requests.reply.is_some()
+            && let Some(later) = state.after_reply.take()
+        {
+            state.messages = later;
+        }
+        self.has_new.store(!state.messages.is_empty(), Ordering::Release);
         std::mem::take(&mut state.requests)
     }
 
-    /// Moves all messages into `buffer`, which must be empty. Requests stay in the mailbox. If they include a reply,
-    /// the messages stay too, because the reply must be sent first.
+    /// Moves all messages into `buffer`, which must be empty. Requests stay in the mailbox, and so do the messages that
+    /// follow a reply.
     pub fn receive_messages(&self, buffer: &mut MessageBuffer) {
         if !self.has_messages() {
             return;
         }
         let mut state = self.state.lock();
-        if state.requests.reply.is_none() {
-            std::mem::swap(&mut state.messages, buffer);
-            self.has_new.store(!state.requests.is_empty(), Ordering::Release);
-        }
+        std::mem::swap(&mut state.messages, buffer);
+        self.has_new.store(!state.requests.is_empty(), Ordering::Release);
     }
 
     /// Returns true if the mailbox contains messages or requests.
@@ -377,7 +409,8 @@ impl Mailbox {
         if !self.has_messages() {
             return 0;
         }
-        self.state.lock().messages.len()
+        let state = self.state.lock();
+        state.messages.len() + state.after_reply.as_ref().map_or(0, MessageBuffer::len)
     }
 }
 
@@ -472,10 +505,28 @@ mod tests {
         assert!(!buffer.is_empty() && !mailbox.has_messages());
         buffer.clear();
         assert!(mailbox.enqueue(&message("d"), Protocol::Resp2), "the mailbox was empty again");
-        mailbox.send_request(|requests| requests.reply = Some(Vec::new()));
-        mailbox.receive_messages(&mut buffer);
-        assert!(buffer.is_empty(), "the reply goes first");
-        assert!(mailbox.receive(&mut buffer).reply.is_some() && !buffer.is_empty());
+    }
+
+    #[test]
+    fn a_reply_keeps_its_place_among_the_messages() {
+        let mailbox = Mailbox::default();
+        let enqueue = |text: &'static str| mailbox.enqueue(&Message::raw(text), Protocol::Resp3);
+        let receive = || {
+            let mut buffer = MessageBuffer::default();
+            let reply = mailbox.receive(&mut buffer).reply.unwrap_or_default();
+            text(&buffer) + str::from_utf8(&reply).unwrap()
+        };
+        enqueue("a");
+        mailbox.begin_reply();
+        enqueue("b");
+        assert_eq!(receive(), "a");
+        mailbox.cancel_reply();
+        mailbox.begin_reply();
+        enqueue("c");
+        mailbox.send_request(|requests| requests.reply = Some(b"reply".to_vec()));
+        enqueue("d");
+        assert_eq!(mailbox.unsent_bytes(), 3);
+        assert_eq!([receive(), receive(), receive()], ["breply", "cd", ""]);
     }
 
     /// A socket that accepts `capacity` more bytes.
@@ -517,7 +568,7 @@ mod tests {
         assert_eq!(mailbox.deliver(&mut buffer), 0, "the socket is no longer shared");
         mailbox.share_socket(socket.clone());
         mailbox.send_request(|requests| requests.reply = Some(Vec::new()));
-        assert_eq!(mailbox.deliver(&mut buffer), 0, "the reply goes first");
+        assert_eq!(mailbox.deliver(&mut buffer), 0, "the connection must write the reply");
         mailbox.unshare_socket();
         assert_eq!(Arc::strong_count(&socket), 1);
     }

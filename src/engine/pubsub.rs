@@ -146,11 +146,20 @@ fn is_mostly_empty(len: usize, capacity: usize) -> bool {
     capacity > 8 * len.max(KEPT_NAMES)
 }
 
-/// Sends a message to all these clients. Returns their number.
+/// Sends a message to all these clients, except the killed ones. Returns their number.
 fn send(subscribers: &Subscribers, parts: &[&[u8]], wakes: &mut PendingWakes) -> usize {
     let message = Message::new(parts.len(), |reply| parts.iter().for_each(|part| reply.bulk(part)));
-    subscribers.values().for_each(|client| wakes.send(client, &message));
-    subscribers.len()
+    let mut count = 0;
+    for client in subscribers.values().filter(|client| !client.is_killed()) {
+        wakes.send(client, &message);
+        count += 1;
+    }
+    count
+}
+
+/// Returns true if a subscription can get keyspace events.
+fn may_get_events(kind: SubscriptionKind, name: &[u8]) -> bool {
+    kind == SubscriptionKind::Pattern || name.starts_with(b"__key") || name.starts_with(b"__subkey")
 }
 
 /// The subscriptions of all clients.
@@ -163,6 +172,8 @@ pub struct PubSub {
     pattern_count: AtomicUsize,
     /// Held while a message is sent to clients with matching patterns.
     pattern_publish_lock: Mutex<()>,
+    /// Number of subscriptions that can get keyspace events.
+    event_subscription_count: AtomicUsize,
 }
 
 impl PubSub {
@@ -180,6 +191,9 @@ impl PubSub {
     ) {
         if !subscriptions.0[kind as usize].insert(name.into()) {
             return;
+        }
+        if may_get_events(kind, name) {
+            self.event_subscription_count.fetch_add(1, Ordering::SeqCst);
         }
         if kind == SubscriptionKind::Pattern {
             let mut patterns = self.patterns.write();
@@ -201,6 +215,9 @@ impl PubSub {
     ) {
         if !subscriptions.0[kind as usize].remove(name) {
             return;
+        }
+        if may_get_events(kind, name) {
+            self.event_subscription_count.fetch_sub(1, Ordering::SeqCst);
         }
         if kind == SubscriptionKind::Pattern {
             let mut patterns = self.patterns.write();
@@ -227,6 +244,11 @@ impl PubSub {
                 self.unsubscribe(subscriptions, client, kind, &name);
             }
         }
+    }
+
+    /// Returns false if no client gets keyspace events.
+    pub fn may_have_event_subscribers(&self) -> bool {
+        self.event_subscription_count.load(Ordering::SeqCst) > 0
     }
 
     /// Sends a message to all subscribers of a channel, and to clients with matching patterns. Returns the number of

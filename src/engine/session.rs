@@ -4,8 +4,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
 use super::blocking::BlockedClient;
-use super::clients::{ClientHandle, flag};
+use super::clients::{ClientHandle, ClientKind, WatchSummary, flag};
 use super::mailbox::MessageBuffer;
 use super::persistence_state::PendingJobResult;
 use super::pubsub::Subscriptions;
@@ -24,7 +26,7 @@ use crate::base::zero_copy::LendableBuffer;
 use crate::replication::acks::Dependency;
 use crate::replication::command_failure::CommandFailure;
 use crate::replication::psync::PsyncRequest;
-use crate::resp::Protocol;
+use crate::resp::{Protocol, ReplyWriter};
 use crate::store::shared_string::SharedString;
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
@@ -40,7 +42,7 @@ pub enum ReplyMode {
     Skip,
 }
 
-/// What happens to the connection after the current replies are sent.
+/// What the last request asks of its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum CloseMode {
     #[default]
@@ -164,9 +166,11 @@ pub struct Session {
     pub reply_mode: ReplyMode,
     pub close_mode: CloseMode,
     pub transaction: Option<Box<Transaction>>,
-    /// The slot to which CLUSTER SLOT-STATS attributes EXEC: the slot of the last queued command with keys. Only set if
-    /// `cluster-slot-stats-enabled` is on.
-    pub queued_slot: Option<SlotId>,
+    /// The slot to which CLUSTER SLOT-STATS attributes EXEC, or a script without declared keys: the slot of its last
+    /// command with keys. Only set if `cluster-slot-stats-enabled` is on.
+    pub inner_slot: Option<SlotId>,
+    /// Keys that the commands of the running script have used. Only collected while HOTKEYS counts.
+    pub script_keys: Vec<Vec<u8>>,
     watched_keys: Vec<WatchedKey>,
     watch_flag: WatchFlag,
     /// CLIENT NO-TOUCH: reads do not change access times.
@@ -244,7 +248,8 @@ impl Session {
             reply_mode: ReplyMode::On,
             close_mode: CloseMode::KeepOpen,
             transaction: None,
-            queued_slot: None,
+            inner_slot: None,
+            script_keys: Vec::new(),
             watched_keys: Vec::new(),
             watch_flag: WatchFlag::default(),
             no_touch: false,
@@ -311,7 +316,18 @@ impl Session {
 
     /// Returns true if the client is a replica that receives the stream or waits for it.
     pub fn is_connected_replica(&self) -> bool {
-        self.replica.is_some() && self.handle.has_flag(flag::REPLICA)
+        self.replica.is_some() && self.handle.kind() == ClientKind::Replica
+    }
+
+    /// Makes the client the source of an atomic move.
+    pub fn begin_import(&mut self, import: Arc<SlotImport>) {
+        self.handle.become_link(ClientKind::MoveSource);
+        (self.slot_import, self.reply_mode) = (Some(import), ReplyMode::Off);
+    }
+
+    pub fn set_reads_replicas(&mut self, is_on: bool) {
+        self.reads_replicas = is_on;
+        self.handle.set_flag(flag::READS_REPLICAS, is_on);
     }
 
     pub fn set_protocol(&mut self, protocol: Protocol) {
@@ -341,15 +357,16 @@ impl Session {
     #[inline]
     pub fn write_messages(&self, out: &mut Vec<u8>) {
         if self.handle.has_messages() {
-            self.write_new_messages(out);
+            self.write_new_messages(&mut ReplyWriter::new(out, self.protocol));
         }
     }
 
+    /// Like [`Session::write_messages`], if the caller knows that there are messages.
     #[cold]
-    fn write_new_messages(&self, out: &mut Vec<u8>) {
+    pub fn write_new_messages(&self, out: &mut ReplyWriter<'_>) {
         let mut messages = MessageBuffer::default();
         self.handle.receive_messages(&mut messages);
-        messages.chunks().for_each(|piece| out.extend_from_slice(piece));
+        messages.chunks().for_each(|piece| out.raw(piece));
     }
 
     fn update_pubsub_mode(&mut self) {
@@ -451,7 +468,7 @@ impl Session {
 
     pub fn begin_transaction(&mut self) {
         self.transaction = Some(Box::default());
-        self.queued_slot = None;
+        self.inner_slot = None;
         self.handle.set_flag(flag::MULTI, true);
         self.update_queue_stats();
     }
@@ -498,7 +515,9 @@ impl Session {
         }
         slot.watch(self.db, key, &self.watch_flag);
         self.watched_keys.push(WatchedKey { db: self.db, key: key.to_vec(), existed });
-        self.handle.watched_keys.store(self.watched_keys.len() as u32, Ordering::Relaxed);
+        let mut summary = self.handle.watched.lock();
+        summary.key_hashes.push(xxh3_64_with_seed(key, self.db.into()));
+        summary.flag.get_or_insert_with(|| self.watch_flag.clone());
         self.handle.watched_bytes.fetch_add(key.len() + WATCHED_KEY_BYTES, Ordering::Relaxed);
     }
 
@@ -526,9 +545,8 @@ impl Session {
             // Use a new flag, because some slots still refer to the old flag and may set it.
             self.watch_flag = WatchFlag::default();
         }
-        self.handle.watched_keys.store(0, Ordering::Relaxed);
+        *self.handle.watched.lock() = WatchSummary::default();
         self.handle.watched_bytes.store(0, Ordering::Relaxed);
-        self.handle.set_flag(flag::DIRTY_CAS, false);
     }
 
     pub fn watched_keys(&self) -> &[WatchedKey] {

@@ -3,11 +3,13 @@
 //! ```text
 //! a client reads a key  -> add the client to the key in the table
 //! a key changes         -> remove the key from the table, send a message to each of its clients
-//!                       -> for clients that track prefixes: send the changed keys at the end of the batch
+//!                       -> for clients that track prefixes: send the changed keys at the end of the command
 //! ```
 //! Reads and changes are recorded under the lock of the key's slot. So a change finds every client that has
-//! already read the key. Messages are written after the reply to the current command. So on one connection, a client
+//! already read the key. Messages are written before a command runs, or after its reply. So on one connection, a client
 //! never gets the old value after the message.
+//!
+//! A transaction or script sends its keys for prefixes together. It sends them earlier only before it publishes a message.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
@@ -64,16 +66,10 @@ impl ClientTracking {
     }
 }
 
-/// The keys that changed in a batch, for clients that track prefixes. Each key has the id of the client that changed it
+/// The changed keys that are not sent yet, for clients that track prefixes. Each key has the id of the client that changed it
 /// last, or 0 if it expired.
 #[derive(Debug, Default)]
 pub struct BroadcastKeys(BTreeMap<Box<[u8]>, u64>);
-
-impl BroadcastKeys {
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-}
 
 #[derive(Default)]
 pub struct Tracking {
@@ -209,6 +205,9 @@ impl Tracking {
 
     /// Sends each changed key to the clients that track a prefix of this key.
     pub fn broadcast(&self, broadcast_keys: &mut BroadcastKeys, wakes: &mut PendingWakes, clients: &Clients) {
+        if broadcast_keys.0.is_empty() {
+            return;
+        }
         let keys = std::mem::take(&mut broadcast_keys.0);
         for (prefix, prefix_clients) in self.prefixes.read().iter() {
             let matching = || keys.iter().filter(|(key, _)| key.starts_with(prefix));
@@ -299,7 +298,7 @@ fn send_invalidation(
         }
         return;
     }
-    match clients.get(redirect).filter(|other| !other.has_flag(flag::CLOSE_ASAP)) {
+    match clients.get(redirect).filter(|other| !other.is_killed()) {
         Some(other) if other.protocol_version() == Protocol::Resp3 => wakes.send(&other, &invalidation()),
         Some(other) if other.has_flag(flag::PUBSUB) => {
             let message = Message::new(3, |reply| {

@@ -70,7 +70,7 @@ pub struct Worker {
     pub unserved_keys: RefCell<UnservedKeys>,
     /// Clients to wake after the batch.
     pub wakes: RefCell<PendingWakes>,
-    /// Keys that the batch changed, for clients that track keys by prefix.
+    /// Keys that the running command has changed, for clients that track keys by prefix.
     pub broadcast_keys: RefCell<BroadcastKeys>,
     /// Classes of keyspace events that are published.
     enabled_events: u32,
@@ -163,14 +163,17 @@ impl Worker {
         self.enabled_events
     }
 
-    /// Ends a batch. Sends invalidations to clients that track keys by prefix. Appends the messages for the client of
-    /// the batch to `out`, and sends the messages for other clients.
+    /// Sends the invalidations that wait in [`Worker::broadcast_keys`].
+    #[inline]
+    pub fn broadcast_invalidations(&self) {
+        let (changed, wakes) = (&mut *self.broadcast_keys.borrow_mut(), &mut *self.wakes.borrow_mut());
+        self.engine.tracking.broadcast(changed, wakes, &self.engine.clients);
+    }
+
+    /// Ends a batch. Appends the messages for the client of the batch to `out`, and sends the messages for other clients.
     #[inline]
     pub fn flush_notifications(&mut self, session: &Session, out: &mut Vec<u8>) {
-        let (wakes, changed) = (self.wakes.get_mut(), self.broadcast_keys.get_mut());
-        if !changed.is_empty() {
-            self.engine.tracking.broadcast(changed, wakes, &self.engine.clients);
-        }
+        let wakes = self.wakes.get_mut();
         if self.engine.keyspace.is_tracking_active() {
             // The batch may have changed the limit, so the limit is read from the current configuration.
             let is_old = self.engine.config.generation() != self.config_generation;
@@ -185,11 +188,7 @@ impl Worker {
     /// Like [`Worker::flush_notifications`], for a thread that holds locks and so must not write to sockets. Only wakes
     /// the notified clients. Their own workers then send the messages.
     pub fn wake_notified_clients(&mut self) {
-        let (wakes, changed) = (self.wakes.get_mut(), self.broadcast_keys.get_mut());
-        if !changed.is_empty() {
-            self.engine.tracking.broadcast(changed, wakes, &self.engine.clients);
-        }
-        wakes.wake_all();
+        self.wakes.get_mut().wake_all();
     }
 
     /// Returns true if [`Worker::effect_sink`] is the current log. The caller must hold the global lock, so that the

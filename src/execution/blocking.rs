@@ -28,10 +28,10 @@ use super::redirect;
 use super::registry::{self, CommandId};
 use super::spec::WRITE;
 use super::statistics;
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::long_double::LongDouble;
 use crate::base::number::parse_i64;
-use crate::base::{clock, process};
 use crate::cluster::Topology;
 use crate::engine::blocking::{BlockedCall, BlockedClient};
 use crate::engine::clients::ClientHandle;
@@ -123,6 +123,7 @@ impl Cx<'_> {
             db: self.keyspace.db,
             protocol: self.session.protocol,
             no_touch: self.session.no_touch,
+            tracks_reads: self.session.tracking.as_ref().is_some_and(|tracking| tracking.tracks_reads()),
             no_reply: matches!(self.session.reply_mode, ReplyMode::Off | ReplyMode::Skip),
             user: self.session.user().cloned(),
             users_generation: self.session.users_generation(),
@@ -320,19 +321,15 @@ fn next_client(cx: &mut Cx<'_>, ready_key: &ReadyKey, after: &mut u64) -> Option
 /// Runs the command of a blocked client again. If there is still no data, the client stays blocked. Otherwise it gets
 /// the reply. All slots of the client must be locked.
 fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
-    if !blocked.start_serving() {
+    if !blocked.start_serving(clock::steady_ms()) {
         return;
-    }
-    // The client may have closed its connection, and its worker may not know it yet. Such a client must not take any
-    // data. The file descriptor stays open, because `on_disconnect` waits while the client is being served.
-    if process::is_closed_by_peer(blocked.call.client.file_descriptor) {
-        return blocked.resume_waiting(clock::steady_ms());
     }
     let call = &blocked.call;
     let mut session = Session::trusted(call.client.clone());
     session.db = call.db;
     session.protocol = call.protocol;
     session.no_touch = call.no_touch;
+    session.tracking = call.tracks_reads.then(Box::default);
     let before = (cx.command, cx.reply.protocol, cx.block_mode, cx.keyspace.db);
     std::mem::swap(cx.session, &mut session);
     cx.command = registry::by_id(CommandId(call.command));
@@ -344,40 +341,32 @@ fn retry_call(cx: &mut Cx<'_>, blocked: &Arc<BlockedClient>) {
     let (start, started) = (cx.reply.len(), clock::ticks());
     let admission = Admission { worker: cx.worker };
     let admitted = admission.admit(Caller::BlockedClient(call), cx.session, cx.command, &args);
-    let failed = match admitted.and_then(|()| check_migration(cx, call, &args)) {
-        Err(error) => {
-            cx.engine().statistics.count_error(error.code());
-            cx.worker.stats.commands[cx.command.id.index()].rejected_calls.add(1);
-            cx.reply.error(&error);
-            false
+    let admitted = admitted.and_then(|()| check_migration(cx, call, &args));
+    let stats = &cx.worker.stats.commands[cx.command.id.index()];
+    if let Err(error) = &admitted {
+        cx.engine().statistics.count_error(error.code());
+        stats.rejected_calls.add(1);
+        cx.reply.error(error);
+    } else if let Err(error) = reserve_log_space(cx, &args) {
+        cx.engine().statistics.count_error(error.code());
+        stats.failed_calls.add(1);
+        cx.reply.error(&error);
+    } else {
+        if cx.command.has(WRITE) {
+            copy_check::begin_local_write(cx);
         }
-        Ok(()) => match reserve_log_space(cx, &args) {
-            Ok(()) => {
-                if cx.command.has(WRITE) {
-                    copy_check::begin_local_write(cx);
-                }
-                run_handler(cx, &args)
-            }
-            Err(error) => {
-                cx.reply.error(&error);
-                true
-            }
-        },
-    };
-    let reply = cx.reply.split_off(start);
+        stats.failed_calls.add(u64::from(run_handler(cx, &args)));
+    }
+    let (reply, took_ns) = (cx.reply.split_off(start), clock::ticks().nanos_since(started));
     if cx.block_mode == BlockMode::RetryFailed {
+        blocked.add_run_time(took_ns);
         blocked.resume_waiting(clock::steady_ms());
     } else {
-        if failed {
-            cx.worker.stats.commands[cx.command.id.index()].failed_calls.add(1);
+        if admitted.is_ok() {
+            statistics::record_unblocked(cx.worker, cx.session, blocked, took_ns, reply.len());
         }
-        let took_ns = clock::ticks().nanos_since(started);
-        statistics::record_if_slow(cx.worker, cx.session, cx.command, &args, took_ns, cx.worker.config());
-        if cx.config().cluster_slot_stats_enabled.counts_requests() {
-            let usage = cx.engine().statistics.slots.of(call.slots[0]);
-            usage.run_time_ns.add(took_ns);
-            usage.output_bytes.add(reply.len() as u64);
-        }
+        // The client may get its invalidations on another connection. That connection must not wait for the batch.
+        cx.worker.wakes.borrow_mut().wake_all();
         let keyspace = &mut cx.keyspace;
         blocked.reply(reply, |id, work| work(keyspace.slots.slot(id)));
     }

@@ -4,16 +4,37 @@ use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use super::registry::{self, CommandId};
+use super::statistics::request_bytes;
 use crate::base::clock;
-use crate::base::number::DecimalText;
 use crate::base::quoting::escape;
-use crate::engine::clients::{ClientHandle, NO_COMMAND, flag};
+use crate::engine::clients::{ClientHandle, ClientKind, ClientState, NO_COMMAND, flag};
 
-/// Returns the size of a request in the protocol, in bytes. It includes the line with the number of arguments, and the
-/// line with the length of each argument.
-fn request_bytes(args: &[&[u8]]) -> usize {
-    let line_bytes = |number: usize| DecimalText::new(number as i64).as_bytes().len() + 3;
-    line_bytes(args.len()) + args.iter().map(|argument| line_bytes(argument.len()) + argument.len() + 2).sum::<usize>()
+/// Returns the value of the field `flags`.
+pub fn flag_letters(client: &ClientHandle) -> String {
+    let (kind, state, has) = (client.kind(), client.state(), |flag| client.has_flag(flag));
+    let has_changed_key = client.watched.lock().flag.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed));
+    let letters = [
+        (kind == ClientKind::Replica, 'S'),
+        (kind == ClientKind::Primary, 'M'),
+        (has(flag::MONITOR), 'O'),
+        (has(flag::PUBSUB), 'P'),
+        (has(flag::MULTI), 'x'),
+        (has(flag::BLOCKED), 'b'),
+        (has(flag::TRACKING), 't'),
+        (has(flag::TRACKING_BROKEN), 'R'),
+        (has(flag::TRACKING_BROADCAST), 'B'),
+        (has_changed_key, 'd'),
+        (matches!(state, ClientState::Draining | ClientState::Closing), 'c'),
+        (state == ClientState::Killed, 'A'),
+        (has(flag::UNIX_SOCKET), 'U'),
+        (has(flag::READS_REPLICAS), 'r'),
+        (has(flag::NO_EVICT), 'e'),
+        (has(flag::NO_TOUCH), 'T'),
+        (has(flag::IMPORT_SOURCE), 'I'),
+        (kind == ClientKind::MoveSource, 'i'),
+    ];
+    let letters: String = letters.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+    if letters.is_empty() { "N".into() } else { letters }
 }
 
 /// Returns `text` as the value of one field of the line.
@@ -43,7 +64,7 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], client: &ClientH
     line.push_str(&format!(
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} qbuf={} \
          qbuf-free={} argv-mem={} multi-mem={} rbs=0 rbp=0 obl=0 oll={} omem={} tot-mem={} events={} cmd={} user={} \
-         redir={} resp={} lib-name={} lib-ver={}\n",
+         redir={} resp={} lib-name={} lib-ver={}",
         client.id,
         field_value(client.peer.address().as_bytes()),
         field_value(client.peer.local_address().as_bytes()),
@@ -51,7 +72,7 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], client: &ClientH
         names.name,
         seconds_since(client.connected_ms),
         idle_seconds,
-        flag::letters(client.flags.load(Ordering::Relaxed)),
+        flag_letters(client),
         client.db.load(Ordering::Relaxed),
         subscriptions[0],
         subscriptions[1],
@@ -71,5 +92,18 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], client: &ClientH
         client.protocol.load(Ordering::Relaxed),
         names.library_name,
         names.library_version,
+    ));
+    // Add new fields at the end, because some programs find a field by its position.
+    let watched_keys = client.watched.lock().key_hashes.len();
+    line.push_str(&format!(
+        " watch={watched_keys} omem-shared=0 omem-unshared={output_bytes} io-thread={} tot-net-in={} tot-net-out={} \
+         tot-cmds={} read-events={} avg-pipeline-len-sum={} avg-pipeline-len-cnt={}\n",
+        client.worker,
+        client.input_bytes_total.load(Ordering::Relaxed),
+        client.output_bytes_total.load(Ordering::Relaxed),
+        client.commands_total.get(),
+        client.reads_total.get(),
+        client.pipelines.requests.get(),
+        client.pipelines.count.get(),
     ));
 }

@@ -77,6 +77,8 @@ impl BatchRunner<'_> {
     fn is_paused(self, kind: PauseKind, session: &Session, request: Request<'_>) -> bool {
         match kind {
             _ if !request.has_valid_arity() || session.is_loading_file => false,
+            // The acknowledgements of a replica must arrive, or its link times out.
+            PauseKind::All if session.is_connected_replica() => self.is_paused(PauseKind::Write, session, request),
             PauseKind::All => true,
             PauseKind::Write if request.command.has(RUNS_QUEUE) => {
                 session.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {

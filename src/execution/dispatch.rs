@@ -27,14 +27,13 @@ use super::request::{Request, RequestBatch};
 use super::required_slots::RequiredSlots;
 use super::slot_locks::reply_busy;
 use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
-use super::statistics;
+use super::statistics::{self, Traffic};
 use super::unacknowledged;
 use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::flag;
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
-use crate::engine::hot_keys::Usage;
 use crate::engine::lock_timeout::LockTimeout;
 use crate::engine::session::{CloseMode, DependentReply, ReplyMode};
 use crate::engine::{Engine, OnExpired, Session, Worker};
@@ -84,6 +83,12 @@ impl ResolvedRequest {
     fn with_args<'a>(&self, args: &'a [&'a [u8]]) -> Result<Request<'a>, UnknownCommand> {
         self.command.map(|command| Request { command, args, key_location: self.key_location })
     }
+}
+
+/// The output of a client. Messages can come before the reply to the running request.
+struct Output<'o> {
+    bytes: &'o mut Vec<u8>,
+    reply_start: &'o mut usize,
 }
 
 /// Why a request did not run.
@@ -237,7 +242,6 @@ impl<'e> BatchRunner<'e> {
         }
         self.engine.check_write_permission();
         let (mut started, mut slice_ns) = (clock::raw_ticks(), 0);
-        let tracks_keys = self.engine.statistics.hot_keys.is_active();
         for (index, resolved) in resolved.iter().enumerate() {
             let args = batch.args(index);
             if args.is_empty() {
@@ -272,10 +276,6 @@ impl<'e> BatchRunner<'e> {
                             input_bytes,
                             output_bytes,
                         );
-                    }
-                    if tracks_keys && let Ok(command) = resolved.command {
-                        let bytes = (resolved.bytes + session.output_len(out).saturating_sub(reply_start)) as u64;
-                        statistics::record_key_usage(self.worker, command, args, Usage { nanos: took_ns, bytes });
                     }
                     if let Some(reservation) = session.slot_reservation.take() {
                         reservation.finish(took_ns);
@@ -352,13 +352,8 @@ impl<'e> BatchRunner<'e> {
                 Err(not_run) => Err(not_run),
                 Ok(()) if request.is_for_queue(session) => self.enqueue(session, request, out),
                 Ok(()) => {
-                    if session.tracking.is_some() {
-                        // Eviction may have removed keys that the client caches. It must receive these invalidations
-                        // before the reply.
-                        session.write_messages(out);
-                        before = out.len();
-                    }
-                    self.execute(session, request, resolved.bytes, out, shared_guard, started)
+                    let output = Output { bytes: out, reply_start: &mut before };
+                    self.execute(session, request, resolved.bytes, output, shared_guard, started)
                 }
             },
         };
@@ -489,12 +484,12 @@ impl<'e> BatchRunner<'e> {
         session: &mut Session,
         request: Request<'_>,
         request_bytes: usize,
-        out: &mut Vec<u8>,
+        Output { bytes: out, reply_start }: Output<'_>,
         shared_guard: &mut Option<SharedGuard<'e>>,
         started: RawTicks,
     ) -> Result<RawTicks, NotRun> {
         let Request { command, args, key_location } = request;
-        let (mut exclusive_guard, mut unserved_keys, reply_start) = (None, Vec::new(), out.len());
+        let (mut exclusive_guard, mut unserved_keys) = (None, Vec::new());
         let busy = self.engine.scripting.busy.busy_flag();
         let mut lock_timeout = match &session.slot_reservation {
             None if session.waits_for_locks => LockTimeout::never(busy),
@@ -573,14 +568,18 @@ impl<'e> BatchRunner<'e> {
                 }
                 relay::before_request(self.worker, cx.session, command);
             }
-            let before = cx.reply.len();
+            // The command sees all changes from before the lock. So their messages must come before its reply.
+            if cx.session.handle.has_messages() {
+                cx.session.write_new_messages(&mut cx.reply);
+                *reply_start = cx.reply.len();
+            }
             let failed = if locked { run_handler(&mut cx, args) } else { reply_busy(&mut cx) };
             if cx.keyspace.notifications.has_ready_keys() {
                 unserved_keys = blocking::serve_blocked_clients(&mut cx);
                 key_events::publish_events(&mut cx);
             }
             if cx.keyspace.slots.skipped_busy_slot {
-                cx.reply.truncate(before);
+                cx.reply.truncate(*reply_start);
             } else if let Some(term) = ack_term {
                 unacknowledged::note_dependency(&mut cx, term);
             }
@@ -603,9 +602,16 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }
         let ended = clock::raw_ticks();
-        let reply_bytes = session.output_len(out).saturating_sub(reply_start);
-        statistics::record_if_large(self.worker, session, args, request_bytes, reply_bytes);
-        statistics::record_call(self.worker, session, command, args, ended.nanos_since(started), failed);
+        let (took_ns, reply_bytes) = (ended.nanos_since(started), session.output_len(out).saturating_sub(*reply_start));
+        statistics::record_traffic(
+            self.worker,
+            session,
+            command,
+            args,
+            took_ns,
+            Traffic { request_bytes, reply_bytes },
+        );
+        statistics::record_call(self.worker, session, command, args, took_ns, failed);
         Ok(ended)
     }
 }

@@ -9,15 +9,12 @@ use super::spec::{PUBSUB, READONLY, category};
 use crate::engine::command_keyspace::KeyChanges;
 use crate::engine::notify;
 
-/// Publishes the keyspace events of the command, and sends invalidations to clients that cache a changed key.
+/// Sends invalidations to clients that cache a changed key, and then publishes the keyspace events of the command. So a
+/// client that reacts to an event reads no old value from its cache.
 #[cold]
 pub fn publish_events(cx: &mut Cx<'_>) {
     let engine = cx.engine();
     let (wakes, changed_keys) = (&mut *cx.worker.wakes.borrow_mut(), &mut *cx.worker.broadcast_keys.borrow_mut());
-    let enabled_events = cx.keyspace.notifications.enabled_events;
-    for event in cx.keyspace.notifications.take_events() {
-        notify::publish(&engine.pubsub, enabled_events, event.db, event.name, &event.key, &event.fields, wakes);
-    }
     let KeyChanges { keys: changed, is_flushed: flushed } = cx.keyspace.notifications.take_key_changes();
     let client = cx.session.handle.id;
     for key in changed {
@@ -25,6 +22,17 @@ pub fn publish_events(cx: &mut Cx<'_>) {
     }
     if flushed {
         engine.tracking.invalidate_all(&engine.clients, wakes);
+    }
+    let (enabled_events, mut events) =
+        (cx.keyspace.notifications.enabled_events, cx.keyspace.notifications.take_events());
+    if !engine.pubsub.may_have_event_subscribers() {
+        events.clear();
+    }
+    if !cx.in_exec || !events.is_empty() {
+        engine.tracking.broadcast(changed_keys, wakes, &engine.clients);
+    }
+    for event in events {
+        notify::publish(&engine.pubsub, enabled_events, event.db, event.name, &event.key, &event.fields, wakes);
     }
 }
 

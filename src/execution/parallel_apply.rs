@@ -104,6 +104,7 @@ impl ParallelApplier {
         threads.drain_records(|records| log_run(worker, session, records));
         relay::after_run(worker, session, &run.bytes);
         engine.statistics.totals.parallel_writes.add(run.plan.writes as u64);
+        session.handle.commands_total.add(run.plan.parts.iter().map(|part| part.len() as u64).sum());
         drop(exclusive_guard);
         ApplyProgress::Applied(run_bytes)
     }

@@ -1,21 +1,45 @@
-//! Records what a command did: counters, latency, the use of slots, the slow log and MONITOR.
+//! Records what a command did: counters, latency, the use of slots, HOTKEYS, the slow log and MONITOR.
+//!
+//! | command | [`record_traffic`] | [`record_call`] |
+//! |---|---|---|
+//! | of a client or a primary | when it runs | when it runs |
+//! | in a transaction | when EXEC runs it | when EXEC runs it |
+//! | in a script | as a part of the script, see [`record_script_call`] | when it runs |
+//! | that blocks on keys | at both ends of the wait | at the end of the wait, see [`record_unblocked`] |
 
 use smallvec::SmallVec;
 
 use super::keys::{self, KeyRefs};
 use super::redirect;
-use super::registry::Command;
-use super::spec::{ADMIN, FAST, RUNS_QUEUE, SKIP_MONITOR, SKIP_SLOWLOG};
+use super::registry::{self, Command, CommandId};
+use super::spec::{ADMIN, FAST, RUNS_QUEUE, RUNS_SCRIPT, SKIP_MONITOR, SKIP_SLOWLOG};
 use crate::base::clock;
 use crate::base::quoting::{escape, push_quoted};
 use crate::config::Config;
+use crate::engine::blocking::BlockedClient;
 use crate::engine::hot_keys::Usage;
-use crate::engine::session::BlockedOn;
+use crate::engine::session::{BlockedOn, ReplyMode};
 use crate::engine::{Engine, Session, Worker};
 use crate::metrics::slow_log::LogKind;
 
 /// Shown instead of a hidden argument.
 const REDACTED: &[u8] = b"(redacted)";
+/// Maximum number of keys that a script adds to its declared keys for HOTKEYS.
+const SCRIPT_KEYS_MAX: usize = 256;
+
+/// Sizes of a request and of its reply in the protocol.
+#[derive(Clone, Copy)]
+pub struct Traffic {
+    pub request_bytes: usize,
+    pub reply_bytes: usize,
+}
+
+/// Returns the size of a request in the protocol, in bytes. It includes the line with the number of arguments, and the
+/// line with the length of each argument.
+pub fn request_bytes(args: &[&[u8]]) -> usize {
+    let line_bytes = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 4;
+    line_bytes(args.len()) + args.iter().map(|argument| line_bytes(argument.len()) + argument.len() + 2).sum::<usize>()
+}
 
 /// Records a command that took `nanos` nanoseconds.
 #[inline(always)]
@@ -27,26 +51,77 @@ pub fn record_call(
     nanos: u64,
     failed: bool,
 ) {
-    let stats = &worker.stats;
     // If the command is CONFIG SET, its new values already apply to the command itself.
     let new_config = (command.has(ADMIN) && worker.engine.config.generation() != worker.config_generation())
         .then(|| worker.engine.config.load());
     let config = new_config.as_ref().unwrap_or(worker.config());
-    stats.commands_processed.add(1);
-    let command_stats = &stats.commands[command.id.index()];
-    command_stats.record(nanos, config.latency_tracking);
     if failed {
-        command_stats.failed_calls.add(1);
+        worker.stats.commands[command.id.index()].failed_calls.add(1);
     }
-    // A command that blocks its client is added to the slow log later, when the command has ended.
-    if !matches!(session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. })) {
-        record_if_slow(worker, session, command, args, nanos, config);
+    match &session.blocked_on {
+        Some(BlockedOn::Keys(blocked)) => _ = blocked.add_run_time(nanos),
+        // MIGRATE adds itself to the slow log when it has ended.
+        Some(BlockedOn::Migrate { .. }) => count_call(worker, session, command, nanos, config),
+        _ => {
+            count_call(worker, session, command, nanos, config);
+            record_if_slow(worker, session, command, args, nanos, config);
+        }
     }
     if worker.engine.clients.has_monitors() && !command.has(SKIP_MONITOR | ADMIN) {
         feed_monitors(&worker.engine, session, args);
     }
     if !session.redacted.is_empty() {
         session.redacted.clear();
+    }
+}
+
+#[inline(always)]
+fn count_call(worker: &Worker, session: &Session, command: &Command, nanos: u64, config: &Config) {
+    worker.stats.commands_processed.add(1);
+    worker.stats.commands[command.id.index()].record(nanos, config.latency_tracking);
+    session.handle.commands_total.add(1);
+}
+
+/// Records the end of a command that was blocked on keys. `nanos` is the time of its last run, or 0 after a timeout.
+/// The request has counted when the wait began.
+pub fn record_unblocked(worker: &Worker, session: &Session, blocked: &BlockedClient, nanos: u64, reply_bytes: usize) {
+    let (call, config) = (&blocked.call, worker.config());
+    let (command, total_ns) = (registry::by_id(CommandId(call.command)), blocked.add_run_time(nanos));
+    let args: SmallVec<[&[u8]; 8]> = call.arguments.iter().map(Vec::as_slice).collect();
+    let reply_bytes = if call.no_reply { 0 } else { reply_bytes };
+    count_call(worker, session, command, total_ns, config);
+    record_if_slow(worker, session, command, &args, total_ns, config);
+    record_if_large_reply(worker, session, &args, reply_bytes);
+    if worker.engine.statistics.hot_keys.is_active() {
+        record_key_usage(worker, command, &args, &[], Usage { nanos, bytes: reply_bytes as u64 });
+    }
+    if config.cluster_slot_stats_enabled.counts_requests() {
+        let usage = worker.engine.statistics.slots.of(call.slots[0]);
+        usage.run_time_ns.add(nanos);
+        usage.output_bytes.add(reply_bytes as u64);
+    }
+}
+
+/// Like [`record_call`], for a command of a script. Also notes its keys, because the script may not have declared them.
+#[inline]
+pub fn record_script_call(
+    worker: &Worker,
+    session: &mut Session,
+    command: &Command,
+    args: &[&[u8]],
+    nanos: u64,
+    failed: bool,
+) {
+    record_call(worker, session, command, args, nanos, failed);
+    if worker.config().cluster_slot_stats_enabled.counts_requests() {
+        session.inner_slot = redirect::slot_of(&worker.engine, session, command, args).or(session.inner_slot);
+    }
+    if worker.engine.statistics.hot_keys.is_active() {
+        for key in keys_of(command, args) {
+            if session.script_keys.len() < SCRIPT_KEYS_MAX && session.script_keys.iter().all(|known| known != key) {
+                session.script_keys.push(key.to_vec());
+            }
+        }
     }
 }
 
@@ -71,15 +146,45 @@ pub fn record_if_slow(
     }
 }
 
-/// Adds a command to COMMANDLOG if its request or its reply is large. Call this before [`record_call`], which forgets the
-/// hidden arguments.
-#[inline]
-pub fn record_if_large(worker: &Worker, session: &Session, args: &[&[u8]], request_bytes: usize, reply_bytes: usize) {
-    let config = worker.config();
+/// Records the bytes of a command for COMMANDLOG, and its bytes and time for HOTKEYS. Call this before [`record_call`],
+/// which forgets the hidden arguments.
+#[inline(always)]
+pub fn record_traffic(
+    worker: &Worker,
+    session: &mut Session,
+    command: &Command,
+    args: &[&[u8]],
+    nanos: u64,
+    traffic: Traffic,
+) {
+    // The commands of the transaction have counted.
+    if command.has(RUNS_QUEUE) {
+        return;
+    }
+    let (Traffic { request_bytes, reply_bytes }, config) = (traffic, worker.config());
     // The limit -1 becomes the largest number, so it lists nothing.
     if request_bytes as u64 >= config.commandlog_request_larger_than as u64 {
         add_to_log(worker, session, args, LogKind::LargeRequest, request_bytes as u64, config);
     }
+    if !matches!(session.blocked_on, Some(BlockedOn::Keys(_))) {
+        record_if_large_reply(worker, session, args, reply_bytes);
+    }
+    if worker.engine.statistics.hot_keys.is_active() {
+        let sent_bytes = if session.reply_mode == ReplyMode::On { reply_bytes } else { 0 };
+        let script_keys = if command.has(RUNS_SCRIPT) { std::mem::take(&mut session.script_keys) } else { Vec::new() };
+        record_key_usage(
+            worker,
+            command,
+            args,
+            &script_keys,
+            Usage { nanos, bytes: (request_bytes + sent_bytes) as u64 },
+        );
+    }
+}
+
+#[inline(always)]
+fn record_if_large_reply(worker: &Worker, session: &Session, args: &[&[u8]], reply_bytes: usize) {
+    let config = worker.config();
     if reply_bytes as u64 >= config.commandlog_reply_larger_than as u64 {
         add_to_log(worker, session, args, LogKind::LargeReply, reply_bytes as u64, config);
     }
@@ -99,27 +204,40 @@ pub fn record_slot_usage(
     /// Size of a MULTI request. MULTI has no slot, so its bytes count for the slot of EXEC, as in Valkey.
     const MULTI_BYTES: usize = b"*1\r\n$5\r\nMULTI\r\n".len();
     let is_exec = command.has(RUNS_QUEUE);
-    let slot = if is_exec { session.queued_slot.take() } else { redirect::slot_of(engine, session, command, args) };
+    let inner_slot = session.inner_slot.take_if(|_| session.transaction.is_none());
+    let inner_slot = inner_slot.filter(|_| command.has(RUNS_QUEUE | RUNS_SCRIPT));
+    let slot = if is_exec { inner_slot } else { redirect::slot_of(engine, session, command, args).or(inner_slot) };
     let Some(slot) = slot else { return };
     let usage = engine.statistics.slots.of(slot);
     usage.input_bytes.add((input_bytes + if is_exec { MULTI_BYTES } else { 0 }) as u64);
     usage.output_bytes.add(output_bytes as u64);
     if session.transaction.is_some() {
-        session.queued_slot = Some(slot);
+        session.inner_slot = Some(slot);
     } else {
         usage.run_time_ns.add(nanos);
     }
 }
 
-/// Adds what a request has used to the counters of its keys, for HOTKEYS.
+/// Adds what a command has used to the counters of its keys and of `script_keys`, for HOTKEYS.
 #[cold]
-pub fn record_key_usage(worker: &Worker, command: &Command, args: &[&[u8]], usage: Usage) {
+fn record_key_usage(worker: &Worker, command: &Command, args: &[&[u8]], script_keys: &[Vec<u8>], usage: Usage) {
+    let mut keys = keys_of(command, args);
+    for key in script_keys {
+        if !keys.contains(&key.as_slice()) {
+            keys.push(key);
+        }
+    }
+    if !keys.is_empty() {
+        worker.engine.statistics.hot_keys.record(worker.index, &keys, usage);
+    }
+}
+
+fn keys_of<'a>(command: &Command, args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut found = KeyRefs::new();
-    if !command.spec.accepts(args.len()) || !command.has_keys() || keys::find_keys(command, args, &mut found).is_err() {
+    if !command.has_keys() || keys::find_keys(command, args, &mut found).is_err() {
         found.clear();
     }
-    let keys: SmallVec<[&[u8]; 8]> = found.iter().map(|key| args[key.index as usize]).collect();
-    worker.engine.statistics.hot_keys.record(worker.index, &keys, usage);
+    found.iter().map(|key| args[key.index as usize]).collect()
 }
 
 /// Returns the arguments, with hidden ones replaced.

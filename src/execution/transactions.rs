@@ -6,7 +6,8 @@ use super::call::run_handler;
 use super::context::{CommandResult, Cx};
 use super::registry::{self, CommandId};
 use super::spec::{ADMIN, WRITE};
-use super::{copy_check, effects, statistics};
+use super::statistics::{self, Traffic};
+use super::{copy_check, effects};
 use crate::base::clock;
 use crate::engine::OnExpired;
 use crate::engine::effect::Effect;
@@ -71,6 +72,10 @@ fn adopt_role(cx: &mut Cx<'_>) {
     cx.keyspace.pending_effects.ensure_propagator(propagator);
 }
 
+fn output_len(cx: &Cx<'_>) -> usize {
+    cx.session.output_len(cx.reply.bytes_after(0))
+}
+
 fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
     let (exec, changes_before) = (cx.command, cx.keyspace.changes);
     cx.in_exec = true;
@@ -91,13 +96,20 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
             copy_check::begin_local_write(cx);
         }
         let (was_replica, started) = (cx.engine().is_replica(), clock::raw_ticks());
+        let reply_start = output_len(cx);
         let failed = run_handler(cx, &args);
         if cx.engine().is_replica() != was_replica {
             adopt_role(cx);
         }
         let took_ns = clock::raw_ticks().nanos_since(started);
+        let traffic = Traffic {
+            request_bytes: statistics::request_bytes(&args),
+            reply_bytes: output_len(cx).saturating_sub(reply_start),
+        };
+        statistics::record_traffic(cx.worker, cx.session, cx.command, &args, took_ns, traffic);
         statistics::record_call(cx.worker, cx.session, cx.command, &args, took_ns, failed);
     }
+    cx.worker.broadcast_invalidations();
     cx.in_exec = false;
     cx.bus_delay = None;
     cx.command = exec;

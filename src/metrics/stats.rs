@@ -18,8 +18,24 @@ pub struct WorkerStats {
     pub dirty: Counter,
     pub reads_processed: Counter,
     pub writes_processed: Counter,
+    pub pipelines: PipelineCounts,
     /// Counters of each command, indexed by command id.
     pub commands: Box<[CommandStats]>,
+}
+
+/// The number of pipelines, and the sum of their lengths. A pipeline has the requests that a client runs in one turn.
+#[derive(Default)]
+pub struct PipelineCounts {
+    pub count: Counter,
+    pub requests: Counter,
+}
+
+impl PipelineCounts {
+    #[inline]
+    pub fn add(&self, requests: usize) {
+        self.count.add(u64::from(requests > 0));
+        self.requests.add(requests as u64);
+    }
 }
 
 /// The counters of one command on one worker.
@@ -47,6 +63,7 @@ impl WorkerStats {
             dirty: Counter::zero(),
             reads_processed: Counter::zero(),
             writes_processed: Counter::zero(),
+            pipelines: PipelineCounts::default(),
             commands: (0..command_count).map(|_| CommandStats::default()).collect(),
         }
     }
@@ -63,6 +80,8 @@ impl WorkerStats {
             &self.expired_fields,
             &self.reads_processed,
             &self.writes_processed,
+            &self.pipelines.count,
+            &self.pipelines.requests,
         ] {
             counter.reset();
         }

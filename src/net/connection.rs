@@ -14,6 +14,7 @@ mod catch_up;
 mod deferred_replies;
 mod deferred_requests;
 mod delay;
+mod ending;
 mod held_replies;
 mod low_water_mark;
 mod output_buffer;
@@ -47,10 +48,10 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::moves::protocol::SyncCommand;
 use crate::cluster::topology::SlotOwner;
-use crate::engine::clients::{ClientHandle, flag};
+use crate::engine::clients::{ClientHandle, ClientKind, ClientState};
 use crate::engine::pubsub::SubscriptionKind;
 use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
-use crate::engine::{Engine, Session};
+use crate::engine::{Session, Worker};
 use crate::execution::dispatch::CLIENT_TIME_SLICE_NS;
 use crate::replication::acks::Dependency;
 use crate::replication::link_to_primary::LinkEnd;
@@ -187,7 +188,7 @@ impl Connection {
     }
 
     fn is_link_to_primary(&self) -> bool {
-        self.session.relay_buffer.is_some()
+        self.handle.kind() == ClientKind::Primary
     }
 
     /// Reads, runs and sends until the connection has to wait. Returns `Ready` if it must be closed.
@@ -215,21 +216,24 @@ impl Connection {
                 }
             }
             if self.unsent.len() > 0 {
-                if self.send_unsent(cx).is_err() {
-                    return Poll::Ready(ConnectionEnd::Closed);
-                }
+                self.send_unsent(cx);
                 self.update_output_info(shared);
             }
             if self.replica_sender.is_some() && self.send_to_replica(cx, shared) {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
-            if self.is_over_output_limit(shared) || self.handle.has_flag(flag::CLOSE_ASAP) {
+            if self.is_over_output_limit(shared) || self.handle.is_killed() {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
             if is_holding {
-                return self.read_ahead_while_holding(cx, shared);
+                ready!(self.read_ahead_while_holding(cx, shared));
+                if self.handle.is_killed() || !self.can_run_input() {
+                    return Poll::Ready(ConnectionEnd::Closed);
+                }
+                self.end_output(&shared.executor.worker.engine);
             }
             if self.session.close_mode == CloseMode::CloseAfterReply {
+                self.handle.advance_state(ClientState::Closing);
                 return if self.unsent.len() == 0 { Poll::Ready(ConnectionEnd::Closed) } else { Poll::Pending };
             }
             if self.is_delayed(cx, shared) || self.is_blocked(cx, shared) {
@@ -260,19 +264,21 @@ impl Connection {
                     }
                 }
             }
-            if self.handle.has_flag(flag::CLOSE_ASAP) {
+            if self.handle.is_killed() {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
             // If there is only one worker, all commands run in the order of their arrival. So first finish this input.
             // No client can see the keys of an import, so the order of its commands does not matter.
             let must_go_on =
                 self.can_run_input() && shared.executor.worker.is_single() && self.session.slot_import.is_none();
+            // The alert that closes TLS may have come with a blocked command. Other threads cannot see it there.
+            let must_read_ahead = matches!(self.session.blocked_on, Some(BlockedOn::Keys(_))) && self.socket.has_tls();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
                 // Held replies end each poll after one round. So the other limits would never stop a busy client.
                 || self.held.is_some() && self.socket.poll_input(cx).is_ready()
                 || clock::raw_ticks().nanos_since(began) > CLIENT_TIME_SLICE_NS;
-            if is_over && !must_go_on {
+            if is_over && !must_go_on && !must_read_ahead {
                 break;
             }
         }
@@ -300,23 +306,20 @@ impl Connection {
             shared.messages.clear();
         }
         let requests = self.handle.receive(&mut shared.messages);
-        if requests.kill {
+        // A blocked command may have taken data before the kill. Its reply is still sent if it need not wait.
+        if requests.kill && requests.reply.is_none() {
             return true;
         }
-        // Handle the reply of the blocked command first. It must precede the messages that this command caused.
+        self.send_messages(cx, shared);
         if let Some(reply) = requests.reply {
             self.receive_reply(shared, &reply);
+            self.handle.receive_messages(&mut shared.messages);
+            self.send_messages(cx, shared);
         } else if requests.retry_blocked {
             self.retry_blocked(shared);
         }
-        if !shared.messages.is_empty() {
-            for chunk in shared.messages.chunks() {
-                self.send_bytes(cx, chunk, &shared.executor);
-            }
-            shared.messages.clear();
-        }
         if requests.check_shard_channels {
-            self.leave_lost_shard_channels(&shared.executor.worker.engine);
+            self.leave_lost_shard_channels(&shared.executor.worker);
         }
         if let Some(socket) = requests.ack_socket {
             self.receive_ack_socket(socket);
@@ -324,8 +327,19 @@ impl Connection {
         false
     }
 
+    #[inline]
+    fn send_messages(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) {
+        if !shared.messages.is_empty() {
+            for chunk in shared.messages.chunks() {
+                self.send_bytes(cx, chunk, &shared.executor);
+            }
+            shared.messages.clear();
+        }
+    }
+
     /// Ends the subscriptions to shard channels that another node serves now, and tells the client.
-    fn leave_lost_shard_channels(&mut self, engine: &Engine) {
+    fn leave_lost_shard_channels(&mut self, worker: &Worker) {
+        let engine = &worker.engine;
         let Some(topology) = engine.cluster.topology() else { return };
         let kind = SubscriptionKind::ShardChannel;
         let is_lost =
@@ -342,7 +356,7 @@ impl Connection {
             reply.bulk_text("sunsubscribe");
             reply.bulk(name);
             reply.integer(count as i64);
-            self.queue_output(&text);
+            self.queue_output(&text, worker);
         }
     }
 

@@ -22,7 +22,7 @@ use crate::base::{clock, open_files, process};
 use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::engine::clients::{ClientHandle, Peer, flag};
+use crate::engine::clients::{ClientHandle, ClientKind, Peer, flag};
 use crate::tls::{BlockingStream, Stream};
 
 /// Pause after an error of `accept`, for example because the process has no free file descriptors.
@@ -356,7 +356,7 @@ impl Acceptor {
         self.set_options(&SockRef::from(&stream.socket));
         let socket = AcceptedSocket::Tcp(stream);
         let handle = self.new_client_handle(&socket, peer);
-        handle.set_flag(flag::PRIMARY, true);
+        handle.become_link(ClientKind::Primary);
         self.engine.clients.reserve(usize::MAX);
         if self.engine.attach_link(generation, &handle) {
             self.engine.administer_cluster(ClusterState::on_synced);

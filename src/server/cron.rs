@@ -9,7 +9,7 @@ use super::idle::{IdleWatch, timeout_at_ms};
 use crate::base::{clock, memory, supervisor, time_slice};
 use crate::config::Config;
 use crate::engine::Engine;
-use crate::engine::clients::flag;
+use crate::engine::clients::ClientKind;
 use crate::engine::defrag::Defragmenter;
 use crate::engine::eviction::{self, Evictor};
 use crate::engine::expiry::{self, ExpiryCycle};
@@ -69,7 +69,7 @@ fn check_clients(engine: &Engine, now_ms: u64, timeout_ms: u64) {
         if timeout_at_ms(&client, timeout_ms).is_some_and(|at_ms| now_ms > at_ms) {
             tracing::debug!("Closing idle client id={}", client.id);
             client.kill();
-        } else if client.output_bytes.load(Ordering::Relaxed) > 0 || client.has_flag(flag::REPLICA) {
+        } else if client.output_bytes.load(Ordering::Relaxed) > 0 || client.kind() == ClientKind::Replica {
             client.wake();
         }
     }

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 
 use super::network::Endpoint;
 use super::server::ServerState;
-use crate::engine::clients::flag;
+use crate::engine::clients::ClientKind;
 use crate::engine::replicas::full_sync::unlinked_file;
 use crate::log::storage::UNLIMITED_BYTES;
 use crate::net::connection::Connection;
@@ -145,7 +145,7 @@ impl Attempt<'_> {
         let first_bytes = socket.buffer().to_vec();
         let socket = socket.into_inner().into_std().expect("a socket");
         let handle = self.server.new_handle(&socket);
-        handle.set_flag(flag::PRIMARY, true);
+        handle.become_link(ClientKind::Primary);
         if self.server.engine.attach_link(self.generation, &handle) {
             let new = |socket, handle, worker: &_| Connection::for_primary(socket, handle, worker, first_bytes);
             self.server.serve(socket, handle, new);

@@ -233,7 +233,8 @@ fn client_names_and_info() {
     assert_eq!(
         names.join(" "),
         "id addr laddr fd name age idle flags db sub psub ssub multi qbuf qbuf-free argv-mem multi-mem rbs rbp obl oll omem \
-         tot-mem events cmd user redir resp lib-name lib-ver"
+         tot-mem events cmd user redir resp lib-name lib-ver watch omem-shared omem-unshared io-thread tot-net-in \
+         tot-net-out tot-cmds read-events avg-pipeline-len-sum avg-pipeline-len-cnt"
     );
     let help = client.run("CLIENT HELP");
     assert_eq!(help.items()[0].text(), "CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");

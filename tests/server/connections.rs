@@ -1,5 +1,9 @@
 //! Tests with many connections: 10,000 idle ones, many short ones, and many that send commands at the same time.
 
+pub mod endings;
+mod order;
+mod statistics;
+
 use std::time::{Duration, Instant};
 
 use crate::support::{Client, Reply, Server, Stopwatch, encode_command, raise_file_limit, wait_until};

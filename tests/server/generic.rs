@@ -232,7 +232,7 @@ fn expired_keys_are_deleted_in_the_background() {
     client.run("SET stays v");
     client.wait_for("DBSIZE", &Reply::Integer(1));
     assert_eq!(client.info("stats", "expired_keys"), "2000");
-    assert_eq!(client.info("keyspace", "db0"), "keys=1,expires=0,avg_ttl=0");
+    assert_eq!(client.info("keyspace", "db0"), "keys=1,expires=0,avg_ttl=0,subexpiry=0");
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn info_values() {
     assert_eq!(after["cluster_enabled"], "0");
     assert_eq!(after["errorstat_ERR"], "count=2");
     assert!(after["db0"].starts_with("keys=2,expires=1,avg_ttl="), "{}", after["db0"]);
-    assert_eq!(after["db4"], "keys=1,expires=0,avg_ttl=0");
+    assert_eq!(after["db4"], "keys=1,expires=0,avg_ttl=0,subexpiry=0");
     assert!(!after.contains_key("db1"));
     assert!(after["cmdstat_get"].starts_with("calls=3,usec="), "{}", after["cmdstat_get"]);
     assert!(after["cmdstat_set"].contains("rejected_calls=1,failed_calls=0"), "{}", after["cmdstat_set"]);

@@ -75,7 +75,7 @@ fn set_reads_replicas(cx: &mut Cx<'_>, is_on: bool) -> CommandResult {
     if !cx.session.handle.has_flag(flag::FOLLOWS_REDIRECTS) {
         require_cluster(cx)?;
     }
-    cx.session.reads_replicas = is_on;
+    cx.session.set_reads_replicas(is_on);
     cx.reply.ok();
     Ok(())
 }

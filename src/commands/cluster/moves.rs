@@ -7,7 +7,6 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::NodeId;
 use crate::cluster::moves::protocol::{Signal, SyncCommand, parse_ranges};
 use crate::cluster::moves::{ExportPhase, ImportPhase, Move, MoveEvent, Outcome, Phase};
-use crate::engine::session::ReplyMode;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::import_checks;
 use crate::resp::{ReplyError, ReplyWriter};
@@ -57,8 +56,8 @@ pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         (Ok(SyncCommand::Capabilities), _) => cx.reply.ok(),
         (Ok(SyncCommand::Establish(establish)), None) if !cx.denies_blocking() => {
             establish.slots.iter().try_for_each(|slot| require_intact(cx, slot))?;
-            cx.session.slot_import = Some(engine.begin_slot_import(&cx.session.handle, establish).map_err(error)?);
-            cx.session.reply_mode = ReplyMode::Off;
+            let import = engine.begin_slot_import(&cx.session.handle, establish).map_err(error)?;
+            cx.session.begin_import(import);
         }
         (Ok(SyncCommand::Signal(signal)), Some(import)) if import.is_open() && !cx.in_exec => {
             if signal == Signal::SnapshotEof {

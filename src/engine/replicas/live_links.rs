@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::replication_stream::ReplicationCursor;
 use crate::base::clock;
 use crate::engine::Engine;
-use crate::engine::clients::{ClientHandle, flag};
+use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::SocketWriter;
 use crate::metrics::WorkerStats;
 use crate::replication::link_health::{LinkCondition, LinkHealth, Standing};
@@ -96,7 +96,7 @@ impl LiveLink {
     }
 
     fn write_until(&mut self, end: u64, stats: &WorkerStats) -> io::Result<()> {
-        if self.client.has_flag(flag::CLOSE_ASAP) {
+        if self.client.is_killed() {
             // The connection will close soon, for example after CLIENT KILL. Send no more writes on it.
             return Err(io::ErrorKind::ConnectionAborted.into());
         }

@@ -13,7 +13,7 @@ use super::live_links::LiveLinks;
 use super::older_replicas::OlderReplicas;
 use crate::cluster::NodeId;
 use crate::engine::Engine;
-use crate::engine::clients::{ClientHandle, flag};
+use crate::engine::clients::{ClientHandle, ClientKind};
 use crate::replication::replica_options::ReplicaOptions;
 use crate::replication::replica_progress::ReplicaProgress;
 
@@ -89,7 +89,7 @@ impl Replicas {
             // The first replica has just received a reply, so it does not need a PING yet.
             self.last_ping_ms.store(now_ms, Ordering::Relaxed);
         }
-        replica.client.set_flag(flag::REPLICA, true);
+        replica.client.become_link(ClientKind::Replica);
         all.push(replica);
         self.count.store(all.len(), Ordering::Relaxed);
     }
@@ -115,7 +115,7 @@ impl Replicas {
 
     /// Returns the replicas that clients see. A killed replica stays in the list until its task runs, but is hidden.
     pub fn connected(&self) -> Vec<Arc<Replica>> {
-        self.all.lock().iter().filter(|replica| !replica.client.has_flag(flag::CLOSE_ASAP)).cloned().collect()
+        self.all.lock().iter().filter(|replica| !replica.client.is_killed()).cloned().collect()
     }
 
     /// Returns the newest link of a node of the cluster. After a restart of this node, its old link can still be open.

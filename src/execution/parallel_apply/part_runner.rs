@@ -107,7 +107,7 @@ impl PartRunner {
                 session.enqueue(request.command.id.0, request.args);
                 clock::raw_ticks()
             } else {
-                self.execute(session, request, started)
+                self.execute(session, request, planned.bytes.len(), started)
             };
             if self.worker.config().cluster_slot_stats_enabled.counts_requests() {
                 let (Request { command, args, .. }, took_ns) = (request, ended.nanos_since(started));
@@ -127,7 +127,13 @@ impl PartRunner {
 
     /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended.
     #[inline]
-    fn execute(&mut self, session: &mut Session, request: Request<'_>, started: RawTicks) -> RawTicks {
+    fn execute(
+        &mut self,
+        session: &mut Session,
+        request: Request<'_>,
+        request_bytes: usize,
+        started: RawTicks,
+    ) -> RawTicks {
         let (Request { command, args, .. }, worker) = (request, &self.worker);
         let failed = {
             let mut cx = Cx {
@@ -173,7 +179,9 @@ impl PartRunner {
             failed
         };
         let ended = clock::raw_ticks();
-        statistics::record_call(worker, session, command, args, ended.nanos_since(started), failed);
+        let (took_ns, traffic) = (ended.nanos_since(started), statistics::Traffic { request_bytes, reply_bytes: 0 });
+        statistics::record_traffic(worker, session, command, args, took_ns, traffic);
+        statistics::record_call(worker, session, command, args, took_ns, failed);
         ended
     }
 }

@@ -74,6 +74,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         keys: &'c [&'c [u8]],
         is_single_call: bool,
     ) -> ScriptContext<'c, 'a> {
+        cx.session.script_keys.clear();
         let declares = flags & EVAL_COMPAT_MODE == 0;
         // As in Redis, memory is checked once, when the script starts. If memory is full, commands that need memory are
         // rejected, unless the script has the flag `allow-oom`.
@@ -105,8 +106,12 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
         *self.start.get_or_insert_with(|| clock::ticks().minus_nanos(clock::raw_ticks().nanos_since(self.raw_start)))
     }
 
-    /// Removes the script from the list of busy scripts. Must be called after the script has ended.
+    /// Sends the invalidations that wait, and removes the script from the list of busy scripts. Must be called after the
+    /// script has ended.
     pub fn finish(self) {
+        if self.is_single_call {
+            self.cx.worker.broadcast_invalidations();
+        }
         if let Some(busy_script) = &self.busy_script {
             let engine = self.cx.engine();
             engine.scripting.busy.remove(busy_script, &engine.persistence);
@@ -316,7 +321,7 @@ impl ScriptHost for ScriptContext<'_, '_> {
             failed = true;
         }
         let took_ns = clock::raw_ticks().nanos_since(started);
-        statistics::record_call(cx.worker, cx.session, command, args, took_ns, failed);
+        statistics::record_script_call(cx.worker, cx.session, command, args, took_ns, failed);
         cx.reply.protocol = self.client_protocol;
         on_reply(cx.reply.bytes_after(start));
         cx.reply.truncate(start);

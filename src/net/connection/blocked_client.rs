@@ -12,7 +12,7 @@ use crate::engine::blocking::UnblockReason;
 use crate::engine::clients::flag;
 use crate::engine::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
 use crate::engine::slot_change::SlotChangeWait;
-use crate::execution::redirect;
+use crate::execution::{redirect, statistics};
 use crate::net::worker::WorkerShared;
 use crate::replication::acks::Dependency;
 use crate::resp::{ReplyError, ReplyWriter};
@@ -21,9 +21,9 @@ use crate::store::blocked_clients::ReadyKey;
 /// Space that is reserved for the input of a blocked client.
 const READ_AHEAD_BYTES: usize = 1024;
 
-const UNBLOCKED_ERROR: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
-const ROLE_CHANGED_ERROR: &str =
-    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+const UNBLOCKED_ERROR: ReplyError = ReplyError::new("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+const ROLE_CHANGED_ERROR: ReplyError =
+    ReplyError::new("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)");
 
 impl Connection {
     /// Returns true if the client is still blocked. If the wait has ended, writes the reply and returns false.
@@ -45,12 +45,12 @@ impl Connection {
         let mut is_role_changed = unblock_reason == Some(UnblockReason::RoleChanged);
         match *waiting {
             _ if matches!(unblock_reason, Some(UnblockReason::UnblockCommand | UnblockReason::RoleChanged)) => {
-                let text = if unblock_reason == Some(UnblockReason::RoleChanged) {
+                let error = if unblock_reason == Some(UnblockReason::RoleChanged) {
                     ROLE_CHANGED_ERROR
                 } else {
                     UNBLOCKED_ERROR
                 };
-                reply_unblock_error(worker, self.handle.last_command.load(Ordering::Relaxed), text, &mut reply);
+                reply_unblock_error(worker, self.handle.last_command.load(Ordering::Relaxed), error, &mut reply);
             }
             BlockedOn::Migrate { .. } => return true,
             // Handled above.
@@ -131,7 +131,8 @@ impl Connection {
                         reply_unblock_error(worker, blocked_client.call.command, ROLE_CHANGED_ERROR, &mut reply)
                     }
                     UnblockReason::Redirected => {
-                        reply.error(&redirect::unblock_error(&worker.engine, &self.handle, &blocked_client.call.keys));
+                        let error = redirect::unblock_error(&worker.engine, &self.handle, &blocked_client.call.keys);
+                        reply_unblock_error(worker, blocked_client.call.command, error, &mut reply);
                     }
                 }
             }
@@ -141,6 +142,9 @@ impl Connection {
         }
         if self.session.reply_mode == ReplyMode::Off {
             text.clear();
+        }
+        if let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on {
+            statistics::record_unblocked(worker, &self.session, blocked_client, 0, text.len());
         }
         self.unblock(worker, &text, false);
         // Poll the task again to send the reply.
@@ -190,7 +194,7 @@ impl Connection {
             unacknowledged.replies.push(DependentReply { bytes: 0..reply.len(), dependency });
         }
         self.hold_if_needed(worker, has_changed);
-        self.queue_output(reply);
+        self.queue_output(reply, worker);
     }
 
     /// Reads input into `input` during a long wait, to notice when the client disconnects.
@@ -204,16 +208,22 @@ impl Connection {
         if !is_blocked && !is_paused {
             return Poll::Pending;
         }
-        self.read_until_closed(cx, shared)
+        ready!(self.socket.poll_input(cx));
+        self.set_reading(true);
+        let end = self.read_until_closed(cx, shared);
+        self.set_reading(end.is_ready());
+        end.map(|()| ConnectionEnd::Closed)
+    }
+
+    fn set_reading(&self, is_reading: bool) {
+        if let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on {
+            blocked_client.set_reading(is_reading);
+        }
     }
 
     /// Like [`Connection::read_ahead`], while replies are held. A client that has only closed its sending side still
-    /// gets its replies. So only a wait without a time limit looks for the end of the input.
-    pub(super) fn read_ahead_while_holding(
-        &mut self,
-        cx: &mut Context<'_>,
-        shared: &WorkerShared,
-    ) -> Poll<ConnectionEnd> {
+    /// gets its replies. So only a wait without a time limit looks for the end of the input. Returns `Ready` at this end.
+    pub(super) fn read_ahead_while_holding(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<()> {
         if self.held.as_ref().is_some_and(HeldReplies::may_wait_forever) {
             self.read_until_closed(cx, shared)
         } else {
@@ -221,24 +231,24 @@ impl Connection {
         }
     }
 
-    fn read_until_closed(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<ConnectionEnd> {
+    /// Returns `Ready` at the end of the input, or if the connection was killed.
+    fn read_until_closed(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<()> {
         loop {
             self.input.reserve(READ_AHEAD_BYTES);
             match ready!(self.socket.poll_read_append(cx, &mut self.input)) {
-                Ok(count) if count > 0 => self.count_input(shared, count),
-                _ => return Poll::Ready(ConnectionEnd::Closed),
+                Ok(count) if count > 0 => self.count_input(&shared.executor.worker, count),
+                _ => return Poll::Ready(()),
             }
             self.check_query_buffer(shared);
-            if self.handle.has_flag(flag::CLOSE_ASAP) {
-                return Poll::Ready(ConnectionEnd::Closed);
+            if self.handle.is_killed() {
+                return Poll::Ready(());
             }
         }
     }
 }
 
-/// Writes an UNBLOCKED error and counts it in the statistics. Used after CLIENT UNBLOCK or a role change.
-fn reply_unblock_error(worker: &Worker, command: u16, text: &'static str, reply: &mut ReplyWriter<'_>) {
-    let error = ReplyError::new(text);
+/// Writes the error that ends a wait, and counts it in the statistics.
+fn reply_unblock_error(worker: &Worker, command: u16, error: ReplyError, reply: &mut ReplyWriter<'_>) {
     worker.engine.statistics.count_error(error.code());
     worker.stats.commands[usize::from(command)].failed_calls.add(1);
     reply.error(&error);

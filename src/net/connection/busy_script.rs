@@ -35,11 +35,10 @@ impl Connection {
         if has_become_durable || self.held.is_some() {
             if self.held.is_some() {
                 let Ok(replies) = self.release_replies(&executor.worker) else { return };
-                self.unsent.push(&replies);
+                self.queue_output(&replies, &executor.worker);
             }
-            // After an error, the next poll closes the connection.
             if self.awaited_ticket.is_none() && self.write_unsent().is_err() {
-                self.session.close_mode = CloseMode::CloseAfterReply;
+                self.on_write_error();
             }
             self.handle.wake();
         }
@@ -51,7 +50,7 @@ impl Connection {
         }
         let is_waiting = self.delay.is_some() || self.awaited_ticket.is_some() || self.session.blocked_on.is_some();
         // Commands from the primary or from the source of a move must run in their order. They cannot run now, so they wait.
-        if is_waiting || self.session.close_mode != CloseMode::KeepOpen || self.session.must_obey() {
+        if is_waiting || self.must_stop_running() || self.session.must_obey() {
             return;
         }
         let mut buffer = [0; READ_BYTES];
@@ -70,17 +69,20 @@ impl Connection {
         if count == 0 && !waits_for_slots && !has_deferred_requests {
             return;
         }
+        if count > 0 {
+            self.count_input(&executor.worker, count);
+        }
         self.input.extend_from_slice(&buffer[..count]);
         // Another thread may have written the start of a message. Send the rest of this message before the replies.
         let mut messages = MessageBuffer::default();
         self.handle.receive_messages(&mut messages);
-        messages.chunks().for_each(|chunk| self.queue_output(chunk));
+        messages.chunks().for_each(|chunk| self.queue_output(chunk, &executor.worker));
         let mut output = Vec::new();
         self.run_during_script(executor, &mut output);
         self.hold_if_needed(&executor.worker, false);
-        self.queue_output(&output);
+        self.queue_output(&output, &executor.worker);
         if self.write_unsent().is_err() {
-            self.session.close_mode = CloseMode::CloseAfterReply;
+            self.on_write_error();
         }
         // The next poll sends the remaining replies, and closes the connection if necessary.
         self.handle.wake();

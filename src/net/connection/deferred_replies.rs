@@ -34,7 +34,7 @@ impl Connection {
         }
         self.delay_until_safe(&executor.worker);
         if self.can_write() {
-            self.count_output(self.session.output_len(output), executor);
+            self.count_output(self.session.output_len(output), &executor.worker);
             self.deferred = Some(DeferredReplies { bytes: output.clone(), attachment: self.session.attachment.take() });
             cx.waker().wake_by_ref();
         } else {
@@ -59,7 +59,7 @@ impl Connection {
             None => self.unsent.push(&bytes),
             Some(attachment) => attachment.parts(&bytes).into_iter().for_each(|part| self.unsent.push(part)),
         }
-        // After an error, the next poll closes the connection.
+        // After an error, the next poll gets the same error.
         let _ = self.write_unsent();
     }
 }

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use tokio::io::ReadBuf;
 
 use super::Connection;
-use crate::engine::clients::flag;
+use crate::engine::Worker;
 use crate::net::worker::{self, WorkerShared};
 
 /// Space after a large argument for the rest of its request, such as the options of SET.
@@ -43,7 +43,7 @@ impl Connection {
             if let Poll::Ready(Ok(())) = result
                 && count > 0
             {
-                self.count_input(shared, count);
+                self.count_input(&shared.executor.worker, count);
                 self.note_read(count, buffer.len() - count);
                 if !self.defer_requests(cx, shared, &buffer[..count]) {
                     self.run_new_input(cx, shared, &buffer[..count]);
@@ -59,10 +59,10 @@ impl Connection {
         if let Poll::Ready(Ok(count)) = result
             && count > 0
         {
-            self.count_input(shared, count);
+            self.count_input(&shared.executor.worker, count);
             self.note_read(count, free_bytes);
             self.update_client_info(shared);
-            if self.input.len() >= self.needed && !self.handle.has_flag(flag::CLOSE_ASAP) {
+            if self.input.len() >= self.needed && !self.handle.is_killed() {
                 if self.defer_with_others(cx, shared) {
                     return Poll::Ready(Ok(true));
                 }
@@ -82,10 +82,11 @@ impl Connection {
         }
     }
 
-    pub(super) fn count_input(&self, shared: &WorkerShared, count: usize) {
-        let stats = &shared.executor.worker.stats;
+    pub(super) fn count_input(&self, worker: &Worker, count: usize) {
+        let stats = &worker.stats;
         stats.net_input_bytes.add(count as u64);
         stats.reads_processed.add(1);
+        self.handle.reads_total.add(1);
         self.handle
             .input_bytes_total
             .store(self.handle.input_bytes_total.load(Ordering::Relaxed) + count as u64, Ordering::Relaxed);
@@ -93,7 +94,7 @@ impl Connection {
 
     pub(super) fn check_query_buffer(&mut self, shared: &WorkerShared) {
         let worker = &shared.executor.worker;
-        if self.input.len() as u64 > worker.config().client_query_buffer_limit && self.session.relay_buffer.is_none() {
+        if self.input.len() as u64 > worker.config().client_query_buffer_limit && self.handle.kind().has_input_limit() {
             tracing::warn!(
                 "Closing client that reached max query buffer length: id={} addr={} qbuf={}",
                 self.handle.id,
@@ -101,7 +102,7 @@ impl Connection {
                 self.input.len()
             );
             worker.engine.statistics.totals.query_buffer_limit_disconnections.add(1);
-            self.handle.set_flag(flag::CLOSE_ASAP, true);
+            self.handle.kill();
         }
     }
 }

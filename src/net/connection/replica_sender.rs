@@ -53,7 +53,7 @@ impl Connection {
             && let Err(error) = engine.check_sync(&self.session)
         {
             ReplyWriter::new(&mut chunk, self.session.protocol).error(&error);
-            self.queue_output(&chunk);
+            self.queue_output(&chunk, &shared.executor.worker);
             return Poll::Ready(());
         }
         // This fails for a Unix socket, which does not need the option.
@@ -70,7 +70,7 @@ impl Connection {
         shared.executor.worker.refresh();
         let mut close = false;
         for sent_chunks in 0.. {
-            if self.unsent.len() > 0 || self.handle.has_flag(flag::CLOSE_ASAP) {
+            if self.unsent.len() > 0 || self.handle.is_killed() {
                 break;
             }
             if sent_chunks == CHUNKS_PER_POLL_MAX {

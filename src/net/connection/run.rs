@@ -118,6 +118,12 @@ impl Connection {
         self.update_client_info(shared);
     }
 
+    /// Returns true if no further request of the client may run.
+    #[inline]
+    pub(super) fn must_stop_running(&self) -> bool {
+        self.session.close_mode != CloseMode::KeepOpen || self.handle.is_killed()
+    }
+
     /// Runs the complete requests in `data` and sends the replies. If `is_buffered` is true, `data` comes from `input`,
     /// and `partial_request` belongs to its first request.
     pub(super) fn run_requests(
@@ -131,6 +137,7 @@ impl Connection {
         let mut arguments: Vec<&[u8]> = std::mem::take(spare_arguments);
         // If a task has panicked, its replies are still in this buffer. No other client may get them.
         output.clear();
+        let mut request_count = 0;
         let (mut consumed, import_began) = (0, self.session.slot_import.as_ref().map(|_| clock::raw_ticks()));
         let result = loop {
             arguments.clear();
@@ -152,6 +159,7 @@ impl Connection {
                 let source = Some((&data[consumed..], &request_ends[..]));
                 let batch = RequestBatch { arguments: &arguments, request_ends: ends, raw: source };
                 let progress = executor.run(&mut self.session, &batch, output);
+                request_count += progress.completed;
                 at += request_ends[..progress.completed].last().copied().unwrap_or(0);
                 let stopped = progress.completed < ends.len() || progress.delay_reason.is_some();
                 consumed = at;
@@ -164,7 +172,7 @@ impl Connection {
                 if output.len() >= SEND_BYTES && !is_limited || stopped || must_send_attachment {
                     self.send(cx, output, executor);
                 }
-                if self.session.close_mode != CloseMode::KeepOpen {
+                if self.must_stop_running() {
                     break RunResult::all_consumed(data);
                 }
                 if progress.delay_reason.is_some() || self.pending_bytes() > 0 && stopped {
@@ -189,6 +197,7 @@ impl Connection {
                     let batch = RequestBatch { arguments: &arguments, request_ends: &[arguments.len()], raw: source };
                     let progress = executor.run(&mut self.session, &batch, output);
                     if progress.completed > 0 {
+                        request_count += 1;
                         consumed += end;
                     }
                     if self.close_if_over_limit(output, &executor.worker) {
@@ -200,7 +209,7 @@ impl Connection {
                     if progress.delay_reason.is_some() {
                         break RunResult::stopped(consumed, progress.delay_reason);
                     }
-                    if self.session.close_mode != CloseMode::KeepOpen {
+                    if self.must_stop_running() {
                         break RunResult::all_consumed(data);
                     }
                 }
@@ -224,6 +233,8 @@ impl Connection {
                 }
             }
         };
+        self.handle.pipelines.add(request_count);
+        executor.worker.stats.pipelines.add(request_count);
         if result.consumed == data.len() && result.delay_reason.is_none() {
             self.send_or_defer(cx, output, executor);
         } else {

@@ -4,16 +4,15 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use super::{Connection, OutputBuffer, ReplicaSender};
+use super::{Connection, ReplicaSender};
 use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
-use crate::engine::clients::flag;
+use crate::engine::clients::ClientState;
 use crate::engine::session::{Attachment, CloseMode};
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
-use crate::replication::replica_progress;
 
 /// Replies are sent when they have this size, even if more requests can run.
 pub(super) const SEND_BYTES: usize = 64 * 1024;
@@ -42,9 +41,9 @@ impl Connection {
     pub(super) fn send_with_attachment(&mut self, cx: &mut Context<'_>, output: &[u8], executor: &Executor) {
         let Some(attachment) = self.session.attachment.take() else { return self.send_bytes(cx, output, executor) };
         if self.held.is_some() {
-            return attachment.parts(output).into_iter().for_each(|part| self.queue_output(part));
+            return attachment.parts(output).into_iter().for_each(|part| self.queue_output(part, &executor.worker));
         }
-        self.count_output(output.len() + attachment.bytes.len(), executor);
+        self.count_output(output.len() + attachment.bytes.len(), &executor.worker);
         self.write_or_queue_attached(cx, output, &attachment);
     }
 
@@ -78,8 +77,8 @@ impl Connection {
     }
 
     #[inline]
-    pub(super) fn count_output(&self, bytes: usize, executor: &Executor) {
-        let (stats, total) = (&executor.worker.stats, &self.handle.output_bytes_total);
+    pub(super) fn count_output(&self, bytes: usize, worker: &Worker) {
+        let (stats, total) = (&worker.stats, &self.handle.output_bytes_total);
         stats.net_output_bytes.add(bytes as u64);
         stats.writes_processed.add(1);
         total.store(total.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
@@ -89,7 +88,7 @@ impl Connection {
         if let Some(held) = &mut self.held {
             return held.bytes.extend_from_slice(output);
         }
-        self.count_output(output.len(), executor);
+        self.count_output(output.len(), &executor.worker);
         self.write_or_queue(cx, output);
     }
 
@@ -112,17 +111,15 @@ impl Connection {
         }
     }
 
-    /// Marks the connection for closing. But a primary that has ended may have sent more commands, so its link is read
-    /// to the end.
-    pub(super) fn on_write_error(&self) {
-        self.handle.set_flag(if self.is_link_to_primary() { flag::ACK_FAILED } else { flag::CLOSE_ASAP }, true);
-    }
-
     /// Adds output that the next poll sends.
-    pub(super) fn queue_output(&mut self, output: &[u8]) {
+    pub(super) fn queue_output(&mut self, output: &[u8], worker: &Worker) {
         match &mut self.held {
             Some(held) => held.bytes.extend_from_slice(output),
-            None => self.unsent.push(output),
+            None if output.is_empty() => {}
+            None => {
+                self.count_output(output.len(), worker);
+                self.unsent.push(output);
+            }
         }
     }
 
@@ -131,27 +128,21 @@ impl Connection {
         self.unsent.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
     }
 
-    pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>) {
         while self.unsent.len() > 0 {
             match self.socket.poll_write(cx, self.unsent.next_chunk()) {
-                Poll::Ready(Ok(0)) => return Err(io::ErrorKind::WriteZero.into()),
-                Poll::Ready(Ok(count)) => {
+                Poll::Ready(Ok(count)) if count > 0 => {
                     self.unsent.advance(count);
                     self.reset_idle_time();
                 }
-                Poll::Ready(Err(_)) if self.is_link_to_primary() => {
-                    self.on_write_error();
-                    self.unsent = OutputBuffer::default();
-                }
-                Poll::Ready(Err(error)) => return Err(error),
-                Poll::Pending => return Ok(()),
+                Poll::Ready(_) => self.on_write_error(),
+                Poll::Pending => return,
             }
         }
         // Reset the timer of the soft limit, except for a replica: its lag in the replication stream also counts as
         // output.
         self.unsent.over_soft_limit_since_ms =
             self.unsent.over_soft_limit_since_ms.filter(|_| self.replica_sender.is_some());
-        Ok(())
     }
 
     /// Like [`Connection::send_unsent`], but does not use the runtime.
@@ -211,7 +202,7 @@ impl Connection {
         let over = hard_bytes > 0 && (self.pending_bytes() + self.session.output_len(output)) as u64 > hard_bytes;
         if over {
             self.log_over_limit(worker);
-            self.handle.set_flag(flag::CLOSE_ASAP, true);
+            self.handle.kill();
             self.session.attachment = None;
             output.clear();
             output.shrink_to(worker::READ_BUFFER_BYTES);
@@ -219,16 +210,9 @@ impl Connection {
         over
     }
 
-    /// Returns the output buffer limits for the class of the client.
+    #[inline]
     pub(super) fn output_limit(&self, worker: &Worker) -> OutputBufferLimit {
-        let limits = &worker.config().client_output_buffer_limit;
-        if self.replica_sender.is_some() {
-            replica_progress::output_limit(limits.replica, worker.config())
-        } else if self.session.subscriptions().is_some() {
-            limits.pubsub
-        } else {
-            limits.normal
-        }
+        self.handle.kind().output_limit(worker.config())
     }
 
     fn log_over_limit(&self, worker: &Worker) {
@@ -272,8 +256,8 @@ impl Connection {
     pub(super) fn share_socket(&mut self) {
         let has_subscriptions = self.session.subscriptions().is_some() || self.session.tracking.is_some();
         let is_free =
-            self.can_write() && self.session.blocked_on.is_none() && self.session.close_mode == CloseMode::KeepOpen;
-        if has_subscriptions && is_free {
+            || self.can_write() && self.session.blocked_on.is_none() && self.session.close_mode == CloseMode::KeepOpen;
+        if has_subscriptions && is_free() && self.handle.state() == ClientState::Open {
             self.handle.share_socket(self.socket.writer());
             self.is_socket_shared = true;
         }

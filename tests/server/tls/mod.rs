@@ -2,6 +2,7 @@
 
 mod certificates;
 mod chains;
+mod endings;
 mod links;
 mod tool;
 mod web;
