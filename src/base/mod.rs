@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod crc64;
+mod decimal_digits;
 pub mod digest;
 pub mod directory;
 pub mod double;

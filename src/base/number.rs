@@ -1,5 +1,7 @@
 //! Parses and formats numbers like Redis.
 
+use super::decimal_digits;
+
 /// Parses a signed decimal integer in its shortest form: no spaces, no `+`, no leading zeros, no `-0`, no overflow.
 #[inline]
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
@@ -101,8 +103,7 @@ impl AsRef<[u8]> for DecimalText {
 /// Limit up to which a double without a fraction is written as an integer.
 pub const DOUBLE_AS_INTEGER_MAX: f64 = (i64::MAX / 2) as f64;
 
-/// Formats a double like Redis: with the fewest digits that parse back to the same number, or as `inf`, `-inf` or
-/// `nan`.
+/// Formats a double like Redis: with a few digits that parse back to the same number, or as `inf`, `-inf` or `nan`.
 ///
 /// Uses exponent notation in two cases:
 /// - An integer is above [`DOUBLE_AS_INTEGER_MAX`], and would need more than 7 trailing zeros.
@@ -124,11 +125,10 @@ pub fn format_double_with_limit(value: f64, integer_max: f64) -> String {
     if size.trunc() == size && size <= integer_max {
         return format!("{sign}{}", size as i64);
     }
-    let scientific = format!("{size:e}");
-    let (mantissa, exponent) = scientific.split_once('e').expect("scientific notation has an exponent");
-    let exponent: i32 = exponent.parse().expect("the exponent is a small integer");
-    let digits = mantissa.replace('.', "");
+    let decimal = decimal_digits::of(size);
+    let digits = decimal.digits.to_string();
     let count = digits.len() as i32;
+    let exponent = decimal.exponent + count - 1;
     // Number of digits before and after the point.
     let (before, behind) = (exponent + 1, count - exponent - 1);
     if behind <= 0 && exponent < count + 7 {
@@ -139,7 +139,8 @@ pub fn format_double_with_limit(value: f64, integer_max: f64) -> String {
             _ => format!("{sign}{}.{}", &digits[..before as usize], &digits[before as usize..]),
         }
     } else {
-        format!("{sign}{mantissa}e{}{}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
+        let (first, rest) = digits.split_at(1);
+        format!("{sign}{first}{}{rest}e{exponent:+}", if rest.is_empty() { "" } else { "." })
     }
 }
 
