@@ -1,6 +1,6 @@
 """Tests of the suite of Redis 7.0 that `run` adapts in its copies of the suite. docs/compatibility.md lists them.
 
-Cairn behaves like later versions, so most of them get the expected result that they have in the suite of 7.2. If the suite
+Cairn behaves like later versions, so most of them get the expected result that they have in the suite of 8.8. If the suite
 does not have one of the texts to change, the run fails.
 """
 import re
@@ -242,6 +242,13 @@ EXPECTATIONS = (
             ("'blpop','x',0", "'blpop','empty_list',0"),
             ("        set e\n    } {*not allowed*}", "        set e\n    } {}"),
         ),
+    ),
+    Expectation(
+        "tests/unit/scripting.tcl",
+        "in scripts, XREAD and XREADGROUP accept BLOCK and return at once",
+        "unit/scripting",
+        ("EVAL - Scripts can't run XREAD and XREADGROUP with BLOCK option",),
+        ((re.compile(r'assert_error "[^"]*BLOCK option from scripts" \{(run_script .*)\}\n'), r"assert_equal {} [\1]\n"),),
     ),
     Expectation(
         "tests/unit/tracking.tcl",

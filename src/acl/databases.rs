@@ -31,7 +31,13 @@ impl Databases {
     /// Returns the rule for these databases. All databases need no rule, so Redis can read the rules of such a user.
     pub fn rule(&self) -> Option<String> {
         let Databases::Only(numbers) = self else { return None };
+        Some(if numbers.is_empty() { "resetdbs".to_owned() } else { self.describe() })
+    }
+
+    /// Returns the text for ACL GETUSER.
+    pub fn describe(&self) -> String {
+        let Databases::Only(numbers) = self else { return "alldbs".to_owned() };
         let numbers: Vec<String> = numbers.iter().map(i64::to_string).collect();
-        Some(if numbers.is_empty() { "resetdbs".to_owned() } else { format!("db={}", numbers.join(",")) })
+        if numbers.is_empty() { String::new() } else { format!("db={}", numbers.join(",")) }
     }
 }

@@ -21,6 +21,7 @@ use crate::resp::{ReplyError, ReplyWriter};
 const PASSWORD_BITS_DEFAULT: i64 = 256;
 const PASSWORD_BITS_MAX: i64 = 4096;
 const LOG_ENTRIES_DEFAULT: i64 = 10;
+const SELECTOR_FIELD_COUNT: usize = 4;
 
 /// ACL CAT [category]
 pub fn cat(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -124,7 +125,7 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Ok(());
     };
     let reply = &mut cx.reply;
-    reply.map(3 + selector_fields(user.root_selector()).len());
+    reply.map(3 + SELECTOR_FIELD_COUNT);
     reply.bulk_text("flags");
     let flags = user.flags();
     reply.set(flags.len());
@@ -136,20 +137,19 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply.bulk_text("selectors");
     reply.array(user.extra_selectors().len());
     for selector in user.extra_selectors() {
-        reply.map(selector_fields(selector).len());
+        reply.map(SELECTOR_FIELD_COUNT);
         write_selector(reply, selector);
     }
     Ok(())
 }
 
-fn selector_fields(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
-    let mut fields = vec![
+fn selector_fields(selector: &Selector) -> [(&'static str, Vec<u8>); SELECTOR_FIELD_COUNT] {
+    [
         ("commands", selector.describe_commands()),
         ("keys", selector.describe_keys()),
         ("channels", selector.describe_channels()),
-    ];
-    fields.extend(selector.databases().rule().map(|rule| ("databases", rule.into_bytes())));
-    fields
+        ("databases", selector.databases().describe().into_bytes()),
+    ]
 }
 
 fn write_selector(reply: &mut ReplyWriter<'_>, selector: &Selector) {
@@ -365,6 +365,7 @@ mod tests {
         ]);
         let shown = server.run("ACL GETUSER bob");
         assert!(shown.contains("-@all +get +client|id") && shown.contains("~k*") && shown.contains("~s*"), "{shown}");
+        assert_eq!(shown.matches("databases\r\n$6\r\nalldbs\r\n").count(), 2, "{shown}");
         assert!(server.run("ACL LIST").contains("user default on nopass sanitize-payload ~* &* +@all\r\n"));
         assert_eq!(server.run("ACL GENPASS 5").len(), "$2\r\nab\r\n".len());
         assert!(server.run("ACL LOAD").starts_with("-ERR This Redis instance is not configured to use an ACL file."));

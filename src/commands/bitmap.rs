@@ -74,30 +74,20 @@ fn bit_range(start: i64, end: i64, len: usize, in_bits: bool) -> Option<(u64, u6
 }
 
 pub fn bitcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    // If the range has no end, Valkey checks its start even if the key is missing.
-    if let [_, _, start] = args {
-        parse_integer(start)?;
-    }
-    let Some(value) = cx.keyspace.read_string(args[1])? else {
-        cx.reply.integer(0);
-        return Ok(());
-    };
-    let count = match args[2..] {
-        [] => bits::count(value),
-        [start] => {
-            let range = bit_range(parse_integer(start)?, -1, value.len(), false);
-            range.map_or(0, |(first, last)| bits::count_range(value, first, last))
-        }
-        [start, end] | [start, end, _] => {
-            let (start, end) = (parse_integer(start)?, parse_integer(end)?);
-            if start < 0 && end < 0 && start > end {
-                0
-            } else {
-                let range = bit_range(start, end, value.len(), is_bit_unit(args.get(4))?);
-                range.map_or(0, |(first, last)| bits::count_range(value, first, last))
-            }
-        }
+    let range = match args[2..] {
+        [] => None,
+        // Only Valkey accepts a range without an end.
+        [start] => Some((parse_integer(start)?, -1, false)),
+        [start, end] | [start, end, _] => Some((parse_integer(start)?, parse_integer(end)?, is_bit_unit(args.get(4))?)),
         _ => return Err(ReplyError::Syntax),
+    };
+    let value = cx.keyspace.read_string(args[1])?.unwrap_or_default();
+    let count = match range {
+        None => bits::count(value),
+        Some((start @ ..0, end @ ..0, _)) if start > end => 0,
+        Some((start, end, in_bits)) => {
+            bit_range(start, end, value.len(), in_bits).map_or(0, |(first, last)| bits::count_range(value, first, last))
+        }
     };
     cx.reply.integer(count as i64);
     Ok(())
@@ -109,24 +99,20 @@ pub fn bitpos(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         1 => true,
         _ => return Err(ReplyError::new("ERR The bit argument must be 1 or 0.")),
     };
+    if args.len() > 6 {
+        return Err(ReplyError::Syntax);
+    }
+    let start = args.get(3).map_or(Ok(0), |start| parse_integer(start))?;
+    let in_bits = is_bit_unit(args.get(5))?;
+    let end = args.get(4).map(|end| parse_integer(end)).transpose()?;
     let Some(value) = cx.keyspace.read_string(args[1])? else {
         // A missing string counts as an endless string of zero bits.
         cx.reply.integer(if bit { -1 } else { 0 });
         return Ok(());
     };
-    let (range, open_end) = match args[3..] {
-        [] => (bit_range(0, -1, value.len(), false), true),
-        [start] => (bit_range(parse_integer(start)?, -1, value.len(), false), true),
-        [start, end] => (bit_range(parse_integer(start)?, parse_integer(end)?, value.len(), false), false),
-        [start, end, unit] => {
-            let (start, in_bits) = (parse_integer(start)?, is_bit_unit(Some(&unit))?);
-            (bit_range(start, parse_integer(end)?, value.len(), in_bits), false)
-        }
-        _ => return Err(ReplyError::Syntax),
-    };
-    let position = range.and_then(|(first, last)| {
+    let position = bit_range(start, end.unwrap_or(-1), value.len(), in_bits).and_then(|(first, last)| {
         // If the call gives no end of the range, the bits after the string count as zeros.
-        let beyond = (open_end && !bit).then_some(last + 1);
+        let beyond = (end.is_none() && !bit).then_some(last + 1);
         bits::find(value, bit, first, last).or(beyond)
     });
     cx.reply.integer(position.map_or(-1, |position| position as i64));

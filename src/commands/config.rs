@@ -100,6 +100,7 @@ pub fn resetstat(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     engine.statistics.totals.reset();
     engine.statistics.slots.reset(SlotId::all());
     engine.statistics.error_counts.lock().clear();
+    engine.statistics.command_log(LogKind::Slow).reset_totals();
     engine.statistics.rates.reset();
     LAZYFREE_QUEUE.reset_freed_count();
     cx.reply.ok();

@@ -1,7 +1,6 @@
 //! DEBUG subcommands that inspect or create keys.
 
 use super::arguments::{parse_count, parse_integer};
-use super::object::is_shared_integer;
 use crate::base::digest::Digest;
 use crate::base::key_slot::SlotId;
 use crate::base::user_data;
@@ -33,9 +32,8 @@ pub fn object(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     let config = cx.config();
     let line = with_entry(cx, key, |entry| {
         format!(
-            "Value at:{:#x} refcount:{} encoding:{} serializedlength:{} lru:{} lru_seconds_idle:{}",
+            "Value at:{:#x} refcount:1 encoding:{} serializedlength:{} lru:{} lru_seconds_idle:{}",
             entry.address(),
-            if is_shared_integer(config, entry) { i64::from(i32::MAX) } else { 1 },
             entry.encoding_name(),
             encoded_bytes(&to_rdb_value(entry), config.rdbcompression),
             entry.lru(),
@@ -241,7 +239,7 @@ mod tests {
         server.run("SET n 20001");
         assert_eq!(server.run("DEBUG OBJECT n").split(' ').nth(1), line.split(' ').nth(1));
         server.run("SET n 7");
-        assert!(server.run("DEBUG OBJECT n").contains(" refcount:2147483647 "));
+        assert!(server.run("DEBUG OBJECT n").contains(" refcount:1 "));
         assert_eq!(server.run("DEBUG SDSLEN n"), "-ERR Not an sds encoded string.\r\n");
         server.run("SET text hello");
         assert!(

@@ -70,11 +70,8 @@ fn reply_distance(reply: &mut ReplyWriter<'_>, distance: f64) {
 
 fn reply_coordinates(reply: &mut ReplyWriter<'_>, coordinates: Coordinates) {
     reply.array(2);
-    for degrees in [coordinates.longitude, coordinates.latitude] {
-        let text = format!("{degrees:.17}");
-        let text = text.trim_end_matches('0').trim_end_matches('.');
-        reply.double_text(if text == "-0" { "0" } else { text });
-    }
+    reply.double(coordinates.longitude);
+    reply.double(coordinates.latitude);
 }
 
 /// GEOADD key [NX | XX] [CH] longitude latitude member [longitude latitude member ...]

@@ -13,6 +13,7 @@ use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
 use crate::engine::{Intent, OnExpired};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::spec::WRITE;
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::{EncodingLimits, PackedLimits};
 use crate::store::hash::{self, FieldExpiry, HashField, HashMut, HashRef};
@@ -93,13 +94,17 @@ pub fn hstrlen(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// HMGET key field [field ...]
 pub fn hmget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    reply_fields(cx, args[1], &args[2..]).map(|_| ())
+    reply_fields(cx, args[1], &args[2..])
 }
 
-/// Replies with the values of fields and removes the expired ones. Returns true if the key exists.
-pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<bool, ReplyError> {
+/// Replies with the values of fields and removes the expired ones. Only a read counts as a hit or a miss.
+pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> CommandResult {
     let now_ms = cx.keyspace.now_ms;
-    let hash = cx.keyspace.read_collection(key, ValueType::Hash)?.map(HashRef::new);
+    let entry = match cx.command.has(WRITE) {
+        false => cx.keyspace.read_collection(key, ValueType::Hash)?,
+        true => cx.keyspace.collection_for_change(key, ValueType::Hash)?,
+    };
+    let hash = entry.map(HashRef::new);
     let mut expired: Vec<&[u8]> = Vec::new();
     cx.reply.array(names.len());
     for name in names {
@@ -113,11 +118,10 @@ pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Resu
             }
         }
     }
-    let found = hash.is_some();
     if !expired.is_empty() {
         cx.keyspace.expire_fields(Intent::Read, key, &expired);
     }
-    Ok(found)
+    Ok(())
 }
 
 /// HLEN key

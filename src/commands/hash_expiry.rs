@@ -429,7 +429,7 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             // Then the effect is an HSET, which Redis 7 knows.
             FieldExpiry::Keep if !keeps_expiry => set_with_expiry(cx, key, request.pairs, FieldExpiry::Clear)?,
             FieldExpiry::At(expiry_ms) if expiry_ms <= cx.keyspace.deleting_expiry_ms() => {
-                remove_instead_of_set(cx, key, &names)?
+                set_and_remove(cx, key, request.pairs, &names)?
             }
             expiry => set_with_expiry(cx, key, request.pairs, expiry)?,
         }
@@ -438,15 +438,11 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Removes the fields, because their new expiry is in the past.
-fn remove_instead_of_set(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> CommandResult {
-    let removed = cx.keyspace.edit(key, ValueType::Hash, |entry| {
-        let removed = HashMut::for_removal(entry).remove_all(names);
-        (removed, removed)
-    })?;
-    if removed.is_some_and(|removed| removed > 0) {
-        set_hdel_effect(cx, key, names);
-    }
+/// Sets fields whose expiry is in the past, and removes them again. Subscribers get the events of both steps.
+fn set_and_remove(cx: &mut Cx<'_>, key: &[u8], pairs: &[&[u8]], names: &[&[u8]]) -> CommandResult {
+    set_with_expiry(cx, key, pairs, FieldExpiry::Clear)?;
+    cx.keyspace.edit(key, ValueType::Hash, |entry| (HashMut::for_removal(entry).remove_all(names), ()))?;
+    set_hdel_effect(cx, key, names);
     Ok(())
 }
 

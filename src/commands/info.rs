@@ -4,7 +4,8 @@
 //! The order of the sections is fixed.
 
 use std::borrow::Cow;
-use std::fmt::{Display, Write};
+use std::fmt::Display;
+use std::io::Write;
 use std::sync::atomic::Ordering;
 
 use super::memory::MemoryStats;
@@ -12,7 +13,7 @@ use super::{info_extras, latency};
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
 use crate::base::slot_set::SlotSet;
-use crate::base::version::CAIRN_VERSION;
+use crate::base::version::{CAIRN_VERSION, VALKEY_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
 use crate::engine::persistence_state::{JobKind, restriction};
@@ -77,10 +78,10 @@ static SECTIONS: &[Section] = &[
 /// INFO [section ...]
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let used_bytes = crate::base::memory::used_bytes();
-    let mut text = InfoText { lines: String::with_capacity(8 * 1024), db_counts: None, used_bytes };
+    let mut text = InfoText { lines: Vec::with_capacity(8 * 1024), db_counts: None, used_bytes };
     for section in SECTIONS.iter().filter(|section| is_requested(section, &args[1..])) {
         if !text.lines.is_empty() {
-            text.lines.push_str("\r\n");
+            text.lines.extend_from_slice(b"\r\n");
         }
         (section.write)(cx, &mut text);
     }
@@ -98,9 +99,9 @@ fn is_requested(section: &Section, requested: &[&[u8]]) -> bool {
         || section.alias.is_some_and(is_named)
 }
 
-/// Text of the reply. Writing to a string cannot fail, so the results of `write!` are ignored.
+/// Text of the reply. Writing to memory cannot fail, so the results of `write!` are ignored.
 pub(super) struct InfoText {
-    lines: String,
+    lines: Vec<u8>,
     /// Statistics of the databases, for several sections. Collected only once, because the collection visits all slots.
     db_counts: Option<Vec<DbCounts>>,
     /// Used memory before the reply was allocated.
@@ -116,14 +117,15 @@ impl InfoText {
     pub fn field(&mut self, name: &str, value: impl Display) {
         let start = self.lines.len();
         let _ = write!(self.lines, "{name}:{value}");
-        if let Cow::Owned(escaped) = one_line(&self.lines[start..]) {
-            self.lines.replace_range(start.., &escaped);
+        if let Cow::Owned(escaped) = escape(&self.lines[start..], &[]) {
+            self.lines.truncate(start);
+            self.lines.extend_from_slice(escaped.as_bytes());
         }
-        self.lines.push_str("\r\n");
+        self.lines.extend_from_slice(b"\r\n");
     }
 
-    /// Writes a field under its name and under the name that an earlier release had for it.
-    fn renamed_field(&mut self, names: [&str; 2], value: impl Display) {
+    /// Writes a field under two names. The second one is that of Valkey, or of an earlier release.
+    fn aliased_field(&mut self, names: [&str; 2], value: impl Display) {
         names.iter().for_each(|name| self.field(name, &value));
     }
 
@@ -131,7 +133,7 @@ impl InfoText {
         names.iter().for_each(|name| self.field(name, 0));
     }
 
-    fn ratio(&mut self, name: &str, value: f64) {
+    pub fn ratio(&mut self, name: &str, value: f64) {
         let _ = write!(self.lines, "{name}:{value:.2}\r\n");
     }
 
@@ -166,10 +168,14 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Server");
     text.field("redis_version", &config.redis_version);
     text.field("cairn_version", CAIRN_VERSION);
+    // Programs for Valkey look for these fields, and enable features by the version.
+    text.field("server_name", "valkey");
+    text.field("valkey_version", VALKEY_VERSION);
+    text.field("valkey_release_stage", "ga");
     text.field("redis_git_sha1", "00000000");
     text.field("redis_git_dirty", 0);
     text.field("redis_build_id", "0000000000000000");
-    text.field("redis_mode", if config.cluster_enabled { "cluster" } else { "standalone" });
+    text.aliased_field(["redis_mode", "server_mode"], if config.cluster_enabled { "cluster" } else { "standalone" });
     text.field("os", process::system_name());
     text.field("arch_bits", usize::BITS);
     text.field("monotonic_clock", "TSC or clock_gettime");
@@ -188,7 +194,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("shutdown_in_milliseconds", shutdown_deadline_ms.saturating_sub(clock::steady_ms()));
     }
     text.field("hz", config.hz);
-    text.field("configured_hz", config.hz);
+    text.aliased_field(["configured_hz", "clients_hz"], config.hz);
     text.field("lru_clock", AccessClock::at(cx.keyspace.wall_ms, None).for_new_key());
     text.field("executable", process::executable_path());
     text.field("config_file", engine.config.file().map_or(String::new(), |path| path.to_string_lossy().into_owned()));
@@ -230,6 +236,7 @@ fn clients(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("total_watched_keys", census.watched_keys);
     text.field("total_blocking_keys", blocked_counts.keys);
     text.field("total_blocking_keys_on_nokey", blocked_counts.keys_on_nokey);
+    info_extras::write_pause(cx, text);
 }
 
 /// Statistics of the clients that are blocked on keys.
@@ -297,6 +304,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.bytes("used_memory", stats.used_bytes);
     text.bytes("used_memory_rss", stats.resident_bytes);
     text.bytes("used_memory_peak", stats.peak_bytes);
+    text.field("used_memory_peak_time", cx.engine().statistics.memory_peak_seconds.get());
     text.field("used_memory_peak_perc", format_args!("{:.2}%", stats.peak_percent()));
     text.field("used_memory_overhead", stats.overhead_bytes());
     text.field("used_memory_startup", stats.startup_bytes);
@@ -325,6 +333,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("mem_clients_normal", stats.clients_bytes);
     text.field("mem_cluster_links", cx.engine().cluster.unsent_bytes.lock().values().sum::<usize>());
     text.zeros(&["mem_aof_buffer"]);
+    text.zeros(info_extras::UNMEASURED_MEMORY);
     // Memory that background jobs own. `used_memory` excludes this memory, as Redis excludes the
     // memory of a forked child.
     text.field("mem_background", memory::background_bytes());
@@ -368,6 +377,7 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("rdb_last_bgsave_time_sec", save.last_duration_s);
         text.field("rdb_current_bgsave_time_sec", seconds_since(save.started_ms));
         text.field("rdb_saves", save.success_count);
+        text.field("rdb_saves_consecutive_failures", save.consecutive_failures);
     });
     text.zeros(&["rdb_last_cow_size"]);
     text.field("rdb_last_load_keys_expired", persistence.load_progress.expired_keys.load(Ordering::Relaxed));
@@ -384,23 +394,28 @@ fn persistence(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field("aof_rewrites_consecutive_failures", rewrite.consecutive_failures);
     });
     text.field("aof_last_write_status", status(log.stop_reason.is_none()));
-    text.zeros(&["aof_last_cow_size", "module_fork_in_progress", "module_fork_last_cow_size"]);
+    text.zeros(&[
+        "aof_last_cow_size",
+        "module_fork_in_progress",
+        "module_fork_last_cow_size",
+        "slot_migration_fork_in_progress",
+    ]);
     if log.is_enabled {
         text.field("aof_current_size", log.journal_bytes + log.slot_log_bytes);
         text.field("aof_base_size", log.live_bytes);
         text.zeros(&["aof_pending_rewrite", "aof_buffer_length", "aof_pending_bio_fsync"]);
         text.field("aof_delayed_fsync", log.delayed_syncs);
         text.field("log_journal_bytes", log.journal_bytes);
-        text.renamed_field(["log_slot_log_bytes", "log_settled_bytes"], log.slot_log_bytes);
+        text.aliased_field(["log_slot_log_bytes", "log_settled_bytes"], log.slot_log_bytes);
         text.field("log_live_bytes", log.live_bytes);
         text.field("log_disk_bytes", log.disk_bytes);
         text.field("log_disk_free_bytes", log.free_bytes);
-        text.renamed_field(["log_checkpoints", "log_settle_passes"], log.checkpoint_count);
+        text.aliased_field(["log_checkpoints", "log_settle_passes"], log.checkpoint_count);
         text.field("log_restorable_from_ms", log.restorable_from_ms);
         text.field("log_syncs", log.syncs);
-        text.renamed_field(["log_write_delay_ms", "log_writer_delay_ms"], log.write_delay_ms);
-        text.renamed_field(["log_stop_reason", "log_stopped"], log.stop_reason.as_deref().unwrap_or("no"));
-        text.renamed_field(
+        text.aliased_field(["log_write_delay_ms", "log_writer_delay_ms"], log.write_delay_ms);
+        text.aliased_field(["log_stop_reason", "log_stopped"], log.stop_reason.as_deref().unwrap_or("no"));
+        text.aliased_field(
             ["log_checkpoint_error", "log_settle_error"],
             log.checkpoint_error.as_deref().unwrap_or("none"),
         );
@@ -454,10 +469,13 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("sync_partial_err", shared.refused_partial_syncs.get());
     let expired = engine.statistics.worker_total(|stats| stats.expired_keys.get()) + shared.actively_expired_keys.get();
     text.field("expired_keys", expired);
+    text.field("expired_keys_active", shared.actively_expired_keys.get());
     let expired =
         engine.statistics.worker_total(|stats| stats.expired_fields.get()) + shared.actively_expired_fields.get();
-    text.field("expired_subkeys", expired);
+    text.aliased_field(["expired_subkeys", "expired_fields"], expired);
+    text.field("expired_subkeys_active", shared.actively_expired_fields.get());
     text.ratio("expired_stale_perc", 0.0);
+    text.ratio("expired_keys_with_volatile_items_stale_perc", 0.0);
     text.field("expired_time_cap_reached_count", shared.time_limited_expire_cycles.get());
     text.field("expire_cycle_cpu_milliseconds", shared.expire_cycle_us.get() / 1000);
     let exceeded_us = engine.memory.over_limit_timer.elapsed_us();
@@ -515,6 +533,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("eventloop_duration_cmd_sum", command_us);
     text.field("instantaneous_eventloop_cycles_per_sec", per_second(RateMetric::Batches));
     text.field("instantaneous_eventloop_duration_usec", (cpu.system_us + cpu.user_us) / reads.max(1));
+    info_extras::write_newer_stats(cx, text);
     text.field("acl_access_denied_auth", shared.acl_denied_auth.get());
     text.field("acl_access_denied_cmd", shared.acl_denied_commands.get());
     text.field("acl_access_denied_key", shared.acl_denied_keys.get());
@@ -561,6 +580,7 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         let line = format!("ip={},port={port},state={state},offset={offset},lag={lag_s}", item(&address));
         text.field(&format!("slave{number}"), line);
     }
+    text.zeros(&["replicas_waiting_psync"]);
     text.field("master_failover_state", engine.replication.failover.state_name());
     let ids = engine.replication.ids.lock().clone();
     let previous = ids.previous();
@@ -624,6 +644,7 @@ fn cpu(_: &mut Cx<'_>, text: &mut InfoText) {
             text.field(&format!("used_cpu_{kind}{suffix}"), seconds);
         }
     }
+    text.zeros(&["used_active_time_main_thread"]);
 }
 
 fn modules(_: &mut Cx<'_>, text: &mut InfoText) {
@@ -655,9 +676,13 @@ fn command_stats(cx: &mut Cx<'_>, text: &mut InfoText) {
 fn error_stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Errorstats");
     for (code, count) in cx.engine().statistics.error_counts.lock().iter() {
-        // A script can return any error code. These characters would break the format.
-        let code = code.replace(['#', ':', '\n', '\r'], "_");
-        text.field(&format!("errorstat_{code}"), format_args!("count={count}"));
+        text.lines.extend_from_slice(b"errorstat_");
+        // A script can return any error code. Only the characters that would break the format are replaced.
+        for part in code.utf8_chunks() {
+            text.lines.extend_from_slice(one_line(&part.valid().replace(['#', ':', '\n', '\r'], "_")).as_bytes());
+            text.lines.extend_from_slice(part.invalid());
+        }
+        text.field("", format_args!("count={count}"));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The sections of INFO that Redis 8 and Valkey have added.
+//! The sections and fields of INFO that Redis 8 and Valkey have added.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,65 @@ use super::generic::with_database;
 use super::info::InfoText;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
+use crate::engine::pause::{PauseCause, PauseKind};
 use crate::execution::Cx;
+use crate::metrics::slow_log::LogKind;
 use crate::store::hash::HashRef;
 use crate::store::list::ListRef;
 use crate::store::set::SetRef;
 use crate::store::zset::ZsetRef;
 use crate::store::{DbIndex, EntryRef, ValueType};
+
+/// Kinds of memory that Cairn does not have, or does not count apart from others.
+pub(super) const UNMEASURED_MEMORY: &[&str] = &[
+    "allocator_muzzy",
+    "mem_clients_normal_shared",
+    "mem_clients_normal_unshared",
+    "mem_cluster_slot_export",
+    "mem_cluster_slot_import",
+    "mem_cluster_slot_migration_input_buffer",
+    "mem_cluster_slot_migration_input_buffer_peak",
+    "mem_cluster_slot_migration_output_buffer",
+    "mem_overhead_db_hashtable_rehashing",
+    "mem_replica_full_sync_buffer",
+    "mem_replicas_repl_buffer",
+];
+
+pub(super) fn write_pause(cx: &Cx<'_>, text: &mut InfoText) {
+    let pause = cx.engine().pause.describe();
+    let reason = pause.map_or("none", |(cause, ..)| match cause {
+        PauseCause::Client => "client_pause",
+        PauseCause::Shutdown => "shutdown_in_progress",
+        PauseCause::Failover => "failover_in_progress",
+    });
+    text.field("paused_reason", reason);
+    text.field(
+        "paused_actions",
+        pause.map_or("none", |(_, kind, _)| if kind == PauseKind::All { "all" } else { "write" }),
+    );
+    text.field("paused_timeout_milliseconds", pause.map_or(0, |(.., left_ms)| left_ms));
+}
+
+pub(super) fn write_newer_stats(cx: &Cx<'_>, text: &mut InfoText) {
+    let statistics = &cx.engine().statistics;
+    let reads = statistics.worker_total(|stats| stats.reads_processed.get());
+    text.field("eventloop_cycles_with_clients_processing", reads);
+    text.field("total_client_processing_events", reads);
+    let slow = statistics.command_log(LogKind::Slow).totals();
+    text.field("slowlog_commands_count", slow.count);
+    text.ratio("slowlog_commands_time_ms_max", slow.amount_max as f64 / 1000.0);
+    text.ratio("slowlog_commands_time_ms_sum", slow.amount_sum as f64 / 1000.0);
+    text.zeros(&[
+        "io_threaded_total_prefetch_batches",
+        "io_threaded_total_prefetch_entries",
+        "io_threaded_freed_objects",
+        "io_threaded_accept_processed",
+        "io_threaded_poll_processed",
+        "total_net_cluster_slot_import_bytes",
+        "total_net_cluster_slot_export_bytes",
+        "acl_access_denied_tls_cert",
+    ]);
+}
 
 pub(super) fn threads(cx: &mut Cx<'_>, text: &mut InfoText) {
     let workers = &cx.engine().statistics.workers;
@@ -103,4 +156,30 @@ pub(super) fn key_sizes(cx: &mut Cx<'_>, text: &mut InfoText) {
 /// Returns the lowest size of a bin, as in `512` or `2K`.
 fn bin_name(power: Option<u32>) -> String {
     power.map_or("0".into(), |power| format!("{}{}", 1 << (power % 10), ["", "K", "M", "G", "T"][power as usize / 10]))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::execution::testing::TestServer;
+
+    #[test]
+    fn a_pause_has_its_reason() {
+        let mut server = TestServer::new();
+        let mut expect = |line: &str, fields: &str| {
+            server.run(line);
+            let text = server.run("INFO clients");
+            assert!(text.contains(fields), "{text}");
+        };
+        expect("CLIENT PAUSE 99900 WRITE", "paused_reason:client_pause\r\npaused_actions:write\r\n");
+        expect("CLIENT UNPAUSE", "paused_reason:none\r\npaused_actions:none\r\npaused_timeout_milliseconds:0\r\n");
+    }
+
+    #[test]
+    fn slow_commands_are_counted_until_a_reset_of_the_statistics() {
+        let mut server = TestServer::with_config(|config| config.slowlog_log_slower_than = 0);
+        server.expect(&[("PING", "+PONG\r\n"), ("SLOWLOG RESET", "+OK\r\n")]);
+        assert!(server.run("INFO stats").contains("slowlog_commands_count:2\r\n"));
+        server.run("CONFIG RESETSTAT");
+        assert!(server.run("INFO stats").contains("slowlog_commands_count:1\r\n"));
+    }
 }

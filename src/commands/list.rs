@@ -276,6 +276,9 @@ pub fn linsert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// LREM key count element
 pub fn lrem(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, count) = (args[1], parse_integer(args[2])?);
+    if count == i64::MIN {
+        return Err(INTEGER_MIN_ERROR);
+    }
     let limit = if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };
     let limits = EncodingLimits::from_config(cx.config());
     let removed = cx.keyspace.edit(key, ValueType::List, |entry| {

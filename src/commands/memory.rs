@@ -146,7 +146,7 @@ pub fn usage(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         }
     }
     arguments.finish()?;
-    match cx.keyspace.read_no_touch(args[2]) {
+    match cx.keyspace.inspect(args[2]) {
         Some(entry) => cx.reply.integer((entry.memory_bytes() + TABLE_BYTES_PER_KEY) as i64),
         None => cx.reply.null(),
     }
@@ -158,9 +158,11 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     let used_bytes = memory::used_bytes();
     let counts = cx.keyspace.db_counts();
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
-    let keys = stats.key_count();
+    let (keys, scripting) = (stats.key_count(), &cx.engine().scripting);
+    let links_bytes: usize = cx.engine().cluster.unsent_bytes.lock().values().sum();
+    let functions_bytes: usize = scripting.libraries.current().libraries().map(|library| library.code.code.len()).sum();
     let reply = &mut cx.reply;
-    reply.map(27 + stats.dbs.len());
+    reply.map(35 + stats.dbs.len());
     let mut number = |name: &str, value: u64| {
         reply.bulk_text(name);
         reply.integer(value as i64);
@@ -169,12 +171,16 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     number("total.allocated", stats.used_bytes);
     number("startup.allocated", stats.startup_bytes);
     number("replication.backlog", stats.backlog_bytes);
+    number("replica.fullsync.buffer", 0);
     number("clients.slaves", stats.replicas_bytes);
     number("clients.normal", stats.clients_bytes);
-    number("cluster.links", 0);
+    number("clients.normal.shared", 0);
+    number("clients.normal.unshared", 0);
+    number("cluster.links", links_bytes as u64);
     number("aof.buffer", 0);
-    number("lua.caches", 0);
-    number("functions.caches", 0);
+    number("lua.caches", scripting.cache.size().1 as u64);
+    number("functions.caches", functions_bytes as u64);
+    number("script.VMs", scripting.interpreter.get().map_or(0, |scripts| scripts.memory_bytes().1));
     for (index, counts) in &stats.dbs {
         reply.bulk_text(&format!("db.{index}"));
         reply.map(3);
@@ -186,7 +192,10 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         }
     }
     for (name, value) in [
+        ("overhead.db.hashtable.lut", stats.dbs.iter().map(|(_, counts)| counts.table_bytes).sum()),
+        ("overhead.db.hashtable.rehashing", 0),
         ("overhead.total", stats.overhead_bytes()),
+        ("db.dict.rehashing.count", 0),
         ("keys.count", keys),
         ("keys.bytes-per-key", stats.net_bytes().checked_div(keys).unwrap_or(0)),
         ("dataset.bytes", stats.dataset_bytes()),
@@ -202,6 +211,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         ("allocator.allocated", stats.allocator.allocated_bytes),
         ("allocator.active", stats.allocator.active_bytes),
         ("allocator.resident", stats.allocator.resident_bytes),
+        ("allocator.muzzy", 0),
     ] {
         reply.bulk_text(name);
         reply.integer(value as i64);
@@ -338,7 +348,7 @@ mod tests {
         server.run("SELECT 3");
         server.run("SET k v");
         let stats = server.run("MEMORY STATS");
-        assert!(stats.starts_with("*58\r\n$14\r\npeak.allocated\r\n:"), "{stats}");
+        assert!(stats.starts_with("*74\r\n$14\r\npeak.allocated\r\n:"), "{stats}");
         assert!(stats.contains("$4\r\ndb.3\r\n*6\r\n") && stats.contains("keys.count\r\n:2\r\n"), "{stats}");
         // All names contain a dot, except `fragmentation`.
         let names = stats.lines().filter(|line| line.contains('.') || *line == "fragmentation").count();

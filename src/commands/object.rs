@@ -1,65 +1,37 @@
 //! Handlers of OBJECT: the encoding, the reference count and the access data of a value.
 
 use super::command::write_help;
-use crate::base::number::parse_i64;
-use crate::config::Config;
 use crate::config::choices::MaxmemoryPolicy;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
-use crate::store::EntryRef;
-
-/// Redis shares one object for each integer from 0 up to this limit. Cairn shares no objects, but OBJECT REFCOUNT
-/// returns the same reference counts as Redis.
-const SHARED_INTEGERS: i64 = 10_000;
-/// Reference count of a shared integer, as in Redis.
-const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 
 /// Returns true if the eviction policy is LFU. With LFU, the access data of each key is a counter.
 pub fn is_lfu(policy: MaxmemoryPolicy) -> bool {
     matches!(policy, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
 }
 
-/// Returns true if the eviction policy is LRU, LRM or LFU. Redis then shares no integers, because each value needs its own
-/// access data.
-fn is_lru_or_lfu(policy: MaxmemoryPolicy) -> bool {
-    use MaxmemoryPolicy::*;
-    is_lfu(policy) || matches!(policy, VolatileLru | AllkeysLru | VolatileLrm | AllkeysLrm)
-}
-
-/// Returns true if Redis would share this value.
-pub fn is_shared_integer(config: &Config, entry: EntryRef<'_>) -> bool {
-    let sharing = config.maxmemory == 0 || !is_lru_or_lfu(config.maxmemory_policy);
-    sharing
-        && entry.is_string()
-        && entry.encoding_name() == "int"
-        && parse_i64(entry.value()).is_some_and(|value| (0..SHARED_INTEGERS).contains(&value))
-}
-
 /// OBJECT ENCODING key
 pub fn encoding(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    match cx.keyspace.read_no_touch(args[2]) {
+    match cx.keyspace.inspect(args[2]) {
         Some(entry) => cx.reply.bulk_text(entry.encoding_name()),
         None => cx.reply.null(),
     }
     Ok(())
 }
 
-/// OBJECT REFCOUNT key
+/// OBJECT REFCOUNT key. Keys share no values.
 pub fn refcount(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let config = cx.config();
-    let Some(entry) = cx.keyspace.read_no_touch(args[2]) else {
-        cx.reply.null();
-        return Ok(());
-    };
-    let shared = is_shared_integer(config, entry);
-    cx.reply.integer(if shared { SHARED_REFCOUNT } else { 1 });
+    match cx.keyspace.inspect(args[2]) {
+        Some(_) => cx.reply.integer(1),
+        None => cx.reply.null(),
+    }
     Ok(())
 }
 
 /// OBJECT IDLETIME key
 pub fn idletime(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let clock = cx.keyspace.access_clock();
-    let Some(entry) = cx.keyspace.read_no_touch(args[2]) else {
+    let Some(entry) = cx.keyspace.inspect(args[2]) else {
         cx.reply.null();
         return Ok(());
     };
@@ -76,7 +48,7 @@ pub fn idletime(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// OBJECT FREQ key
 pub fn freq(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let clock = cx.keyspace.access_clock();
-    let Some(entry) = cx.keyspace.read_no_touch(args[2]) else {
+    let Some(entry) = cx.keyspace.inspect(args[2]) else {
         cx.reply.null();
         return Ok(());
     };
@@ -124,7 +96,7 @@ mod tests {
             ("OBJECT ENCODING int", "$3\r\nint\r\n"),
             ("OBJECT ENCODING text", "$6\r\nembstr\r\n"),
             ("OBJECT ENCODING none", "$-1\r\n"),
-            ("OBJECT REFCOUNT int", ":2147483647\r\n"),
+            ("OBJECT REFCOUNT int", ":1\r\n"),
             ("OBJECT REFCOUNT large", ":1\r\n"),
             ("OBJECT REFCOUNT text", ":1\r\n"),
             ("OBJECT IDLETIME text", ":0\r\n"),

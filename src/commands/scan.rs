@@ -258,10 +258,10 @@ mod tests {
         for cursor in ["0", "", "-0", "+0", "00"] {
             assert_eq!(parse_scan_reply(&server.run(&format!("SCAN '{cursor}'"))).1.len(), 1, "{cursor}");
         }
-        for cursor in ["-1", "18446744073709551615"] {
+        for cursor in ["+18446744073709551615", "18446744073709551615"] {
             assert_eq!(parse_scan_reply(&server.run(&format!("SCAN {cursor}"))).0, 0, "{cursor}");
         }
-        for cursor in ["x", "1x", "' 1'", "-", "18446744073709551616"] {
+        for cursor in ["x", "1x", "'1 '", "-", "-1", "''", "18446744073709551616"] {
             assert_eq!(server.run(&format!("SCAN {cursor}")), "-ERR invalid cursor\r\n", "{cursor}");
         }
         server.expect(&[

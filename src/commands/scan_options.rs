@@ -8,19 +8,14 @@ use crate::store::EntryRef;
 /// Default number of items that a call visits.
 const COUNT_DEFAULT: usize = 10;
 
-/// Parses a cursor like C's `strtoul`: a sign is allowed, and an empty text is 0.
+/// Parses a cursor like Redis: as an integer that is not negative, or else like C's `strtoull`.
 pub fn parse_cursor(text: &[u8]) -> Result<u64, ReplyError> {
-    let (negative, digits) = match text {
-        [b'-', digits @ ..] => (true, digits),
-        [b'+', digits @ ..] => (false, digits),
-        _ => (false, text),
+    let cursor = match (number::parse_i64(text), text.trim_ascii_start()) {
+        (Some(integer), _) => u64::try_from(integer).ok(),
+        (None, [b'-', digits @ ..]) => number::parse_u64(digits).map(u64::wrapping_neg),
+        (None, [b'+', digits @ ..] | digits) => number::parse_u64(digits),
     };
-    let value = match number::parse_u64(digits) {
-        Some(value) => value,
-        None if text.is_empty() => 0,
-        None => return Err(ReplyError::new("ERR invalid cursor")),
-    };
-    Ok(if negative { value.wrapping_neg() } else { value })
+    cursor.ok_or(ReplyError::new("ERR invalid cursor"))
 }
 
 /// Option that a command accepts in addition to MATCH and COUNT.
@@ -65,6 +60,8 @@ impl<'a> ScanOptions<'a> {
                 || extra == ExtraOption::NoScores && reader.accept_word("NOSCORES")
             {
                 read.names_only = true;
+            } else if reader.accept_word("NOVALUES") {
+                reader.fail(ReplyError::new("ERR NOVALUES option can only be used in HSCAN"));
             } else {
                 reader.fail(ReplyError::Syntax);
             }

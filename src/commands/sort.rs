@@ -6,7 +6,7 @@
 
 use super::arguments::ArgumentReader;
 use crate::base::double::parse_double;
-use crate::base::key_slot::SlotId;
+use crate::base::key_slot::{SlotId, hashed_part};
 use crate::engine::notify;
 use crate::execution::acl_check::may_read_all_keys;
 use crate::execution::context::{CommandResult, Cx};
@@ -44,6 +44,12 @@ impl<'a> SortPattern<'a> {
             Some(arrow) => SortPattern::Key { before, after: &behind[..arrow], field: Some(&behind[arrow + 2..]) },
             None => SortPattern::Key { before, after: behind, field: None },
         }
+    }
+
+    /// Returns true if all keys that the pattern can find are in this slot. They need a hash tag before the item.
+    fn stays_in(&self, slot: SlotId) -> bool {
+        let SortPattern::Key { before, .. } = self else { return true };
+        hashed_part(before).len() < before.len() && SlotId::of_key(before) == slot
     }
 
     /// Like `look_up`, and adds the size of the value to `copied_bytes`. Many items can find the same large value, so
@@ -125,12 +131,13 @@ impl<'a> SortRequest<'a> {
                 // If BY is repeated, a single pattern without `*` is enough to keep the order.
                 request.unsorted |= is_constant;
                 if !is_constant {
-                    check_pattern(cx, args, "BY").unwrap_or_else(|error| reader.fail(error));
+                    check_pattern(cx, args, "BY", &pattern).unwrap_or_else(|error| reader.fail(error));
                 }
                 request.by_pattern = Some(pattern);
             } else if reader.accept_option("GET") {
-                check_pattern(cx, args, "GET").unwrap_or_else(|error| reader.fail(error));
-                request.get_patterns.push(SortPattern::of(reader.next_bytes()));
+                let pattern = SortPattern::of(reader.next_bytes());
+                check_pattern(cx, args, "GET", &pattern).unwrap_or_else(|error| reader.fail(error));
+                request.get_patterns.push(pattern);
             } else {
                 reader.fail(ReplyError::Syntax);
             }
@@ -150,10 +157,10 @@ impl<'a> SortRequest<'a> {
 }
 
 /// Fails if the client must not use patterns. A pattern can read any key, so the client needs access to all keys.
-fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str) -> Result<(), ReplyError> {
+fn check_pattern(cx: &Cx<'_>, args: &[&[u8]], option: &str, pattern: &SortPattern<'_>) -> Result<(), ReplyError> {
     let denied = |reason| Err(ReplyError::Text(format!("ERR {option} option of SORT denied {reason}").into()));
-    if cx.config().cluster_enabled {
-        return denied("in Cluster mode.");
+    if cx.config().cluster_enabled && !pattern.stays_in(SlotId::of_key(args[1])) {
+        return denied("in Cluster mode when keys formed by the pattern may be in different slots.");
     }
     if !may_read_all_keys(cx.session, cx.command, args) {
         return denied("due to insufficient ACL permissions.");

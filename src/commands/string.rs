@@ -128,10 +128,16 @@ fn set_with_options(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         reply_old_string(cx, args[1])?;
     }
     let is_met = options.condition.is_met(&mut cx.keyspace, key)?;
-    if is_met {
-        set_to_argument(cx, key, value, expiry);
-        notify_set(cx, key, expiry);
-        add_set_effect(cx, key, value, expiry);
+    match expiry {
+        _ if !is_met => {}
+        Expiry::At(expiry_ms) if expiry_ms <= cx.keyspace.deleting_expiry_ms() => {
+            delete_key(cx, key);
+        }
+        _ => {
+            set_to_argument(cx, key, value, expiry);
+            notify_set(cx, key, expiry);
+            add_set_effect(cx, key, value, expiry);
+        }
     }
     match (options.get, is_met) {
         (true, _) => {}

@@ -381,8 +381,11 @@ fn effects() {
     assert_eq!(effect("incr a"), "");
     assert_eq!(effect("getdel a"), "DEL a");
     assert_eq!(effect("getdel a"), "");
-    assert_eq!(effect("set a 1 pxat 1"), "SET a 1 PXAT 1");
+    assert_eq!(effect("set a 1 pxat 1"), "");
+    assert_eq!(effect("msetex 1 a 1 pxat 1"), "SET a 1 PXAT 1");
     assert_eq!(effect("get a"), "DEL a");
+    assert_eq!(effect("set a 1"), "set a 1");
+    assert_eq!(effect("set a 2 pxat 1"), "DEL a");
     assert_eq!(effect("set a 1"), "set a 1");
     assert_eq!(effect("getex a pxat 1"), "DEL a");
     assert_eq!(effect("mset a 1 b 2"), "begin; mset a 1; mset b 2; end");

@@ -340,6 +340,14 @@ impl<'a> CommandKeyspace<'a> {
         self.count_lookup(key, location, at)
     }
 
+    /// Like [`Self::read_no_touch`], but sends no event for a missing key.
+    pub fn inspect(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
+        let (location, at) = self.find_no_touch(Intent::Read, key);
+        let counter = if at.is_some() { &self.stats.keyspace_hits } else { &self.stats.keyspace_misses };
+        counter.add(1);
+        at.map(|at| self.entry(location, at))
+    }
+
     /// Updates the access time of a key, even if the client uses CLIENT NO-TOUCH. Returns false if the key does not
     /// exist.
     pub fn touch(&mut self, key: &[u8]) -> bool {

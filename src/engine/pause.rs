@@ -14,6 +14,14 @@ pub enum PauseKind {
     All,
 }
 
+/// What has started a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseCause {
+    Client,
+    Shutdown,
+    Failover,
+}
+
 /// Interval at which delayed writers check if the failover or shutdown was cancelled.
 const SERVER_PAUSE_MS: u64 = 20;
 
@@ -110,6 +118,19 @@ impl Pause {
     #[inline]
     pub fn current(&self) -> Option<(PauseKind, u64)> {
         if self.active.load(Ordering::SeqCst) { self.update_and_read() } else { None }
+    }
+
+    /// Returns the strongest pause: its cause, its kind, and the milliseconds until its end. The last is 0 for a shutdown.
+    pub fn describe(&self) -> Option<(PauseCause, PauseKind, u64)> {
+        let (kind, _) = self.current()?;
+        let state = self.state.lock();
+        let (cause, deadline_ms) = match (state.by_client, state.by_failover_until_ms) {
+            (Some((PauseKind::All, deadline_ms)), _) => (PauseCause::Client, deadline_ms),
+            _ if state.by_shutdown => (PauseCause::Shutdown, 0),
+            (_, Some(deadline_ms)) => (PauseCause::Failover, deadline_ms),
+            (by_client, None) => (PauseCause::Client, by_client?.1),
+        };
+        Some((cause, kind, deadline_ms.saturating_sub(clock::steady_ms())))
     }
 
     /// Ends the pauses whose deadline has passed, and returns the others as [`Pause::current`] does.

@@ -228,6 +228,6 @@ impl Engine {
     /// Stores the memory use that the allocator reported.
     pub fn set_used_memory(&self, used_bytes: u64) {
         self.memory.used_bytes.store(used_bytes, Ordering::Relaxed);
-        self.statistics.totals.used_memory_peak_bytes.update_max(used_bytes);
+        self.statistics.update_memory_peak(used_bytes);
     }
 }

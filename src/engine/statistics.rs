@@ -1,6 +1,5 @@
 //! Counters and latencies of the whole server, for INFO, SLOWLOG and LATENCY.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -8,6 +7,8 @@ use parking_lot::Mutex;
 use super::Engine;
 use super::hot_keys::HotKeys;
 use crate::base::{clock, random};
+use crate::metrics::counter::SharedCounter;
+use crate::metrics::error_counts::ErrorCounts;
 use crate::metrics::latency::LatencyEvents;
 use crate::metrics::rates::{RateMetric, Rates};
 use crate::metrics::slow_log::{LogKind, SlowLog};
@@ -21,8 +22,10 @@ pub struct Statistics {
     pub workers: Vec<Arc<WorkerStats>>,
     /// The counters that all threads write.
     pub totals: SharedStats,
+    /// Unix time at which the used memory had its peak.
+    pub memory_peak_seconds: SharedCounter,
     /// Number of error replies by their first word, for example "ERR" or "WRONGTYPE".
-    pub error_counts: Mutex<BTreeMap<String, u64>>,
+    pub error_counts: Mutex<ErrorCounts>,
     /// Usage of each slot. Only counted if `cluster-slot-stats-enabled` is on.
     pub slots: SlotUsages,
     pub hot_keys: HotKeys,
@@ -38,6 +41,7 @@ impl Statistics {
             started_ms: clock::unix_ms(),
             workers: (0..workers).map(|_| Arc::new(WorkerStats::new(command_count))).collect(),
             totals: SharedStats::default(),
+            memory_peak_seconds: SharedCounter::default(),
             error_counts: Mutex::default(),
             slots: SlotUsages::default(),
             hot_keys: HotKeys::default(),
@@ -66,17 +70,17 @@ impl Statistics {
         sample(RateMetric::Batches, self.worker_total(|stats| stats.reads_processed.get()));
     }
 
-    /// Counts an error reply. `code` is the first word of the reply.
-    pub fn count_error(&self, code: &str) {
-        /// Maximum number of different words. Scripts can create errors with any word.
-        const CODES_MAX: usize = 128;
-        self.totals.total_error_replies.add(1);
-        let mut codes = self.error_counts.lock();
-        if let Some(count) = codes.get_mut(code) {
-            *count += 1;
-        } else if codes.len() < CODES_MAX {
-            codes.insert(code.to_owned(), 1);
+    pub fn update_memory_peak(&self, used_bytes: u64) {
+        if used_bytes > self.totals.used_memory_peak_bytes.get() {
+            self.totals.used_memory_peak_bytes.update_max(used_bytes);
+            self.memory_peak_seconds.update_max(clock::unix_ms() / 1000);
         }
+    }
+
+    /// Counts an error reply. `code` is the first word of the reply.
+    pub fn count_error(&self, code: impl AsRef<[u8]>) {
+        self.totals.total_error_replies.add(1);
+        self.error_counts.lock().add(code.as_ref());
     }
 }
 

@@ -35,7 +35,7 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
             let has_changed = changes > 0 || cx.in_exec || copy_check::runs_other_commands(cx.command);
             copy_check::note_failure(cx.session, Some(cx.command), args, &error, has_changed);
             if !error.is_counted() {
-                cx.engine().statistics.count_error(error.code());
+                cx.engine().statistics.count_error(error.code_bytes());
             }
             true
         }

@@ -315,10 +315,24 @@ fn after_keyword(word: &str, start_from: i16, args: &[&[u8]]) -> Option<usize> {
     found.map(|index| index + 1)
 }
 
+/// The options of SET and DELEX that compare the old value.
+const COMPARISONS: &[&[u8]] = &[b"ifeq", b"ifne", b"ifdeq", b"ifdne"];
+
+/// Finds the key of DELEX. The call reads the value only if it has a comparison.
+pub fn find_delex_keys(args: &[&[u8]], out: &mut KeyRefs) {
+    let compares = args.iter().skip(2).any(|word| COMPARISONS.iter().any(|name| word.eq_ignore_ascii_case(name)));
+    out.push(KeyRef { index: 1, flags: if compares { RW } else { RM } | DELETE });
+}
+
+/// Finds the keys of PFMERGE. Key specs cannot say that a call may have no source.
+pub fn find_pfmerge_keys(args: &[&[u8]], out: &mut KeyRefs) {
+    out.push(KeyRef { index: 1, flags: RW | ACCESS | INSERT });
+    out.extend((2..args.len() as u32).map(|index| KeyRef { index, flags: RO | ACCESS }));
+}
+
 /// Finds the key of SET. Its flags depend on the options: GET reads and returns the old value. A comparison like IFEQ
 /// only reads it.
 pub fn find_set_keys(args: &[&[u8]], out: &mut KeyRefs) {
-    const COMPARISONS: &[&[u8]] = &[b"ifeq", b"ifne", b"ifdeq", b"ifdne"];
     let (mut access, mut returned) = (OW, 0);
     let mut options = args.iter().skip(3);
     while let Some(option) = options.next() {

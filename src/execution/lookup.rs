@@ -35,7 +35,8 @@ impl UnknownCommand {
                     let shown = quoted(arg, QUOTED_BYTES_MAX - rest.len());
                     rest.extend_from_slice(&[b"'", &shown[..], b"' "].concat());
                 }
-                [b"ERR unknown command '", &word(0)[..], b"', with args beginning with: ", &rest].concat()
+                let before_rest = if rest.is_empty() { "'" } else { "', with args beginning with: " };
+                [b"ERR unknown command '", &word(0)[..], before_rest.as_bytes(), &rest].concat()
             }
             UnknownCommand::Subcommand(_) => {
                 let parent = args[0].to_ascii_uppercase();
@@ -263,7 +264,7 @@ mod tests {
     fn unknown_calls_are_quoted() {
         let lookup = CommandLookup::with_default_names();
         let error = |args: &[&[u8]]| lookup.resolve(args).err().unwrap().error(args).text().into_owned();
-        assert_eq!(error(&[b"nosuch"]), "ERR unknown command 'nosuch', with args beginning with: ");
+        assert_eq!(error(&[b"nosuch"]), "ERR unknown command 'nosuch'");
         assert_eq!(error(&[b"Foo", b"a", b"b"]), "ERR unknown command 'Foo', with args beginning with: 'a' 'b' ");
         assert_eq!(error(&[b"config", b"Foo"]), "ERR unknown subcommand 'Foo'. Try CONFIG HELP.");
         let long = [b'x'; 200];

@@ -66,6 +66,15 @@ pub struct SlowLog(Mutex<SlowLogEntries>);
 struct SlowLogEntries {
     newest_first: VecDeque<SlowLogEntry>,
     next_id: u64,
+    totals: LogTotals,
+}
+
+/// Statistics of all entries since the last reset, also of those that were removed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogTotals {
+    pub count: u64,
+    pub amount_sum: u64,
+    pub amount_max: u64,
 }
 
 impl SlowLog {
@@ -82,6 +91,9 @@ impl SlowLog {
         let mut entries = self.0.lock();
         let id = entries.next_id;
         entries.next_id += 1;
+        let LogTotals { count, amount_sum, amount_max } = entries.totals;
+        entries.totals =
+            LogTotals { count: count + 1, amount_sum: amount_sum + amount, amount_max: amount_max.max(amount) };
         let arguments = shorten_arguments(arguments, limits);
         let client_name = client_name[..client_name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
         entries.newest_first.push_front(SlowLogEntry { id, unix_seconds, amount, arguments, peer, client_name });
@@ -91,6 +103,14 @@ impl SlowLog {
     /// Returns the newest `count` entries.
     pub fn newest(&self, count: usize) -> Vec<SlowLogEntry> {
         self.0.lock().newest_first.iter().take(count).cloned().collect()
+    }
+
+    pub fn totals(&self) -> LogTotals {
+        self.0.lock().totals
+    }
+
+    pub fn reset_totals(&self) {
+        self.0.lock().totals = LogTotals::default();
     }
 
     pub fn len(&self) -> usize {

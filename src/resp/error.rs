@@ -75,11 +75,16 @@ impl ReplyError {
         matches!(self, ReplyError::AlreadyCounted(_))
     }
 
-    /// Returns the code, which is the first word of the text. If a script has chosen a long word, the code is ERR, as in
-    /// Redis. The statistics keep each code.
+    /// Returns the code, which is the first word of the text. A word that is invalid UTF-8 counts as ERR.
     pub fn code(&self) -> &str {
-        const CODE_BYTES_MAX: usize = 32;
-        let word = self.bytes().split(|byte| *byte == b' ').next().unwrap_or_default();
-        std::str::from_utf8(word).ok().filter(|word| word.len() <= CODE_BYTES_MAX).unwrap_or("ERR")
+        std::str::from_utf8(self.code_bytes()).unwrap_or("ERR")
+    }
+
+    /// Returns the code for the statistics. A script can choose any bytes. As in Redis, the code is ERR if the first
+    /// word is long or is the whole text.
+    pub fn code_bytes(&self) -> &[u8] {
+        const CODE_BYTES_MAX: usize = 30;
+        let end = self.bytes().iter().take(CODE_BYTES_MAX + 1).position(|byte| *byte == b' ');
+        end.map_or(b"ERR".as_slice(), |end| &self.bytes()[..end])
     }
 }

@@ -58,6 +58,10 @@ const fn build_short_headers() -> [[u8; SHORT_HEADER_BYTES]; SHORT_HEADER_COUNT]
     headers
 }
 
+fn without_line_end(byte: &u8) -> u8 {
+    if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }
+}
+
 /// Appends a request with these arguments, for another server or a replica.
 pub fn write_command(to: &mut Vec<u8>, words: &[impl AsRef<[u8]>]) {
     let mut writer = ReplyWriter::new(to, Protocol::Resp2);
@@ -197,7 +201,12 @@ impl<'a> ReplyWriter<'a> {
 
     /// Writes a simple string. Line ends in `text` become spaces.
     pub fn simple(&mut self, text: &str) {
-        self.line(b'+', text.as_bytes());
+        self.simple_bytes(text.as_bytes());
+    }
+
+    /// Like [`Self::simple`], for a text that may be invalid UTF-8.
+    pub fn simple_bytes(&mut self, text: &[u8]) {
+        self.line(b'+', text);
     }
 
     /// Writes an element that a line end terminates. Line ends in `text` become spaces, as in Redis, because the text
@@ -205,7 +214,7 @@ impl<'a> ReplyWriter<'a> {
     #[inline]
     fn line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
-        self.out.extend(text.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
+        self.out.extend(text.iter().map(without_line_end));
         self.out.extend_from_slice(b"\r\n");
     }
 
@@ -219,7 +228,7 @@ impl<'a> ReplyWriter<'a> {
     pub fn unsigned(&mut self, value: u64) {
         match i64::try_from(value) {
             Ok(value) => self.integer(value),
-            Err(_) => self.big_number(&value.to_string()),
+            Err(_) => self.big_number(value.to_string()),
         }
     }
 
@@ -372,10 +381,11 @@ impl<'a> ReplyWriter<'a> {
     }
 
     /// Writes an integer of any size. RESP2 clients get a bulk string.
-    pub fn big_number(&mut self, text: &str) {
+    pub fn big_number(&mut self, text: impl AsRef<[u8]>) {
+        let text = text.as_ref();
         match self.protocol {
-            Protocol::Resp2 => self.bulk(text.as_bytes()),
-            Protocol::Resp3 => self.line(b'(', text.as_bytes()),
+            Protocol::Resp2 => self.bulk(&text.iter().map(without_line_end).collect::<Vec<u8>>()),
+            Protocol::Resp3 => self.line(b'(', text),
         }
     }
 

@@ -28,10 +28,9 @@ use mlua::{Function, Lua, Table, Value, ffi};
 use smallvec::SmallVec;
 
 use super::budget::Growth;
-use super::native::format_number;
 use super::output::TOO_LARGE;
 use super::scoped_host::ScopedHost;
-use crate::base::number::{parse_i64, parse_u64};
+use crate::base::number::{DOUBLE_AS_INTEGER_MAX, format_double, parse_i64, parse_u64};
 use crate::engine::script::{CallResult, Interrupt};
 
 /// A reply of at least this size makes Lua collect garbage earlier.
@@ -299,14 +298,13 @@ unsafe fn text_at<'s>(state: *mut ffi::lua_State, index: c_int) -> &'s [u8] {
     unsafe { slice::from_raw_parts(ffi::lua_tolstring(state, index, &mut length).cast(), length) }
 }
 
-/// Formats a number with full precision.
+/// Formats a number like a double in a reply.
 fn push_number_text(out: &mut String, number: f64) {
-    let whole = number as i64;
-    if whole as f64 == number && whole != i64::MAX {
+    if number.trunc() == number && number.abs() <= DOUBLE_AS_INTEGER_MAX {
         // Writing to a `String` cannot fail.
-        let _ = write!(out, "{whole}");
+        let _ = write!(out, "{}", number as i64);
     } else {
-        out.push_str(&format_number(number, 17));
+        out.push_str(&format_double(number));
     }
 }
 

@@ -197,7 +197,7 @@ fn error_result(failure: &Value, name: &str) -> ScriptResult {
         let text = format!("ERR Error running script {name}, {reason}").into();
         return ScriptResult::Failed { text, is_counted: false };
     };
-    let (mut text, counted) = script_reply::as_error(failure).unwrap_or((b"ERR execution failure".to_vec(), false));
+    let (mut text, counted) = script_reply::as_error(failure).unwrap_or((b"ERR unknown error".to_vec(), false));
     let source = script_reply::text_field(table, "source");
     let line = table.raw_get::<Value>("line").ok().and_then(|line| strict_number(&line));
     if let (Some(source), Some(line)) = (source, line) {

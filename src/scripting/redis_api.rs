@@ -9,8 +9,7 @@ use super::native::{
 use super::output::check_room;
 use super::register_function::CurrentLibraryLoad;
 use crate::base::sha1;
-use crate::base::version::REDIS_VERSION;
-use crate::replication::replica::VALKEY_VERSION;
+use crate::base::version::{REDIS_VERSION, VALKEY_VERSION};
 use crate::resp::Protocol;
 
 /// Names of the levels for redis.log, starting with level 0.
@@ -93,7 +92,7 @@ fn log(lua: &Lua, args: &NativeArgs<'_>) -> NativeResult {
         .number("log", 0)
         .map_err(|_| NativeError::Redis("ERR First argument must be a number (log level).".into()))?;
     if !(0.0..4.0).contains(&level) {
-        return Err(NativeError::Redis("ERR Invalid debug level.".into()));
+        return Err(NativeError::Redis("ERR Invalid log level.".into()));
     }
     check_room(lua, LOG_COPIES * args.string_bytes())?;
     let words: Vec<String> =
@@ -126,7 +125,7 @@ fn set_protocol(shared: &SharedState, args: &NativeArgs<'_>) -> NativeResult {
 fn set_replication(shared: &SharedState, args: &NativeArgs<'_>) -> NativeResult {
     shared.host.with(|_| ()).ok_or_else(|| outside_script_error("redis.set_repl"))?;
     let [value] = args.0 else {
-        return Err(NativeError::Redis("ERR redis.set_repl() requires two arguments.".into()));
+        return Err(NativeError::Redis("ERR redis.set_repl() requires one argument.".into()));
     };
     let flags = super::native::as_number(value).unwrap_or(0.0) as i64;
     if flags & !3 != 0 {
@@ -148,6 +147,5 @@ fn acl_check_cmd(lua: &Lua, args: &NativeArgs<'_>) -> Result<bool, NativeError> 
         words.ok_or(NativeError::Redis("ERR Lua redis lib command arguments must be strings or integers".into()))?;
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let allowed = shared_state().host.with(|host| host.may_call(&words));
-    let known = allowed.ok_or_else(|| outside_script_error("redis.acl_check_cmd"))?;
-    known.ok_or_else(|| NativeError::Redis("ERR Invalid command passed to redis.acl_check_cmd()".into()))
+    allowed.ok_or_else(|| outside_script_error("redis.acl_check_cmd"))?.map_err(|text| NativeError::Redis(text.into()))
 }

@@ -122,11 +122,13 @@ fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table) -> Nested {
         let text = text.as_bytes();
         out.add(HEADER_BYTES + text.len(), |reply| reply.error_bytes(&text));
     } else if let Value::String(text) = field("ok") {
-        write_line(out, &text.as_bytes(), ReplyWriter::simple);
+        let text = text.as_bytes();
+        out.add(HEADER_BYTES + text.len(), |reply| reply.simple_bytes(&text));
     } else if let Some(number) = strict_number(&field("double")) {
         out.add(2 * HEADER_BYTES, |reply| reply.double(number));
     } else if let Value::String(text) = field("big_number") {
-        write_line(out, &text.as_bytes(), ReplyWriter::big_number);
+        let text = text.as_bytes();
+        out.add(HEADER_BYTES + text.len(), |reply| reply.big_number(&*text));
     } else if let Value::Table(verbatim) = field("verbatim_string")
         && let (Ok(Value::String(format)), Ok(Value::String(text))) =
             (verbatim.raw_get("format"), verbatim.raw_get("string"))
@@ -147,12 +149,6 @@ fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table) -> Nested {
         return Nested::Elements;
     }
     Nested::Nothing
-}
-
-/// Writes a reply of one line. Line ends become spaces, and each invalid byte becomes a character of three bytes.
-fn write_line<'r>(out: &mut ReplyOutput<'_, 'r>, text: &[u8], write: fn(&mut ReplyWriter<'r>, &str)) {
-    let bytes_max = if text.is_ascii() { text.len() } else { 3 * text.len() };
-    out.add(HEADER_BYTES + bytes_max, |reply| write(reply, &String::from_utf8_lossy(text).replace(['\r', '\n'], " ")));
 }
 
 /// Iterates over the keys and values of a table. The order stays the same until the table changes.

@@ -74,6 +74,44 @@ fn results_are_converted_to_replies() {
 }
 
 #[test]
+fn status_replies_keep_their_bytes() {
+    let script = b"return {{ok = ARGV[1]}, {big_number = ARGV[1]}}";
+    let reply = server().call(&[b"EVAL", script, b"0", b"\xc9\r\n\xc8"]);
+    assert_eq!(reply, b"*2\r\n+\xc9  \xc8\r\n$4\r\n\xc9  \xc8\r\n");
+}
+
+#[test]
+fn error_codes_keep_their_bytes_in_the_statistics() {
+    let mut server = server();
+    for text in [&b"\xe9A b"[..], b"\xe8A b", b"\xe9A c", b"A:\n\x01 b", b"word"] {
+        server.call(&[b"EVAL", b"return {err = ARGV[1]}", b"0", text]);
+    }
+    let lines = b"errorstat_A__\\x01:count=1\r\nerrorstat_ERR:count=1\r\nerrorstat_\xe8A:count=1\r\nerrorstat_\xe9A:count=2\r\n\r\n";
+    let reply = server.call(&[b"INFO", b"errorstats"]);
+    assert!(reply.ends_with(lines), "{}", reply.escape_ascii());
+}
+
+#[test]
+fn commands_that_can_wait_return_at_once() {
+    let mut server = server();
+    server.expect(&[("XADD s 1 f v", "$3\r\n1-0\r\n"), ("XGROUP CREATE s g 0", "+OK\r\n")]);
+    for (call, reply_start) in [
+        ("XREAD BLOCK 0 STREAMS s 0", "*1\r\n"),
+        ("XREAD BLOCK 0 STREAMS s $", "$-1\r\n"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "*1\r\n"),
+        ("XREADGROUP GROUP g c BLOCK 0 CLAIM 100000 STREAMS s >", "$-1\r\n"),
+        ("BLPOP none 0", "$-1\r\n"),
+        ("WAIT 1 0", ":0\r\n"),
+        ("WAITAOF 0 1 0", "*2\r\n"),
+    ] {
+        let words: Vec<&str> = call.split(' ').collect();
+        let reply = eval(&mut server, "return redis.call(unpack(ARGV))", &[], &words);
+        assert!(reply.starts_with(reply_start), "{call}: {reply}");
+        assert!(server.session(0).blocked_on.is_none(), "{call}");
+    }
+}
+
+#[test]
 fn errors_name_the_line() {
     let mut server = server();
     for (script, text) in [
@@ -114,9 +152,9 @@ fn returned_errors_name_the_line() {
 fn arguments_and_replies_of_all_types_are_converted() {
     let mut server = server();
     for (script, value) in [
-        // Texts are not changed, and numbers have full precision.
+        // Texts are not changed, and numbers have the digits that identify them.
         ("redis.call('set', KEYS[1], '\\0a\\r\\n'); return #redis.call('get', KEYS[1])", ":4"),
-        ("redis.call('set', KEYS[1], 0.1); return redis.call('get', KEYS[1])", "0.10000000000000001"),
+        ("redis.call('set', KEYS[1], 0.1); return redis.call('get', KEYS[1])", "0.1"),
         ("redis.call('set', KEYS[1], 2^53); return redis.call('get', KEYS[1])", "9007199254740992"),
         ("redis.call('rpush', KEYS[2], 1, 'b', -3, 1e100); return redis.call('lrange', KEYS[2], 0, -1)[4]", "1e+100"),
         // Nested replies.

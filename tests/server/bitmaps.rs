@@ -67,9 +67,9 @@ fn bitcount() {
         BITCOUNT s 0                                 => :26
         BITCOUNT missing 0                           => :0
         BITCOUNT s 0 1 WORD                          => -ERR syntax error
-        BITCOUNT missing 0 1 WORD                    => :0
+        BITCOUNT missing 0 1 WORD                    => -ERR syntax error
         BITCOUNT s a 1                               => -ERR value is not an integer or out of range
-        BITCOUNT missing a 1                         => :0
+        BITCOUNT missing a 1                         => -ERR value is not an integer or out of range
         BITCOUNT s 0 b                               => -ERR value is not an integer or out of range
         BITCOUNT s 0 1 BIT x                         => -ERR syntax error
         BITCOUNT                                     => -ERR wrong number of arguments for 'bitcount' command
@@ -121,7 +121,7 @@ fn bitpos() {
         BITPOS s 1 x                                 => -ERR value is not an integer or out of range
         BITPOS s 1 0 x                               => -ERR value is not an integer or out of range
         BITPOS s 1 0 1 WORD                          => -ERR syntax error
-        BITPOS missing 1 0 1 WORD                    => :-1
+        BITPOS missing 1 0 1 WORD                    => -ERR syntax error
         BITPOS s 1 0 1 BIT x                         => -ERR syntax error
         BITPOS s                                     => -ERR wrong number of arguments for 'bitpos' command
         BITPOS s 1 -9223372036854775808 9223372036854775807 => :0

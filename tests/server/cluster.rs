@@ -22,6 +22,13 @@ fn commands_go_to_the_owner_of_their_slot() {
             GET foo                              => -MOVED 12182 127.0.0.1:{foo}
             MGET bar hello                       => -CROSSSLOT Keys in request don't hash to the same slot
             MSET {{bar}}1 a {{bar}}2 b           => +OK
+            SORT foo BY {{foo}}*                 => -MOVED 12182 127.0.0.1:{foo}
+            RPUSH {{hello}}list 1 2              => :2
+            MSET {{hello}}1 9 {{hello}}2 8       => +OK
+            SORT {{hello}}list BY {{hello}}* GET # GET {{hello}}* => ["2" "8" "1" "9"]
+            SORT {{hello}}list BY {{bar}}*       => contains "may be in different slots"
+            SORT {{hello}}list GET *{{hello}}    => contains "may be in different slots"
+            EVAL "return redis.call('mget', 'bar', 'hello')" 0 => contains "don't hash to the same slot"
             SELECT 1                             => -ERR SELECT is not allowed in cluster mode
             CLUSTER KEYSLOT foo                  => :12182
             CLUSTER COUNTKEYSINSLOT 5061         => :3

@@ -17,9 +17,9 @@ fn simple_commands() {
         ECHO hi                                      => "hi"
         ECHO                                         => -ERR wrong number of arguments for 'echo' command
         ECHO a b                                     => -ERR wrong number of arguments for 'echo' command
-        NOSUCHCOMMAND                                => -"ERR unknown command 'NOSUCHCOMMAND', with args beginning with: "
+        NOSUCHCOMMAND                                => -"ERR unknown command 'NOSUCHCOMMAND'"
         NOSUCHCOMMAND a "b c"                        => -"ERR unknown command 'NOSUCHCOMMAND', with args beginning with: 'a' 'b c' "
-        ""                                           => -"ERR unknown command '', with args beginning with: "
+        ""                                           => -"ERR unknown command ''"
         "multi\r\nline" "a\r\nb"                     => -"ERR unknown command 'multi  line', with args beginning with: 'a  b' "
         RESET x                                      => -ERR wrong number of arguments for 'reset' command
         RESET                                        => +RESET
@@ -121,7 +121,7 @@ fn passwords() {
         r#"
         PING                                         => -NOAUTH Authentication required.
         GET key                                      => -NOAUTH Authentication required.
-        NOSUCH                                       => -"ERR unknown command 'NOSUCH', with args beginning with: "
+        NOSUCH                                       => -"ERR unknown command 'NOSUCH'"
         CLIENT ID                                    => -NOAUTH Authentication required.
         COMMAND COUNT                                => -NOAUTH Authentication required.
         MULTI                                        => -NOAUTH Authentication required.

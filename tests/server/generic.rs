@@ -417,7 +417,7 @@ fn object() {
         r#"
         SET key 123456                               => +OK
         OBJECT ENCODING key                          => "int"
-        OBJECT REFCOUNT key => :1..2147483647
+        OBJECT REFCOUNT key => :1
         OBJECT IDLETIME key => :0..1
         OBJECT FREQ key                              => -ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.
         OBJECT ENCODING missing                      => nil
@@ -489,8 +489,9 @@ fn scan_errors_and_forms() {
         SCAN 0 BOGUS                                 => -ERR syntax error
         SCAN 0 BOGUS 1                               => -ERR syntax error
         SCAN x                                       => -ERR invalid cursor
-        SCAN ""                                      => ["0" ["key"]]
-        SCAN " 0"                                    => -ERR invalid cursor
+        SCAN ""                                      => -ERR invalid cursor
+        SCAN -1                                      => -ERR invalid cursor
+        SCAN " 0" COUNT 1000000                      => ["0" ["key"]]
         SCAN 1.5                                     => -ERR invalid cursor
         SCAN 18446744073709551616                    => -ERR invalid cursor
         SCAN                                         => -ERR wrong number of arguments for 'scan' command

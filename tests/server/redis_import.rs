@@ -294,7 +294,7 @@ fn read_every_type(client: &mut Client) -> Vec<Vec<Reply>> {
         "SORT long:set ALPHA",
         "HMGET hash field number none",
         "HGETALL long:hash",
-        "GEOPOS geo Palermo Catania",
+        "GEOHASH geo Palermo Catania",
     ]
     .into_iter()
     .map(|line| {

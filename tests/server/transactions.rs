@@ -52,7 +52,7 @@ fn errors_while_queueing_abort() {
         OBJECT NOSUCH key                            => -ERR unknown subcommand 'NOSUCH'. Try OBJECT HELP.
         EXEC                                         => -EXECABORT Transaction discarded because of previous errors.
         MULTI                                        => +OK
-        NOSUCH                                       => -"ERR unknown command 'NOSUCH', with args beginning with: "
+        NOSUCH                                       => -"ERR unknown command 'NOSUCH'"
         DISCARD                                      => +OK
         GET a                                        => nil
         "#,

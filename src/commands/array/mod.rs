@@ -23,12 +23,9 @@ use crate::store::array::{Array, INDEX_MAX};
 
 const INVALID_INDEX: ReplyError = ReplyError::new("ERR invalid array index");
 
-/// Parses an index, or the position after the highest index. As in Redis, a negative number wraps around if it is not a
-/// plain 64-bit integer.
+/// Parses an index, or the position after the highest index, like the cursor of a scan.
 fn parse_position(text: &[u8]) -> Result<u64, ReplyError> {
-    let is_negative = crate::base::number::parse_i64(text).is_some_and(|number| number < 0);
-    let text = text.trim_ascii_start();
-    parse_cursor(text).ok().filter(|_| !is_negative && !text.is_empty()).ok_or(INVALID_INDEX)
+    parse_cursor(text).map_err(|_| INVALID_INDEX)
 }
 
 fn parse_index(text: &[u8]) -> Result<u64, ReplyError> {

@@ -22,7 +22,6 @@ use super::arguments::parse_integer;
 use super::command::write_help;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::{ClusterState, NodeId};
-use crate::engine::clients::flag;
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -71,10 +70,8 @@ pub fn asking(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
+/// As in Valkey, this works without a cluster, too. There it matters for clients that follow redirects.
 fn set_reads_replicas(cx: &mut Cx<'_>, is_on: bool) -> CommandResult {
-    if !cx.session.handle.has_flag(flag::FOLLOWS_REDIRECTS) {
-        require_cluster(cx)?;
-    }
     cx.session.set_reads_replicas(is_on);
     cx.reply.ok();
     Ok(())

@@ -23,6 +23,8 @@ const TRIM_LIMIT_BLOCKS: u64 = 100;
 
 const MAXLEN_AND_MINID: ReplyError =
     ReplyError::new("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+const LIMIT_WITHOUT_TILDE: ReplyError =
+    ReplyError::new("ERR syntax error, LIMIT cannot be used without the special ~ option");
 
 /// Parsed options of XADD and XTRIM.
 struct XaddOptions<'a> {
@@ -134,16 +136,18 @@ impl<'a> XaddOptions<'a> {
                 Some(1..) => Err(ReplyError::new(
                     "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
                 )),
-                _ if is_xadd => Ok(()),
-                _ => Err(ReplyError::new("ERR syntax error, XTRIM must be called with a trimming strategy")),
+                _ if !is_xadd => {
+                    Err(ReplyError::new("ERR syntax error, XTRIM must be called with a trimming strategy"))
+                }
+                // The logs of earlier releases can have LIMIT 0.
+                Some(0) if !parse::is_replay(cx.keyspace.now_ms) => Err(LIMIT_WITHOUT_TILDE),
+                _ => Ok(()),
             };
         };
         match limit {
             // The effect has the exact result of the trimming, so a replay needs no limit.
             _ if parse::is_replay(cx.keyspace.now_ms) => {}
-            Some(_) if !trim.whole_blocks => {
-                return Err(ReplyError::new("ERR syntax error, LIMIT cannot be used without the special ~ option"));
-            }
+            Some(_) if !trim.whole_blocks => return Err(LIMIT_WITHOUT_TILDE),
             Some(limit) => trim.removed_max = limit,
             None if trim.whole_blocks => {
                 trim.removed_max = match parse::block_limits(cx).entries_max {

@@ -8,10 +8,10 @@ use crate::engine::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
-use crate::store::ValueType;
 use crate::store::stream::{
     ClaimOptions, ClaimResult, ConsumerGroup, ConsumerId, ConsumerTimes, Stream, StreamEntries, StreamId,
 };
+use crate::store::{EntryRef, ValueType};
 
 /// XAUTOCLAIM checks at most `COUNT * ENTRIES_PER_CLAIM` pending entries.
 const ENTRIES_PER_CLAIM: usize = 10;
@@ -79,9 +79,8 @@ fn write_claimed(reply: &mut ReplyWriter<'_>, entries: &StreamEntries, id: Strea
     }
 }
 
-/// Fails if the key or the group does not exist.
-pub(super) fn check_group(cx: &mut Cx<'_>, key: &[u8], group: &[u8]) -> Result<(), ReplyError> {
-    let entry = cx.keyspace.collection_for_change(key, ValueType::Stream)?;
+/// Fails if the key or the group does not exist. `entry` is the stream at `key`.
+pub(super) fn check_group(entry: Option<EntryRef<'_>>, key: &[u8], group: &[u8]) -> Result<(), ReplyError> {
     let found = entry.and_then(|entry| entry.downcast_large::<Stream>().group(group));
     found.map(|_| ()).ok_or_else(|| parse::no_group_error(key, group, "'"))
 }
@@ -175,7 +174,11 @@ impl XclaimOptions {
 /// [JUSTID] [LASTID last-id]
 pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let consumer_ref = ConsumerRef { key: args[1], group: args[2], consumer: args[3] };
-    check_group(cx, consumer_ref.key, consumer_ref.group)?;
+    check_group(
+        cx.keyspace.read_collection(consumer_ref.key, ValueType::Stream)?,
+        consumer_ref.key,
+        consumer_ref.group,
+    )?;
     let min_idle_ms = parse_min_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
     let (now_ms, is_replay) = (cx.keyspace.wall_ms, parse::is_replay(cx.keyspace.now_ms));
@@ -248,7 +251,11 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             _ => return Err(ReplyError::Syntax),
         };
     }
-    check_group(cx, consumer_ref.key, consumer_ref.group)?;
+    check_group(
+        cx.keyspace.read_collection(consumer_ref.key, ValueType::Stream)?,
+        consumer_ref.key,
+        consumer_ref.group,
+    )?;
     let pending = cx.keyspace.collection_for_change(consumer_ref.key, ValueType::Stream)?;
     let pending = pending
         .and_then(|entry| entry.downcast_large::<Stream>().group(consumer_ref.group))

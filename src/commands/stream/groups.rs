@@ -26,6 +26,8 @@ pub fn no_such_group(key: &[u8], group: &[u8]) -> ReplyError {
 struct XgroupOptions {
     mkstream: bool,
     entries_read: Option<u64>,
+    /// Index of the argument that has given `entries_read`.
+    entries_read_index: usize,
 }
 
 impl XgroupOptions {
@@ -43,6 +45,7 @@ impl XgroupOptions {
                 return Err(cx.unknown_subcommand(args));
             }
             rest = more;
+            options.entries_read_index = args.len() - rest.len() - 1;
             options.entries_read = match parse_integer(value)? {
                 -1 => None,
                 read => Some(
@@ -52,6 +55,15 @@ impl XgroupOptions {
             };
         }
         Ok(options)
+    }
+
+    /// Limits `entries_read` to the number of entries that the stream has ever had, also in the effect. A replay keeps
+    /// the number, so that the copy equals its source.
+    fn limit_entries_read(&mut self, cx: &mut Cx<'_>, entries_added: u64) {
+        if self.entries_read > Some(entries_added) && !parse::is_replay(cx.keyspace.now_ms) {
+            self.entries_read = Some(entries_added);
+            cx.keyspace.effect.replace_argument(self.entries_read_index, entries_added.to_string().as_bytes());
+        }
     }
 }
 
@@ -67,7 +79,7 @@ fn parse_position(text: &[u8], entries: Option<&StreamEntries>, strict: bool) ->
 
 /// XGROUP CREATE key group id | $ [MKSTREAM] [ENTRIESREAD entries-read]
 pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let options = XgroupOptions::parse(cx, args, true)?;
+    let mut options = XgroupOptions::parse(cx, args, true)?;
     let (key, name) = (args[2], args[3]);
     let entry = cx.keyspace.collection_for_change(key, ValueType::Stream)?;
     if entry.is_none() && !options.mkstream {
@@ -77,10 +89,14 @@ pub fn create(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 8 {
         return Err(cx.unknown_subcommand(args));
     }
-    let last_id = parse_position(args[4], entry.map(|entry| &entry.downcast_large::<Stream>().entries), true)?;
+    let entries = entry.map(|entry| &entry.downcast_large::<Stream>().entries);
+    let (last_id, makes_stream) = (parse_position(args[4], entries, true)?, entry.is_none());
+    // `cairn restore` creates the groups of a large stream before its entries.
+    if let Some(added) = entries.filter(|entries| !entries.is_empty()).map(|entries| entries.entries_added) {
+        options.limit_entries_read(cx, added);
+    }
     let make = || CollectionValue::Large(Box::<Stream>::default());
     let group = ConsumerGroup::new(last_id, options.entries_read);
-    let makes_stream = entry.is_none();
     if makes_stream {
         cx.keyspace.edit_or_insert(key, ValueType::Stream, make, |_| (1, ()))?;
     }
@@ -104,12 +120,14 @@ fn check_group(cx: &mut Cx<'_>, key: &[u8], group: &[u8]) -> Result<(), ReplyErr
 
 /// XGROUP SETID key group id | $ [ENTRIESREAD entries-read]
 pub fn set_id(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let options = XgroupOptions::parse(cx, args, false)?;
+    let mut options = XgroupOptions::parse(cx, args, false)?;
     let (key, name) = (args[2], args[3]);
     check_group(cx, key, name)?;
     if args.len() > 7 {
         return Err(cx.unknown_subcommand(args));
     }
+    let added = cx.keyspace.peek(key).map_or(0, |entry| entry.downcast_large::<Stream>().entries.entries_added);
+    options.limit_entries_read(cx, added);
     let set = cx.keyspace.edit_stream_state(key, |stream| {
         let set = stream.update_group(name, |entries, group| {
             group.last_id = parse_position(args[4], Some(entries), false)?;

@@ -11,7 +11,7 @@ use crate::store::stream::{ConsumerGroup, Stream, StreamEntries, StreamId};
 /// XACK key group id [id ...]
 pub fn xack(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[1], args[2]);
-    let entry = cx.keyspace.collection_for_change(key, ValueType::Stream)?;
+    let entry = cx.keyspace.read_collection(key, ValueType::Stream)?;
     if entry.and_then(|entry| entry.downcast_large::<Stream>().group(name)).is_none() {
         cx.reply.integer(0);
         return Ok(());

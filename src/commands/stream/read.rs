@@ -75,10 +75,6 @@ impl<'a> XreadRequest<'a> {
             let is = |name: &str| word.eq_ignore_ascii_case(name.as_bytes());
             rest = match more {
                 [timeout, rest @ ..] if is("BLOCK") => {
-                    if cx.session.in_script {
-                        let after = " command is not allowed with BLOCK option from scripts";
-                        return Err(ReplyError::with_quoted_bytes("ERR ", args[0], after));
-                    }
                     let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
                     request.block_timeout = deadline_ms.map_or(BlockTimeout::Forever, BlockTimeout::Until);
                     rest
@@ -98,10 +94,10 @@ impl<'a> XreadRequest<'a> {
                 }
                 [_, ..] if is("STREAMS") => {
                     if more.len() % 2 == 1 {
-                        let (name, id) = (&cx.command.full_name, if is_group_read { '>' } else { '$' });
+                        let name = &cx.command.full_name;
+                        let ids = if is_group_read { "an ID or '>'" } else { "an ID, '+', or '$'" };
                         let text = format!(
-                            "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be \
-                             specified."
+                            "ERR Unbalanced '{name}' list of streams: for each stream key {ids} must be specified."
                         );
                         return Err(ReplyError::Text(text.into()));
                     }

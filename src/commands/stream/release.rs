@@ -7,6 +7,7 @@ use crate::commands::arguments::parse_integer;
 use crate::execution::{CommandResult, Cx};
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;
+use crate::store::ValueType;
 use crate::store::stream::{COUNT_MAX, ConsumerGroup, PendingEntry, StreamEntries, StreamId};
 
 /// What happens to the number of deliveries.
@@ -87,7 +88,7 @@ impl Release {
 /// XNACK key group SILENT | FAIL | FATAL IDS count id [id ...] [RETRYCOUNT count] [FORCE]
 pub fn xnack(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, name) = (args[1], args[2]);
-    check_group(cx, key, name)?;
+    check_group(cx.keyspace.collection_for_change(key, ValueType::Stream)?, key, name)?;
     let release = Release::parse(args[3], &args[4..])?;
     cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
     let released = cx.keyspace.edit_stream_state(key, |stream| {

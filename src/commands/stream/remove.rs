@@ -177,7 +177,11 @@ pub fn xackdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// If there is a `group`, it acknowledges each id first, and the ids that are not pending in it are skipped.
 fn delete_ids(cx: &mut Cx<'_>, args: &[&[u8]], group: Option<&[u8]>) -> CommandResult {
     let key = args[1];
-    let entry = cx.keyspace.collection_for_change(key, ValueType::Stream)?;
+    // As in Redis, an acknowledgement counts as a read in the statistics.
+    let entry = match group {
+        Some(_) => cx.keyspace.read_collection(key, ValueType::Stream)?,
+        None => cx.keyspace.collection_for_change(key, ValueType::Stream)?,
+    };
     let (references, ids) = parse_options(&args[2 + usize::from(group.is_some())..])?;
     let stream = entry.map(|entry| entry.downcast_large::<Stream>());
     let Some(stream) = stream.filter(|stream| group.is_none_or(|name| stream.group(name).is_some())) else {

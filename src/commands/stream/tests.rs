@@ -57,6 +57,7 @@ fn entries_and_errors() {
         ),
         ("XADD s MAXLEN 1 LIMIT 2 9 f v", "-ERR syntax error, LIMIT cannot be used without the special ~ option"),
         ("XADD s LIMIT 2 9 f v", "-ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"),
+        ("XADD s LIMIT 0 9 f v", "-ERR syntax error, LIMIT cannot be used without the special ~ option"),
         ("XTRIM s LIMIT 0", "-ERR syntax error, XTRIM must be called with a trimming strategy"),
         ("XTRIM s MAXLEN 1 x", "-ERR syntax error"),
         ("XADD s MAXLEN = 2 6-0 f v", "$3 6-0"),
@@ -75,7 +76,7 @@ fn entries_and_errors() {
         ("XSETID s 6-1", "-ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"),
         (
             "XREAD COUNT 1 STREAMS s",
-            "-ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+            "-ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.",
         ),
         (
             "XREADGROUP GROUP g c COUNT 1 STREAMS s",
@@ -410,5 +411,17 @@ fn payloads_are_complete_and_damaged_payloads_are_rejected() {
                 server.run(line);
             }
         }
+    }
+}
+
+#[test]
+fn a_group_cannot_have_read_more_entries_than_were_added() {
+    let mut server = TestServer::new();
+    run_all(&mut server, &["XADD s 1 f v", "XADD s 2 f v"]);
+    for line in ["XGROUP CREATE s g $ ENTRIESREAD 99", "XGROUP SETID s g $ ENTRIESREAD 99"] {
+        server.effects();
+        run_all(&mut server, &[line]);
+        assert!(server.effects().contains(&line.replace("99", "2")), "{line}");
+        assert!(run(&mut server, "XINFO GROUPS s").ends_with("entries-read :2 $3 lag :0"), "{line}");
     }
 }

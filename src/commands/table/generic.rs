@@ -294,7 +294,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("3.0.0", "Waits until what the client wrote has reached so many replicas.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .args(&[integer("numreplicas"), integer("timeout")]),
-    row("waitaof", 4, NOSCRIPT | BLOCKING, CONNECTION, persistence::waitaof)
+    row("waitaof", 4, BLOCKING, CONNECTION, persistence::waitaof)
         .doc("7.2.0", "Waits until what the client wrote is durable here and on so many replicas.", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .args(&[integer("numlocal"), integer("numreplicas"), integer("timeout")]),

@@ -34,12 +34,12 @@ const fn getter_row(spec: CommandSpec, summary: &'static str) -> CommandSpec {
 
 pub static ROWS: &[CommandSpec] = &[
     setter_row(
-        row("hexpire", -6, WRITE | DENYOOM | FAST, hash_expiry::hexpire),
+        row("hexpire", -6, WRITE | FAST, hash_expiry::hexpire),
         "Sets the time to live of fields of a hash, in seconds.",
         &[key("key", 0), integer("seconds"), CONDITION, FIELD_NAMES],
     ),
     setter_row(
-        row("hexpireat", -6, WRITE | DENYOOM | FAST, hash_expiry::hexpireat),
+        row("hexpireat", -6, WRITE | FAST, hash_expiry::hexpireat),
         "Sets when fields of a hash expire, as a Unix time in seconds.",
         &[key("key", 0), unix_time("unix-time-seconds"), CONDITION, FIELD_NAMES],
     ),
@@ -66,12 +66,12 @@ pub static ROWS: &[CommandSpec] = &[
         &[key("key", 0), FIELD_NAMES],
     ),
     setter_row(
-        row("hpexpire", -6, WRITE | DENYOOM | FAST, hash_expiry::hpexpire),
+        row("hpexpire", -6, WRITE | FAST, hash_expiry::hpexpire),
         "Sets the time to live of fields of a hash, in milliseconds.",
         &[key("key", 0), integer("milliseconds"), CONDITION, FIELD_NAMES],
     ),
     setter_row(
-        row("hpexpireat", -6, WRITE | DENYOOM | FAST, hash_expiry::hpexpireat),
+        row("hpexpireat", -6, WRITE | FAST, hash_expiry::hpexpireat),
         "Sets when fields of a hash expire, as a Unix time in milliseconds.",
         &[key("key", 0), unix_time("unix-time-milliseconds"), CONDITION, FIELD_NAMES],
     ),

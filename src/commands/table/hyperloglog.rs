@@ -31,6 +31,7 @@ pub static ROWS: &[CommandSpec] = &[
     row("pfmerge", -2, WRITE | DENYOOM, hyperloglog::pfmerge)
         .doc("2.8.9", "Merges HyperLogLogs into one.", "O(N), with N HyperLogLogs")
         .keys(&[key_at(1, RW | ACCESS | INSERT), keys_from(2, 1, RO | ACCESS)])
+        .find_keys_with(find_pfmerge_keys)
         .args(&[key("destkey", 0), key("sourcekey", 1).optional().multiple()]),
     row("pfselftest", 1, ADMIN, hyperloglog::pfselftest)
         .doc("2.8.9", "Tests the implementation of HyperLogLogs.", "")

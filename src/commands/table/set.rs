@@ -46,7 +46,7 @@ pub static ROWS: &[CommandSpec] = &[
         .args(&[integer("numkeys"), key("key", 0).multiple(), integer("limit").token("LIMIT").optional()]),
     row("sinterstore", -3, WRITE | DENYOOM, SET, set::sinterstore)
         .doc("1.0.0", "Stores the members that are in all sets.", SMALLEST_TIMES_SETS)
-        .keys(&[key_at(1, RW | UPDATE), keys_from(2, 1, RO | ACCESS)])
+        .keys(&[key_at(1, OW | UPDATE), keys_from(2, 1, RO | ACCESS)])
         .args(STORE_ARGS),
     row("sismember", 3, READONLY | FAST, SET, set::sismember)
         .doc("1.0.0", "Checks if a set has a member.", "O(1)")

@@ -77,7 +77,7 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("6.2.0", "Assigns entries that are pending for long to another consumer.", "O(1), for a small `COUNT`")
         .tips(NONDETERMINISTIC)
         .history(&[("7.0.0", "Replies with the ids of deleted entries that were pending.")])
-        .keys(&[key_at(1, RW | ACCESS | DELETE)])
+        .keys(&[key_at(1, RW | DELETE)])
         .args(&[
             key("key", 0),
             string("group"),

@@ -42,7 +42,8 @@ pub static ROWS: &[CommandSpec] = &[
             "Deletes a key if its string, or the digest of it, meets a condition.",
             "O(1) for `IFEQ` and `IFNE`, O(N) for `IFDEQ` and `IFDNE`, N: length of the string",
         )
-        .keys(&[key_at(1, RW | DELETE)])
+        .keys(&[key_at(1, RW | DELETE | VARIABLE_FLAGS)])
+        .find_keys_with(find_delex_keys)
         .args(&[
             key("key", 0),
             one_of(

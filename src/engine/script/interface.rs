@@ -80,8 +80,8 @@ pub trait ScriptHost {
     /// Sets the protocol of the replies that the script gets.
     fn set_protocol(&mut self, protocol: Protocol);
     fn protocol(&self) -> Protocol;
-    /// Returns true if the user may run this command, or `None` if the command does not exist.
-    fn may_call(&mut self, args: &[&[u8]]) -> Option<bool>;
+    /// Returns true if the user may run this command. Fails if it does not exist, or has too few or too many arguments.
+    fn may_call(&mut self, args: &[&[u8]]) -> Result<bool, &'static str>;
     /// Sets whether the following writes of the script are sent to replicas.
     fn set_replicated(&mut self, replicated: bool);
     /// Called from time to time while a script runs. Returns a reason if the script must stop.

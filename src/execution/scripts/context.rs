@@ -223,15 +223,30 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             // The handover has begun during the script, and waits for its end.
             Err(error) if error == redirect::HANDING_OVER => own_slot(),
             Err(error) => {
+                let name = &command.full_name;
                 let text = match (
                     error.code(),
                     command.has(WRITE) && worker.engine.config.load().cluster_allow_reads_when_down,
                 ) {
-                    ("CLUSTERDOWN", true) => {
-                        "ERR Script attempted to execute a write command while the cluster is down and readonly"
+                    _ if error.bytes().ends_with(b"Hash slot not served") => {
+                        "ERR Script attempted to access a slot not served".into()
                     }
-                    ("CLUSTERDOWN", false) => "ERR Script attempted to execute a command while the cluster is down",
-                    _ => "ERR Script attempted to access a non local key in a cluster node",
+                    ("CLUSTERDOWN", true) => {
+                        "ERR Script attempted to execute a write command while the cluster is down and readonly".into()
+                    }
+                    ("CLUSTERDOWN", false) => {
+                        "ERR Script attempted to execute a command while the cluster is down".into()
+                    }
+                    ("CROSSSLOT", _) => {
+                        format!(
+                            "ERR Command '{name}' in script attempted to access keys that don't hash to the same slot"
+                        )
+                    }
+                    ("TRYAGAIN", _) => format!(
+                        "ERR Unable to execute command '{name}' in script because undeclared keys were accessed during \
+                         rehashing of the slot"
+                    ),
+                    _ => "ERR Script attempted to access a non local key in a cluster node".into(),
                 };
                 return Err(self.refuse_command(Some(command), text));
             }
@@ -340,13 +355,16 @@ impl ScriptHost for ScriptContext<'_, '_> {
         self.cx.keyspace.pending_effects.skips_replicas = !replicated;
     }
 
-    fn may_call(&mut self, args: &[&[u8]]) -> Option<bool> {
-        let command = self.cx.lookup.resolve(args).ok()?;
+    fn may_call(&mut self, args: &[&[u8]]) -> Result<bool, &'static str> {
+        let command = self.cx.lookup.resolve(args).or(Err("ERR Invalid command passed to redis.acl_check_cmd()"))?;
+        if !command.spec.accepts(args.len()) {
+            return Err("ERR Wrong number of args for redis.acl_check_cmd()");
+        }
         let allowed =
             self.cx.session.user().is_none_or(|user| {
                 crate::execution::acl_check::check(user, command, args, self.cx.keyspace.db).is_ok()
             });
-        Some(allowed)
+        Ok(allowed)
     }
 
     fn check_interrupt(&mut self) -> Option<Interrupt> {

@@ -124,9 +124,9 @@ pub fn is_cluster_up(client: &mut Client) -> Result<bool, String> {
     Ok(Client::field(&client.text(&["CLUSTER", "INFO"])?, "cluster_state") == "ok")
 }
 
-/// `info` is the reply of a server to INFO.
+/// `info` is the reply of a server to INFO. Cairn has the field `valkey_version`, too.
 pub fn is_valkey(info: &str) -> bool {
-    !Client::field(info, "valkey_version").is_empty()
+    !Client::field(info, "valkey_version").is_empty() && Client::field(info, "cairn_version").is_empty()
 }
 
 /// Returns the number of keys in all databases, from the reply to INFO.
