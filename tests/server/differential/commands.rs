@@ -12,6 +12,9 @@ use crate::support::Random;
 /// Largest number of digits of a COUNT for XAUTOCLAIM.
 const CLAIM_COUNT_DIGITS_MAX: usize = 6;
 
+/// The reply of DIGEST for the value `abc`.
+const DIGEST_OF_ABC: &str = "78af5f94892f3950";
+
 const KEYS: &[&[u8]] = &[
     b"a",
     b"b",
@@ -141,7 +144,7 @@ const PATTERNS: &[&str] = &[
 
 const CHANNELS: &[&[u8]] = &[b"a", b"b", b"ab", b"{t}1", b"news", b""];
 
-/// Rules for ACL SETUSER. None of them names a command or a category that differs between Redis 7.0 and 7.2.
+/// Rules for ACL SETUSER.
 const RULES: &[&str] = &[
     "on",
     "off",
@@ -292,10 +295,8 @@ pub fn random_command(random: &mut Random, sorting: bool) -> Vec<Vec<u8>> {
     if random.chance(8) && !is_command(&command) {
         command = wrap(command, random);
     }
-    // Adds arguments to short calls of COMMAND. Without arguments, the reply has all commands, and 7.2 has more of
-    // them. The required number of arguments also differs, and an error in MULTI would abort the transaction on one
-    // server only.
-    while is_command(&command) && command.len() < 4 {
+    // Adds arguments to short calls of COMMAND. Without arguments, the reply has all commands, which is slow.
+    while is_command(&command) && command.len() < 3 {
         command.push(b"word".to_vec());
     }
     command
@@ -333,13 +334,17 @@ pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool)
         let is_number = |word: &[u8]| word.iter().all(u8::is_ascii_digit);
         command.iter_mut().filter(|word| is_number(word)).for_each(|word| word.truncate(CLAIM_COUNT_DIGITS_MAX));
     }
+    // Replaces digests with a wrong length. With GET, the oracle sends two replies for them.
+    if command[0].eq_ignore_ascii_case(b"SET") {
+        for at in 4..command.len() {
+            if command[at - 1].to_ascii_uppercase().starts_with(b"IFD") && command[at].len() != DIGEST_OF_ABC.len() {
+                command[at] = DIGEST_OF_ABC.into();
+            }
+        }
+    }
     // Adds an end to the range of BITCOUNT. Only Valkey accepts a range without one.
     if command[0].eq_ignore_ascii_case(b"BITCOUNT") && command.len() == 3 {
         command.push(b"-1".to_vec());
-    }
-    // Removes WITHSCORE, which the oracle (7.0) does not have.
-    if [&b"ZRANK"[..], b"ZREVRANK"].contains(&command[0].to_ascii_uppercase().as_slice()) {
-        command.truncate(3);
     }
     if sorting || template.contains("<border>") {
         command.iter_mut().flatten().filter(|byte| **byte == 0).for_each(|byte| *byte = b'0');
@@ -483,6 +488,7 @@ fn fill(word: &str, random: &mut Random) -> Vec<u8> {
         "<latitude>" => format!("{}.{}", random.between(-86, 86), random.below(1000)).into_bytes(),
         "<distance>" => random.pick(&["100", "1000", "0", "5000.5", "20000", "-1", "x"]).as_bytes().to_vec(),
         "<timeout>" => random.pick(&["0.001", "0.001", "0.001", "-1", "x", "", "1e400", "nan"]).as_bytes().to_vec(),
+        "<digest>" => random.pick(&[DIGEST_OF_ABC, DIGEST_OF_ABC, "0123456789abcdef", "abc"]).as_bytes().to_vec(),
         "<value>" => value(random),
         "<integer>" => integer(random),
         "<float>" => match random.below(3) {
@@ -575,8 +581,8 @@ fn random_payload(random: &mut Random) -> Vec<u8> {
         }
         1 => payload.truncate(random.below(payload.len())),
         2 => {
-            // Both servers accept versions up to 10, and neither accepts 200.
-            let version = random.pick(&[0, 1, 6, 9, 10, 200]);
+            // Both servers accept versions up to 14, and neither accepts 200.
+            let version = random.pick(&[0, 1, 6, 9, 10, 14, 200]);
             payload = [random.pick(PAYLOAD_VALUES), &[version, 0]].concat();
             payload.extend_from_slice(&crc64(0, &payload).to_le_bytes());
         }

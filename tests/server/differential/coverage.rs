@@ -1,9 +1,9 @@
 //! Checks that the templates cover the commands of the oracle. Every command needs a template, or an entry with a
-//! reason in [`EXCLUDED`]. For the commands of most groups, the templates must have all documented options.
+//! reason in [`EXCLUDED`]. For all commands that use keys, the templates must have all documented options.
 
-use super::SHARED_OPTIONS;
+use super::Servers;
 use super::templates::templates_of;
-use crate::support::{Reply, Server};
+use crate::support::{Program, Reply};
 
 /// Commands that are not compared, with the reason.
 const EXCLUDED: &[(&str, &str)] = &[
@@ -17,6 +17,8 @@ const EXCLUDED: &[(&str, &str)] = &[
     ("PFSELFTEST", "takes long, and always returns the same"),
     ("PSYNC", "needs other servers"),
     ("QUIT", "closes the connection"),
+    ("READONLY", "Cairn accepts it without a cluster, like Valkey"),
+    ("READWRITE", "Cairn accepts it without a cluster, like Valkey"),
     ("REPLCONF", "needs other servers"),
     ("REPLICAOF", "needs other servers"),
     ("ROLE", "needs other servers"),
@@ -26,17 +28,22 @@ const EXCLUDED: &[(&str, &str)] = &[
     ("SYNC", "needs other servers"),
 ];
 
-/// Groups of commands whose documented options must all be in templates.
-const GROUPS: &[&str] = &["string", "list", "set", "sorted-set", "hash", "bitmap", "transactions"];
+/// Groups of commands without keys. For all other groups, the documented options must be in templates.
+const SERVER_GROUPS: &[&str] = &["cluster", "connection", "module", "server"];
 
 #[test]
-fn every_command_has_a_template_or_a_reason_for_none() {
-    let oracle = Server::start_redis(SHARED_OPTIONS);
-    let reply = oracle.client().run("COMMAND LIST");
-    let all = reply.items().iter().map(|name| name.text().to_ascii_uppercase());
+fn every_command_has_a_template_or_a_reason_for_none_needs_valkey() {
+    let servers = Servers::start(Program::Redis8);
+    let [reply, of_module] =
+        ["COMMAND LIST", "COMMAND LIST FILTERBY MODULE vectorset"].map(|line| servers.oracle.client().run(line));
+    let all = reply
+        .items()
+        .iter()
+        .filter(|name| !of_module.items().contains(name))
+        .map(|name| name.text().to_ascii_uppercase());
     // Leaves out subcommands. Their names are like `config|get`.
     let commands: Vec<String> = all.filter(|name| !name.contains('|')).collect();
-    assert!(commands.len() >= 240, "{} commands", commands.len());
+    assert!(commands.len() >= 270, "{} commands", commands.len());
     let has_template = |name: &str| !templates_of(name).is_empty();
     let is_excluded = |name: &str| EXCLUDED.iter().any(|(excluded, _)| *excluded == name);
     let missing: Vec<&String> = commands.iter().filter(|name| !has_template(name) && !is_excluded(name)).collect();
@@ -63,13 +70,14 @@ fn collect_options(arguments: &Reply, options: &mut Vec<String>) {
 }
 
 #[test]
-fn templates_have_all_documented_options() {
-    let oracle = Server::start_redis(SHARED_OPTIONS);
-    let documented = oracle.client().run("COMMAND DOCS");
+fn templates_have_all_documented_options_needs_valkey() {
+    let servers = Servers::start(Program::Redis8);
+    let documented = servers.oracle.client().run("COMMAND DOCS");
     let mut commands = 0;
     for [name, documentation] in documented.items().as_chunks().0 {
         let group = field(documentation, "group").expect("a command has a group");
-        if !GROUPS.iter().any(|known| known.as_bytes() == group.bytes()) {
+        let is_excluded = EXCLUDED.iter().any(|(excluded, _)| excluded.eq_ignore_ascii_case(name.text()));
+        if is_excluded || SERVER_GROUPS.contains(&group.text()) {
             continue;
         }
         commands += 1;
@@ -86,5 +94,5 @@ fn templates_have_all_documented_options() {
             assert!(words.iter().any(|word| option.eq_ignore_ascii_case(word)), "no template of {name} has {option}");
         }
     }
-    assert!(commands > 100, "{commands} commands are documented");
+    assert!(commands > 200, "{commands} commands are documented");
 }

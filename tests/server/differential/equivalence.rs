@@ -1,14 +1,18 @@
 //! Decides whether two different replies are equivalent. Replies may differ for these reasons:
 //! - They depend on the time, on random numbers or on the order of a hash table.
-//! - The oracle is Redis 7.0, while Cairn behaves like Redis 7.2.
+//! - docs/differences.md lists the difference.
 //! - The oracle has a fault that Cairn does not copy.
 
 use std::fmt;
 
-use cairn::base::number::{format_double, parse_i64};
+use cairn::base::number::parse_i64;
 
 use super::scripts::ANY_COMMAND;
 use crate::support::{Reply, escape};
+
+/// Replies of OBJECT ENCODING for the same value: that of Cairn, and that of the oracle.
+const OTHER_ENCODINGS: [(&[u8], &[u8]); 4] =
+    [(b"embstr", b"raw"), (b"listpack", b"listpackex"), (b"listpack", b"quicklist"), (b"quicklist", b"listpack")];
 
 /// The queued commands of a transaction. With them, the parts of the reply to EXEC can be compared.
 #[derive(Default)]
@@ -59,9 +63,9 @@ pub fn without_script(command: &[Vec<u8>]) -> &[Vec<u8>] {
 /// Returns true if the reply of the tested server is equivalent to that of the oracle. The bytes of the replies differ.
 pub fn are_equivalent(command: &[Vec<u8>], tested: &Reply, oracle: &Reply, queued: &QueuedCommands) -> bool {
     if tested == oracle {
-        // The replies have equal values, but different bytes. Only the digits of doubles may differ, and not for
-        // example the form of a null.
-        return has_doubles(tested) && are_equivalent_doubles(tested, oracle);
+        // The replies have equal values, but different bytes. Only the sign of a zero may differ, and not for example
+        // the form of a null.
+        return has_doubles(tested) && are_equivalent_scores(tested, oracle);
     }
     are_equivalent_replies(command, tested, oracle) || are_equivalent_transactions(command, tested, oracle, queued)
 }
@@ -102,13 +106,6 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
     if inspected_command.is_some_and(has_different_keys) {
         return true;
     }
-    // 7.2 has other texts after NOPERM.
-    if let (Reply::Error(ours), Reply::Error(theirs)) = (tested, oracle)
-        && ours.starts_with(b"NOPERM ")
-        && theirs.starts_with(b"NOPERM ")
-    {
-        return true;
-    }
     let inner = without_script(command);
     if inner.len() < command.len() {
         return are_equivalent_replies(inner, tested, oracle);
@@ -129,31 +126,20 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         (b"SSCAN", Reply::Array(ours), Reply::Array(theirs)) => are_equivalent_pages(ours, theirs, 1),
         (b"HSCAN", Reply::Array(ours), Reply::Array(theirs)) => are_equivalent_pages(ours, theirs, 2),
         (b"ZSCAN", Reply::Array(ours), Reply::Array(theirs)) => {
-            are_equivalent_pages(ours, &with_short_scores(theirs), 2)
+            are_equivalent_pages(&with_plain_scores(ours), &with_plain_scores(theirs), 2)
         }
         (b"ACL", Reply::Array(_), Reply::Array(_)) if subcommand == b"LOG" => true,
-        (b"ACL", Reply::Array(ours), Reply::Array(_)) if subcommand == b"CAT" && command.len() == 3 => {
-            let newer = ["script|show", "xackdel", "xcfgset", "xdelex", "xidmprecord", "xnack"].map(Reply::bulk);
-            let older = ours.iter().filter(|name| !newer.contains(name)).cloned().collect();
-            sorted(&Reply::Array(older), 1) == sorted(oracle, 1)
-        }
-        (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
-            ours.iter().filter(|name| name.bytes() != b"array").eq(theirs)
+        // Only Valkey has SCRIPT SHOW.
+        (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" && command.len() == 3 => {
+            let shared: Vec<Reply> = ours.iter().filter(|name| name.bytes() != b"script|show").cloned().collect();
+            same_members(&shared, theirs)
         }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
-        (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs))
-            if subcommand == b"DRYRUN" && are_equivalent_denials(ours, theirs) =>
-        {
-            true
-        }
         // The oracle repeats the command in its reply only up to the first zero byte.
         (b"ACL", Reply::Bulk(_), Reply::Bulk(_)) => command.iter().any(|word| word.contains(&0)),
-        // 7.2 shows the rules for commands in another form. ACL DRYRUN tests which commands they allow.
-        (b"ACL", _, _) if subcommand == b"GETUSER" && !tested.is_error() => {
-            without_rules(tested) == without_rules(oracle)
-        }
-        (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"LIST" => ours.len() == theirs.len(),
+        // Only Valkey has the field `databases`.
+        (b"ACL", _, _) if subcommand == b"GETUSER" => without_field(tested, "databases") == *oracle,
         (b"ACL", _, _) if sorted(tested, 1).is_some() => sorted(tested, 1) == sorted(oracle, 1),
         (b"EVAL" | b"EVAL_RO", _, _) if sorted(tested, 1).is_some() => sorted(tested, 1) == sorted(oracle, 1),
         (b"EVAL" | b"EVAL_RO" | b"EVALSHA" | b"EVALSHA_RO" | b"FCALL" | b"FCALL_RO", _, _) => {
@@ -162,31 +148,20 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // The order of libraries and functions is that of a hash table.
         (b"FUNCTION", Reply::Array(_), Reply::Array(_)) => deeply_sorted(tested) == deeply_sorted(oracle),
         (b"FUNCTION", Reply::Bulk(ours), Reply::Bulk(theirs)) => subcommand == b"DUMP" && ours.len() == theirs.len(),
-        (b"COMMAND", Reply::Array(_), Reply::Array(_)) if command.len() > 2 && subcommand == b"GETKEYSANDFLAGS" => {
-            have_same_keys(command, tested, oracle)
-        }
         // In a transaction, the oracle returns another error if there are replies before this one.
         (b"SCRIPT", Reply::Error(_), Reply::Error(theirs)) if subcommand == b"DEBUG" => {
             theirs.ends_with(b"must be called outside a pipeline")
         }
         (b"PUBSUB", Reply::Array(_), Reply::Array(_)) => sorted(tested, 1) == sorted(oracle, 1),
         (b"CONFIG", _, _) if subcommand == b"GET" => sorted(tested, 2) == sorted(oracle, 2),
-        // The list of valid words has become longer.
-        (b"CONFIG", Reply::Error(ours), Reply::Error(theirs)) => {
-            String::from_utf8_lossy(ours)
-                .replace("volatile-lrm, ", "")
-                .replace("allkeys-lrm, ", "")
-                .replace("ocaSTIV", "")
-                .as_bytes()
-                == theirs
-        }
-        // 7.2 has more commands, and more information about each.
+        // `metadata.rs` compares the descriptions of all commands.
         (b"COMMAND", _, _) if command.len() <= 2 => !tested.is_error() && !oracle.is_error(),
         (b"COMMAND", Reply::Array(_), Reply::Array(_)) if subcommand == b"LIST" => {
             sorted(tested, 1) == sorted(oracle, 1)
         }
         // These replies have names, versions, times and counters.
-        (b"HELLO", _, _) => !tested.is_error() && shape(tested) == shape(oracle),
+        (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
+        (b"MODULE", Reply::Array(ours), Reply::Array(_)) => ours.is_empty(),
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {
             !tested.is_error() && !oracle.is_error()
@@ -196,11 +171,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (name, _, _)
             if [&b"Z"[..], b"BZ"].iter().any(|start| name.starts_with(start))
-                && are_equivalent_doubles(tested, oracle) =>
+                && are_equivalent_scores(tested, oracle) =>
         {
             true
         }
-        (b"LPOS", Reply::Error(ours), _) => ours.starts_with(b"ERR value is out of range, value must between"),
         // The members are random.
         (b"SRANDMEMBER" | b"HRANDFIELD" | b"ZRANDMEMBER", _, _) => shape(tested) == shape(oracle),
         (b"XPENDING" | b"XINFO", _, _) if !tested.is_error() => stable_fields(tested) == stable_fields(oracle),
@@ -210,57 +184,29 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         {
             stable_fields(tested) == stable_fields(oracle)
         }
-        (b"XREAD" | b"XREADGROUP", Reply::Error(ours), Reply::Error(theirs))
-            if ours.starts_with(b"ERR Unbalanced '") =>
-        {
-            theirs.starts_with(b"ERR Unbalanced XREAD ")
-        }
-        // The id + exists only since Redis 7.4. Cairn supports it.
-        (b"XREAD" | b"XREADGROUP", _, Reply::Error(theirs)) if command.iter().any(|word| word == b"+") => {
-            theirs.starts_with(b"ERR Invalid stream ID")
-        }
         // The first 16 bytes of a HyperLogLog have the cached count, and whether it is valid. Both may differ.
         (b"GET", Reply::Bulk(ours), Reply::Bulk(theirs)) if ours.starts_with(b"HYLL") && ours.len() == theirs.len() => {
             ours[16..] == theirs[16..]
         }
-        // Payloads of sets and hashes have the order of a hash table, those of streams have the times of consumers.
-        (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs)) if matches!(ours.first(), Some(2 | 4 | 19)) => {
-            // Cairn adds the active times before the version and the checksum, which have 10 bytes.
-            let active_times = memchr::memmem::find(ours, b"\xfa\x12cairn-active-times");
-            active_times.map_or(ours.len(), |at| at + 10) == theirs.len()
-        }
-        // Payloads of small sorted sets have the scores as text, and 7.0 writes more digits.
-        (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs))
-            if [ours, theirs].iter().all(|dump| dump.first() == Some(&17)) =>
-        {
-            theirs.contains(&b'.') || theirs.contains(&b'e')
-        }
-        // Payloads of lists show how the list is split into nodes. This depends on the directives when the list grew.
-        (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs))
-            if [ours, theirs].iter().all(|dump| dump.first() == Some(&18)) =>
-        {
-            true
-        }
+        (b"DUMP", Reply::Bulk(ours), Reply::Bulk(theirs)) => are_equivalent_payloads(ours, theirs),
         (b"RANDOMKEY", Reply::Bulk(_), Reply::Bulk(_)) => true,
         // Expired keys may already be removed or not.
         (b"DBSIZE", Reply::Integer(_), Reply::Integer(_)) => true,
         (b"TIME", Reply::Array(_), Reply::Array(_)) => true,
-        // Ids, sizes, times and reference counts.
+        // Ids, sizes and times.
         (b"CLIENT", Reply::Integer(_), Reply::Integer(_)) => subcommand == b"ID",
-        (b"OBJECT", Reply::Integer(_), Reply::Integer(_)) => subcommand != b"ENCODING",
+        (b"OBJECT", Reply::Integer(_), Reply::Integer(_)) => subcommand == b"IDLETIME" || subcommand == b"FREQ",
         (b"MEMORY" | b"SLOWLOG", Reply::Integer(_), Reply::Integer(_)) => true,
         // The oracle ignores everything after a zero byte in an argument. Cairn does not copy this.
         (b"SCAN" | b"SSCAN" | b"HSCAN" | b"ZSCAN", _, _) if command[1..].iter().any(|word| word.contains(&0)) => true,
         (_, Reply::Error(_), Reply::Error(_)) if command.iter().any(|word| word.contains(&0)) => true,
         // The oracle also returns the size of an expired key.
         (b"MEMORY", Reply::Null, Reply::Integer(_)) => true,
-        // Since 7.2, a short list is a listpack.
-        (b"OBJECT", Reply::Bulk(ours), Reply::Bulk(theirs)) => ours == b"listpack" && theirs == b"quicklist",
-        // 7.2 has another error for a timeout that is too large.
-        (_, Reply::Error(ours), Reply::Error(theirs)) if ours.starts_with(b"ERR timeout is out") => {
-            theirs.starts_with(b"ERR timeout is negative")
+        (b"OBJECT", Reply::Bulk(ours), Reply::Bulk(theirs)) => {
+            OTHER_ENCODINGS.iter().any(|(our_name, their_name)| ours == our_name && theirs == their_name)
         }
-        _ => differs_between_versions(command),
+        // The oracle checks a client name only up to the first zero byte.
+        _ => subcommand == b"SETNAME" && command.get(2).is_some_and(|name| name.contains(&0)),
     }
 }
 
@@ -283,28 +229,18 @@ fn has_different_keys(call: &[Vec<u8>]) -> bool {
             || is(name, &["XREADGROUP"]) && options.iter().take(3).any(|word| is(word, &["STREAMS"])))
 }
 
-/// Compares two replies of ACL DRYRUN. 7.2 begins the text with the name of the user, 7.0 with "This user".
-fn are_equivalent_denials(ours: &[u8], theirs: &[u8]) -> bool {
-    let rest = |text: &[u8]| {
-        let at = text.windows(4).position(|part| part == b" has").unwrap_or_default();
-        text[at..].to_vec()
-    };
-    theirs.starts_with(b"This user has ") && rest(ours) == rest(theirs)
-}
-
-/// Returns true if the command would change the data on one server only: 7.0 does not allow blocking commands in
-/// scripts, 7.2 does.
-pub fn changes_data_differently(command: &[Vec<u8>]) -> bool {
-    const REFUSED_IN_SCRIPTS: &[&[u8]] =
-        &[b"BLPOP", b"BRPOP", b"BLMOVE", b"BRPOPLPUSH", b"BZPOPMIN", b"BZPOPMAX", b"WAIT"];
-    let inner = without_script(command);
-    inner.len() < command.len() && REFUSED_IN_SCRIPTS.contains(&name_of(inner).as_slice())
-}
-
-/// Returns true if 7.0 and 7.2 have different replies to the command.
-fn differs_between_versions(command: &[Vec<u8>]) -> bool {
-    // 7.0 checks a client name only up to the first zero byte.
-    command.len() > 2 && command[1].eq_ignore_ascii_case(b"SETNAME") && command[2].contains(&0)
+/// Compares two DUMP payloads without their versions and checksums. Cairn writes the oldest format that has the value.
+fn are_equivalent_payloads(ours: &[u8], theirs: &[u8]) -> bool {
+    const END_BYTES: usize = 10;
+    match (ours[0], theirs[0]) {
+        // Sets and hashes have the order of a hash table.
+        (2, 2) | (4, 4) => ours.len() == theirs.len(),
+        // Redis 7.0 has no listpacks for sets, and no idempotent producers in streams.
+        (2, 20) | (19, 27) => true,
+        // The nodes of a list depend on the directives at the time when the list grew.
+        (18, 18) => true,
+        _ => ours[..ours.len() - END_BYTES] == theirs[..theirs.len() - END_BYTES],
+    }
 }
 
 fn close(ours: i64, theirs: i64, tolerance: i64) -> bool {
@@ -335,36 +271,48 @@ fn has_doubles(reply: &Reply) -> bool {
     }
 }
 
-/// Compares replies with doubles. Since 7.2, doubles have only the necessary digits; 7.0 writes 17 digits. The oracle
-/// can also lose the sign of a negative zero when it converts a sorted set to the encoding for large ones.
-fn are_equivalent_doubles(ours: &Reply, theirs: &Reply) -> bool {
+/// Compares replies with scores. The oracle can lose the sign of a negative zero when it converts a sorted set to the
+/// encoding for large ones.
+fn are_equivalent_scores(ours: &Reply, theirs: &Reply) -> bool {
     match (ours, theirs) {
         (Reply::Double(ours), Reply::Double(theirs)) => {
             ours.to_bits() == theirs.to_bits() || (*ours == 0.0 && ours.is_sign_negative() && *theirs == 0.0)
         }
         (Reply::Array(ours), Reply::Array(theirs)) => {
             ours.len() == theirs.len()
-                && ours.iter().zip(theirs).all(|(ours, theirs)| are_equivalent_doubles(ours, theirs))
+                && ours.iter().zip(theirs).all(|(ours, theirs)| are_equivalent_scores(ours, theirs))
         }
         (Reply::Bulk(ours), Reply::Bulk(theirs)) if ours == b"-0" && theirs == b"0" => true,
-        (Reply::Bulk(ours), Reply::Bulk(theirs)) if ours != theirs => {
-            let number = std::str::from_utf8(theirs).ok().and_then(|text| text.parse().ok());
-            number.is_some_and(|number| format_double(number).as_bytes() == ours)
-        }
         _ => ours == theirs,
     }
 }
 
-/// Returns a reply of ZSCAN with its scores written as in 7.2.
-fn with_short_scores(page: &[Reply]) -> Vec<Reply> {
+/// Returns a reply of ZSCAN with its scores in one notation. For a large sorted set, the oracle writes 17 digits.
+fn with_plain_scores(page: &[Reply]) -> Vec<Reply> {
     let mut page = page.to_vec();
     if let Some(Reply::Array(items)) = page.get_mut(1) {
         for score in items.iter_mut().skip(1).step_by(2) {
-            let number = std::str::from_utf8(score.bytes()).ok().and_then(|text| text.parse().ok());
-            *score = Reply::bulk(&format_double(number.expect("a score is a number")));
+            // The addition removes the sign of a zero.
+            *score = Reply::Double(score.text().parse::<f64>().expect("a score is a number") + 0.0);
         }
     }
     page
+}
+
+/// Returns a reply without the field `name` in all of its maps, and in its arrays of names and values.
+fn without_field(reply: &Reply, name: &str) -> Reply {
+    let is_kept = |key: &Reply| *key != Reply::bulk(name);
+    match reply {
+        Reply::Map(pairs) => {
+            let kept = pairs.iter().filter(|(key, _)| is_kept(key));
+            Reply::Map(kept.map(|(key, value)| (key.clone(), without_field(value, name))).collect())
+        }
+        Reply::Array(items) => {
+            let kept = items.chunks(2).filter(|pair| is_kept(&pair[0])).flatten();
+            Reply::Array(kept.map(|item| without_field(item, name)).collect())
+        }
+        other => other.clone(),
+    }
 }
 
 /// Returns the structure of a reply, without the values.
@@ -388,11 +336,20 @@ fn is_at_limit(reply: &Reply) -> bool {
 }
 
 /// Returns the parts of a reply about a stream that must be equal. Leaves out times, the number of radix tree nodes,
-/// and fields that only 7.2 has. Also leaves out the lag of a group and its number of read entries, which the oracle
-/// gets wrong after entries were removed. `stream_lag.rs` compares these fields with Valkey.
+/// and the fields that Cairn shows only if a stream uses their feature. Also leaves out the lag of a group and its number
+/// of read entries, which the oracle gets wrong after entries were removed. `stream_lag.rs` compares these with Valkey.
 fn stable_fields(reply: &Reply) -> String {
-    const NEW_FIELDS: &[&[u8]] = &[b"inactive", b"active-time"];
-    const VARIABLE_FIELDS: &[&[u8]] = &[b"idle", b"seen-time", b"radix-tree-nodes", b"lag", b"entries-read"];
+    const OPTIONAL_FIELDS: &[&[u8]] = &[
+        b"idmp-duration",
+        b"idmp-maxsize",
+        b"pids-tracked",
+        b"iids-tracked",
+        b"iids-added",
+        b"iids-duplicates",
+        b"nacked-count",
+    ];
+    const VARIABLE_FIELDS: &[&[u8]] =
+        &[b"idle", b"inactive", b"seen-time", b"active-time", b"radix-tree-nodes", b"lag", b"entries-read"];
     let is_in = |name: &Reply, names: &[&[u8]]| matches!(name, Reply::Bulk(name) if names.contains(&name.as_slice()));
     match reply {
         Reply::Map(pairs) => {
@@ -409,8 +366,11 @@ fn stable_fields(reply: &Reply) -> String {
             let (mut text, mut rest) = (String::from("["), &items[..]);
             while let [first, more @ ..] = rest {
                 rest = match more {
-                    [_, more @ ..] if is_in(first, NEW_FIELDS) => more,
-                    [_, more @ ..] if is_in(first, VARIABLE_FIELDS) => more,
+                    [_, more @ ..] if is_in(first, OPTIONAL_FIELDS) => more,
+                    [_, more @ ..] if is_in(first, VARIABLE_FIELDS) => {
+                        text += &stable_fields(first);
+                        more
+                    }
                     _ => {
                         text += &stable_fields(first);
                         more
@@ -425,65 +385,13 @@ fn stable_fields(reply: &Reply) -> String {
     }
 }
 
-/// Returns a reply of ACL GETUSER without the rules for commands.
-fn without_rules(reply: &Reply) -> Vec<String> {
-    let items: Vec<Reply> = match reply {
-        Reply::Map(pairs) => pairs.iter().flat_map(|(name, value)| [name.clone(), value.clone()]).collect(),
-        Reply::Array(items) => items.clone(),
-        other => vec![other.clone()],
-    };
-    let commands = Reply::bulk("commands");
-    let mut fields = Vec::new();
-    for (at, item) in items.iter().enumerate() {
-        match item {
-            _ if at > 0 && items[at - 1] == commands => {}
-            Reply::Array(selectors) if selectors.iter().any(|one| matches!(one, Reply::Array(_) | Reply::Map(_))) => {
-                fields.push(selectors.iter().map(|one| without_rules(one).join(" ")).collect());
-            }
-            Reply::Array(words) | Reply::Set(words) => {
-                // 7.2 shows this flag for every user, 7.0 only if a rule has set it.
-                let words = words.iter().filter(|word| **word != Reply::bulk("sanitize-payload")).cloned().collect();
-                fields.push(format!("{:?}", sorted(&Reply::Array(words), 1)));
-            }
-            other => fields.push(format!("{other:?}")),
-        }
-    }
-    fields
-}
-
 /// Unix times in milliseconds between 2017 and 2065. Integers in this range are treated as times.
 const TIMES_MS: std::ops::Range<i64> = 1_500_000_000_000..3_000_000_000_000;
-
-/// Compares the keys in replies of COMMAND GETKEYSANDFLAGS. 7.2 has other flags for the keys of these commands.
-fn have_same_keys(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -> bool {
-    const CHANGED_COMMANDS: &[&[u8]] = &[
-        b"BITFIELD",
-        b"EVAL",
-        b"EVALSHA",
-        b"EVAL_RO",
-        b"EVALSHA_RO",
-        b"FCALL",
-        b"FCALL_RO",
-        b"GETEX",
-        b"PFCOUNT",
-        b"SET",
-        b"SORT",
-        b"SORT_RO",
-        b"XADD",
-        b"XAUTOCLAIM",
-    ];
-    let keys =
-        |reply: &Reply| -> Vec<String> { reply.items().iter().map(|key| format!("{:?}", key.items()[0])).collect() };
-    CHANGED_COMMANDS.contains(&command[2].to_ascii_uppercase().as_slice()) && keys(tested) == keys(oracle)
-}
 
 /// Compares errors of scripts. The error of the oracle may also have the position in the script. Cairn leaves it out if
 /// the error comes from the last call of the script.
 fn are_equivalent_errors(tested: &Reply, oracle: &Reply) -> bool {
     let (Reply::Error(ours), Reply::Error(theirs)) = (tested, oracle) else { return false };
-    if ours.starts_with(b"ERR ACL failure in script: ") && theirs.starts_with(b"ERR The user executing the script ") {
-        return true;
-    }
     let without = |text: &[u8]| {
         let text = String::from_utf8_lossy(text).replacen("ERR user_script:1: ", "ERR ", 1);
         text.split(" script: ").next().unwrap_or_default().to_owned()
@@ -506,25 +414,6 @@ fn deeply_sorted(reply: &Reply) -> String {
             format!("{{{}}}", pairs.join(" "))
         }
         other => format!("{other:?}"),
-    }
-}
-
-/// Returns commands that create the consumers of this command. 7.2 creates them when the command succeeds, 7.0 does
-/// not.
-pub fn created_consumers(command: &[Vec<u8>]) -> Vec<Vec<Vec<u8>>> {
-    let create = |key: &[u8], group: &[u8], consumer: &[u8]| {
-        [b"XGROUP", &b"CREATECONSUMER"[..], key, group, consumer].map(<[u8]>::to_vec).to_vec()
-    };
-    let command = without_script(command);
-    match (name_of(command).as_slice(), command) {
-        (b"XCLAIM" | b"XAUTOCLAIM", [_, key, group, consumer, ..]) => vec![create(key, group, consumer)],
-        (b"XREADGROUP", _) => {
-            let at = |word: &[u8]| command.iter().position(|one| one.eq_ignore_ascii_case(word));
-            let (Some(group), Some(streams)) = (at(b"GROUP"), at(b"STREAMS")) else { return Vec::new() };
-            let keys = &command[streams + 1..];
-            keys[..keys.len() / 2].iter().map(|key| create(key, &command[group + 1], &command[group + 2])).collect()
-        }
-        _ => Vec::new(),
     }
 }
 

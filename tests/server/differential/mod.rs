@@ -1,4 +1,4 @@
-//! Sends the same random commands to the tested server and to redis-server (the oracle), and compares the replies.
+//! Sends the same random commands to the tested server and to Redis 8.8 (the oracle), and compares the replies.
 //!
 //! If a reply differs, the test removes all commands that are not needed to see the difference, and then reports the
 //! rest.
@@ -7,11 +7,14 @@
 //! - CAIRN_DIFF_FAMILIES: families of commands, for example `keys,lists`
 //! - CAIRN_DIFF_SEED: the seed of a run, to repeat it
 //! - CAIRN_DIFF_SECONDS: duration of the test
-//! - CAIRN_DIFF_ORACLE: another binary than /usr/bin/redis-server
+//!
+//! Redis 8.8 is installed together with Valkey, so the tests have `valkey` in their names.
 
 mod commands;
 mod coverage;
 mod equivalence;
+mod events;
+mod metadata;
 mod newer_peers;
 mod scripts;
 mod server_templates;
@@ -27,7 +30,8 @@ use crate::support::{
 
 pub use commands::any_command;
 use commands::{random_command, subscriber_command};
-use equivalence::{QueuedCommands, are_equivalent, changes_data_differently, created_consumers, without_script};
+use equivalence::{QueuedCommands, are_equivalent};
+use events::EventListener;
 pub use newer_peers::{newer_command, redis_8_data_command};
 use subscriber::Subscriber;
 
@@ -61,8 +65,7 @@ const RESET: &[&str] = &[
     "SCRIPT FLUSH",
     "ACL DELUSER tester",
     "ACL SETUSER limited reset on ~a* %R~b %W~c &news -@all +@read +set +config|get -get +@scripting +@transaction",
-    // The oracle (7.0) does not have this directive, and stores small sets that are not all integers in hash tables.
-    "CONFIG SET set-max-listpack-entries 0",
+    "CONFIG SET set-max-listpack-entries 128 maxmemory-policy noeviction notify-keyspace-events E",
 ];
 /// One more command at the start of sequences with SORT.
 const RESET_SORTING: &str = "CONFIG SET zset-max-listpack-entries 0";
@@ -129,6 +132,7 @@ impl Servers {
         let mut pairs: Vec<Pair> = (0..CONNECTIONS).map(|index| self.connect(protocols[index])).collect();
         let mut subscribers: Vec<Subscriber> =
             (1..=SUBSCRIBERS).map(|index| Subscriber::new(self, protocols[index])).collect();
+        let events = EventListener::new(self);
         let mut outcome = None;
         for (index, step) in steps.iter().enumerate() {
             let report = match step.connection.checked_sub(CONNECTIONS) {
@@ -142,7 +146,8 @@ impl Servers {
         }
         let in_messages = subscribers.iter_mut().find_map(Subscriber::finish);
         let at_end = |report| Difference { step: None, report };
-        outcome.or(in_messages.map(at_end)).or_else(|| control.compare_data(self.program).map(at_end))
+        let in_events = events.finish(&mut control);
+        outcome.or(in_messages.or(in_events).map(at_end)).or_else(|| control.compare_data(self.program).map(at_end))
     }
 
     /// Removes steps as long as there is still a difference.
@@ -203,20 +208,10 @@ impl Pair {
     fn compare(&mut self, command: &[Vec<u8>]) -> Option<String> {
         let name = command[0].to_ascii_uppercase();
         // Some commands are not compared in a transaction:
-        // - After commands for a consumer, the data would differ until EXEC.
         // - HELLO changes how the rest of the reply to EXEC must be decoded.
         // - CONFIG affects the later commands of the same transaction only in the oracle.
-        let is_skipped_in_multi = uses_consumer(&without_script(command)[0]) || name == b"HELLO" || name == b"CONFIG";
-        if self.queued.is_open() && is_skipped_in_multi || changes_data_differently(command) {
+        if self.queued.is_open() && (name == b"HELLO" || name == b"CONFIG") {
             return None;
-        }
-        // 7.0 accepts an id below that of a deleted entry, 7.2 does not. So the tested server runs XSETID first, and
-        // the oracle only if it succeeds. Running it twice has the same effect as once.
-        if without_script(command)[0].eq_ignore_ascii_case(b"XSETID") {
-            let is_refused = |reply: &Reply| matches!(reply, Reply::Error(text) if text.windows(19).any(|part| part == b"current max_deleted"));
-            if self.queued.is_open() || is_refused(&self.tested.command(command)) {
-                return None;
-            }
         }
         if name == b"HELLO" {
             // The decoder for RESP3 also decodes errors and arrays of RESP2.
@@ -234,10 +229,6 @@ impl Pair {
             || are_equivalent(command, &tested.0, &oracle.0, &self.queued)
             || self.have_same_distances(command, &tested.0, &oracle.0);
         self.queued.update(command, &oracle.0);
-        if !oracle.0.is_error() {
-            // 7.2 creates a consumer at once, 7.0 only with its first entry.
-            created_consumers(command).iter().for_each(|command| drop(self.oracle.command(command)));
-        }
         (!is_same).then(|| {
             format!("{}\n    tested {}\n    oracle {}", format_command(command), escape(&tested.1), escape(&oracle.1))
         })
@@ -262,8 +253,8 @@ impl Pair {
 
     /// Compares all keys of all databases.
     fn compare_data(&mut self, oracle: Program) -> Option<String> {
-        // Newer servers have other limits for their encodings.
-        let encoding = (oracle == Program::Redis).then_some("OBJECT ENCODING *");
+        // Valkey has other limits for its encodings.
+        let encoding = (oracle == Program::Redis8).then_some("OBJECT ENCODING *");
         for database in 0..16 {
             self.run(&[b"SELECT".to_vec(), database.to_string().into_bytes()]);
             let all_keys = [b"KEYS".to_vec(), b"*".to_vec()];
@@ -308,11 +299,6 @@ fn read_command(value_type: &[u8]) -> &'static str {
     }
 }
 
-/// Returns true if the command has a consumer as an argument, and creates it if it does not exist.
-fn uses_consumer(name: &[u8]) -> bool {
-    [&b"XREADGROUP"[..], b"XCLAIM", b"XAUTOCLAIM"].contains(&name.to_ascii_uppercase().as_slice())
-}
-
 fn format_command(command: &[Vec<u8>]) -> String {
     command.iter().map(|part| format!("\"{}\"", escape(part))).collect::<Vec<_>>().join(" ")
 }
@@ -327,8 +313,8 @@ fn kind_of(steps: &[Step], difference: &Difference) -> String {
 }
 
 #[test]
-fn random_commands_have_the_same_replies() {
-    compare_sequences(Program::Redis, seconds(60) * 9 / 10, |random| {
+fn random_commands_have_the_same_replies_needs_valkey() {
+    compare_sequences(Program::Redis8, seconds(60) * 8 / 10, |random| {
         let sorting = random.chance(50);
         let step = |_| {
             let count = if templates::is_chosen("server") { CONNECTIONS + SUBSCRIBERS } else { CONNECTIONS };
@@ -387,11 +373,11 @@ fn compare_sequences(oracle: Program, duration: Duration, sequence: impl Fn(&mut
 /// Both servers return the same bytes for damaged requests. They also send the same protocol errors, and close the
 /// connection after the same requests.
 #[test]
-fn damaged_requests_have_the_same_replies() {
+fn damaged_requests_have_the_same_replies_needs_valkey() {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");
     println!("CAIRN_DIFF_SEED={seed}");
     let mut random = Random::new(seed);
-    let servers = Servers::start(Program::Redis);
+    let servers = Servers::start(Program::Redis8);
     // A few changed bytes must not turn these commands into one that only one of the servers has.
     let valid = [
         encode_command(&["SET", "key", "value"]),

@@ -14,7 +14,20 @@ const DATA: &[&str] = &[
     "SADD <set> a|b|c|d",
 ];
 
-const REDIS: &[&str] = &[
+pub const REDIS: &[&str] = &[
+    "SET <key> abc|<value> IFEQ|IFNE abc|<integer> [GET] [KEEPTTL]",
+    "SET <key> abc|<value> {NX|XX} IFDEQ|IFDNE <digest> [GET] [PXAT 4000000000000|1]",
+    "DELEX <key> [IFEQ|IFNE abc|<integer>]",
+    "DELEX <key> IFDEQ|IFDNE <digest>",
+    "DIGEST <key>",
+    "MSETEX 1|1|2|0|x <key> <value> [<key> <value>] {NX|XX|KEEPTTL} [EX|PX|EXAT|PXAT 4000000000000|0|x]",
+    "HEXPIREAT <hash> 4000000000|4000000001|1|-1|x [NX|XX|GT|LT] FIELDS 1|2|0 a|b [c]",
+    "HEXPIRE|HPEXPIRE <hash> 0|-1|x|9223372036854775807 [NX|XX|GT|LT] FIELDS 1|2|0 a|b [c]",
+    "HEXPIRETIME|HPERSIST|HGETDEL <hash> FIELDS 1|2|0 a|b [c]",
+    "HTTL|HPTTL <hash> FIELDS 1|2|0 none [other]",
+    "HGETEX <hash> EX|PX|EXAT 0|-1|x FIELDS 1 a|b",
+    "HSETEX <hash> EX|PX|EXAT 0|-1|x FIELDS 1 a|b x",
+    "INCREX <key> EX|PX 0|-1|x",
     "INCREX <key> [BYINT <integer>] [LBOUND <integer>] [UBOUND <integer>] [SATURATE] [PXAT <time>] [ENX]",
     "INCREX <key> BYFLOAT <float> [LBOUND <float>] [UBOUND <float>] [SATURATE] [PERSIST]",
     "INCREX <key> {SATURATE|PERSIST|ENX} {BYINT|BYFLOAT|LBOUND|UBOUND <integer>} {EXAT|PXAT <time>}",
@@ -40,7 +53,7 @@ const REDIS: &[&str] = &[
 ];
 
 /// Commands for data that only Redis 8 can hold. The ids of the stream are in the future, so `*` does not depend on the time.
-const REDIS_8_DATA: &[&str] = &[
+pub const REDIS_8_DATA: &[&str] = &[
     "ARSET a|b 0|1|2|5|127|200|-1|x 7|-3|0.5|Text|text [12|1e3|abc]",
     "ARMSET a|b {0|3|4|130 1|2|ABC} 1|6 9|x [8]",
     "ARINSERT a|b 1|2|x {3|y}",
@@ -81,7 +94,7 @@ const VALKEY: &[&str] = &[
 ];
 
 /// Commands of Redis 8 that change or show the state of the server.
-const REDIS_SERVER: &[&str] = &[
+pub const REDIS_SERVER: &[&str] = &[
     "HOTKEYS START METRICS 1|1|2|0|x CPU|NET [NET] [COUNT 5|5|0|65] [DURATION 1000|1000|-1] [SAMPLE 1|2|0] [SLOTS 1 5]",
     "HOTKEYS STOP|RESET",
     "CLIENT KILL MAXAGE 100000|0|-1|x [TYPE normal]",
@@ -112,12 +125,14 @@ const VALKEY_SERVER: &[&str] = &[
     "SCRIPT LOAD return",
     "SCRIPT SHOW 63143b6f8007b98c53ca2149822777b3566f9241|0000000000000000000000000000000000000000",
     "BGSAVE CANCEL",
+    "READONLY|READWRITE",
+    "ACL SETUSER tester resetkeys clearselectors (db=1) (+get)",
     "CLUSTER GETSLOTMIGRATIONS|CANCELSLOTMIGRATIONS",
     "CLUSTERSCAN 0",
 ];
 
 /// Returns a command of Redis 8. Some have a wrong argument.
-fn redis_command(random: &mut Random) -> Vec<Vec<u8>> {
+pub(super) fn redis_command(random: &mut Random) -> Vec<Vec<u8>> {
     fill_template(random.pick(&[DATA, REDIS].concat()), random, false)
 }
 

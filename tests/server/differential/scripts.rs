@@ -1,7 +1,6 @@
 //! Valid and invalid scripts and libraries for random commands.
 
-/// Scripts whose result is the same on both servers. None of them raises an error that is a table without a text, which
-/// crashes the oracle. None uses `os`, which the oracle of Debian does not have.
+/// Scripts whose result is the same on both servers.
 pub const SCRIPTS: &[&str] = &[
     "return 1",
     "return '1'",
@@ -74,9 +73,13 @@ pub const SCRIPTS: &[&str] = &[
     "return redis.replicate_commands()",
     "return {redis.REPL_ALL, redis.REPL_AOF, redis.REPL_NONE, redis.LOG_WARNING}",
     "return redis.set_repl(99)",
+    "return redis.set_repl()",
+    "return {redis.REDIS_VERSION, redis.REDIS_VERSION_NUM}",
+    "return {ok=ARGV[1] and string.gsub(ARGV[1], '%z', '')}",
     "return redis.breakpoint()",
     "return redis.acl_check_cmd('GET', KEYS[1])",
     "return redis.acl_check_cmd('NOSUCH', KEYS[1])",
+    "return redis.acl_check_cmd('GET')",
     "redis.call('SET', KEYS[1], ARGV[1]) return redis.call('GET', KEYS[1])",
     "local got = redis.call('GET', KEYS[1]) return {type(got), got}",
     "return redis.pcall('INCR', KEYS[1])",
@@ -92,6 +95,7 @@ pub const SCRIPTS: &[&str] = &[
     "return redis.call('SET', KEYS[1], {})",
     "local got = redis.call('SET', KEYS[1], 3.5) return redis.call('GET', KEYS[1])",
     "local got = redis.call('SET', KEYS[1], 1e20) return redis.call('GET', KEYS[1])",
+    "redis.call('SET', KEYS[1], (tonumber(ARGV[1]) or 1) / 7) return redis.call('GET', KEYS[1])",
     "return redis.call('SET', KEYS[1], nil)",
     "return redis.pcall('MULTI')",
     "return redis.pcall('SUBSCRIBE', 'x')",
@@ -101,6 +105,9 @@ pub const SCRIPTS: &[&str] = &[
     "error('plain')",
     "error({err='MY table'})",
     "error()",
+    "error({})",
+    "return type(os.clock())",
+    "return os.time()",
     "error('at level', 2)",
     "return pcall(error, 'caught')",
     "return {pcall(function() return redis.call('NOSUCH') end)}",

@@ -39,11 +39,13 @@ pub const SERVER: &[&str] = &[
     "ACL GENPASS x|0|-1|5000|<value>",
     "ACL LOAD|SAVE",
     "AUTH [default|junk] <value>",
-    "ASKING|READONLY|READWRITE [<value>]",
+    "ASKING [<value>]",
     "CLUSTER INFO|NODES|SLOTS|HELP|MYID|JUNK|SAVECONFIG [<value>]",
     "CLUSTER KEYSLOT|ADDSLOTS|FORGET <value> [<value>]",
     "CLIENT GETNAME|GETREDIR|TRACKINGINFO [<value>]",
     "CLIENT REPLY ON|JUNK",
+    "CLIENT NO-TOUCH ON|OFF|JUNK",
+    "CLIENT SETINFO LIB-NAME|LIB-VER|JUNK <pattern>",
     "CLIENT PAUSE x|-1|-9 [WRITE|ALL|JUNK]",
     "CLIENT UNPAUSE",
     "CLIENT INFO <value>",
@@ -93,6 +95,8 @@ pub const SERVER: &[&str] = &[
     "TIME <value>",
     "WAIT 0|-1|x 1|-1|x",
     "WAIT 1 1",
+    "WAITAOF 2|x|-1 0|-1|x 1|-1|x",
+    "WAITAOF 0 -1|x 1",
 ];
 
 /// The commands of connections that subscribe to channels.

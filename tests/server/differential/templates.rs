@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use super::newer_peers::{REDIS, REDIS_8_DATA, REDIS_SERVER};
 use super::server_templates::{SCRIPTS, SERVER, SUBSCRIBER};
 use crate::support::Random;
 
@@ -162,8 +163,8 @@ const SETS: &[&str] = &[
     "DEL <lone>",
     "SSCAN <set> 0 COUNT 1000000 {MATCH <pattern>}",
     "SSCAN <set> 0 COUNT 0|-1|x|1e3",
-    "SSCAN <set> x|1x",
-    "SSCAN <set> 0 JUNK|TYPE <member> {<member>}",
+    "SSCAN <set> x|1x|-1|",
+    "SSCAN <set> 0 JUNK|TYPE|NOVALUES <member> {<member>}",
     "SORT|SORT_RO <set> {ALPHA} {DESC} {LIMIT <index> <index>}",
     "SORT|SORT_RO <set> BY w_*|h_*->f {DESC} {LIMIT <index> <index>} {GET #|w_*}",
     "SET <weight> <float>|<member>",
@@ -174,9 +175,7 @@ const SETS: &[&str] = &[
     "COPY <set> <set> REPLACE",
     "EXPIRE <set> <time>",
     "DUMP <set>",
-    // Higher than the number of members in one command. If a SADD has more members than the limit, 7.2 creates a hash
-    // table even if some members are equal; 7.0 does not.
-    "CONFIG SET set-max-intset-entries 12|512",
+    "CONFIG SET set-max-intset-entries|set-max-listpack-entries 0|3|12|512",
 ];
 
 const SORTED_SETS: &[&str] = &[
@@ -188,7 +187,7 @@ const SORTED_SETS: &[&str] = &[
     "ZCARD <zset>",
     "ZSCORE <zset> <member>",
     "ZMSCORE <zset> <member> {<member>}",
-    "ZRANK|ZREVRANK <zset> <member>",
+    "ZRANK|ZREVRANK <zset> <member> [WITHSCORE]",
     "ZCOUNT <zset> <border> <border>",
     "ZRANGE <zset> <index> <index> {REV|WITHSCORES|LIMIT}",
     "ZRANGE <zset> 0 -1 WITHSCORES",
@@ -252,18 +251,19 @@ const HASHES: &[&str] = &[
     "HINCRBYFLOAT <hash> <member> <float>",
     "HRANDFIELD <hash> [<few>] [WITHVALUES]",
     "HRANDFIELD <hash> x||0|-9223372036854775808|9223372036854775807|9223372036854775808 [WITHVALUES|JUNK]",
-    "HSCAN <hash> 0 COUNT 1000000 {MATCH <pattern>}",
+    "HSCAN <hash> 0 COUNT 1000000 {MATCH <pattern>} [NOVALUES]",
 ];
 
 const STREAMS: &[&str] = &[
     "XADD <stream> <id> <member> <member> {<member> <member>}",
     "XADD <stream> <id> a <member> b <member>",
     "XADD <stream> {NOMKSTREAM} {MAXLEN|MINID {=|~} <count> {LIMIT <count>}} <id> <member> <member>",
+    "XADD <stream> LIMIT <count> <id> <member> <member>",
     "XLEN <stream>",
     "XRANGE|XREVRANGE <stream> <id> <id> {COUNT <count>}",
     "XRANGE <stream> - +",
     "XDEL <stream> <id> {<id>}",
-    "XTRIM <stream> MAXLEN|MINID|JUNK {=} <count> {LIMIT <count>}",
+    "XTRIM <stream> MAXLEN|MINID|JUNK {=|~} <count> {LIMIT <count>}",
     "XREAD {COUNT <count>} STREAMS <stream> [<stream>] <id> [<id>]",
     "XREAD {BLOCK 1} {COUNT <count>} STREAMS <stream> <id>",
     "XGROUP CREATE <stream> g1|g2 <id>|$ {MKSTREAM} {ENTRIESREAD <count>}",
@@ -271,12 +271,12 @@ const STREAMS: &[&str] = &[
     "XGROUP SETID <stream> g1|g2 <id>|$ {ENTRIESREAD <count>}",
     "XGROUP DESTROY <stream> g1|g2",
     "XGROUP CREATECONSUMER|DELCONSUMER <stream> g1|g2 alice|bob",
-    "XREADGROUP GROUP g1|g2 alice|bob {COUNT <count>} {NOACK} STREAMS <stream> >",
+    "XREADGROUP GROUP g1|g2 alice|bob {COUNT <count>} {NOACK} [BLOCK 1] STREAMS <stream> >",
     "XREADGROUP GROUP g1|g2 alice|bob {COUNT <count>} {NOACK} STREAMS <stream> [<stream>] <id>|> [<id>|>]",
     "XACK <stream> g1|g2 <id> {<id>}",
     "XPENDING <stream> g1|g2",
     "XPENDING <stream> g1|g2 {IDLE 0} <id> <id> <count> [alice|bob]",
-    "XCLAIM <stream> g1|g2 alice|bob 0 <id> {<id>} {IDLE 0} {RETRYCOUNT <count>} {FORCE} {JUSTID} {LASTID <id>}",
+    "XCLAIM <stream> g1|g2 alice|bob 0 <id> {<id>} {IDLE|TIME 0} {RETRYCOUNT <count>} {FORCE} {JUSTID} {LASTID <id>}",
     "XAUTOCLAIM <stream> g1|g2 alice|bob 0|x|-1 <id> {COUNT <count>} {JUSTID}",
     "XSETID <stream> <id> {ENTRIESADDED <count>} {MAXDELETEDID <id>}",
     "XINFO STREAM|GROUPS <stream>",
@@ -299,6 +299,10 @@ const OTHERS: &[&str] = &[
     "GEOSEARCHSTORE <geo> <geo> FROMMEMBER <member> BYRADIUS <distance> km {STOREDIST}",
     "GEORADIUS|GEORADIUS_RO <geo> <longitude> <latitude> <distance> km {ASC} {COUNT <count>} {WITHDIST}",
     "GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO <geo> <member> <distance> km {DESC} {WITHCOORD}",
+    "GEOSEARCH <geo> FROMLONLAT <longitude> <latitude> BYRADIUS <distance> ft|mi ASC {WITHCOORD|WITHHASH}",
+    "GEOSEARCHSTORE <geo> <geo> FROMLONLAT <longitude> <latitude> BYBOX <distance> <distance> m|ft|mi {ASC|DESC} [COUNT 1000|0 [ANY]]",
+    "GEORADIUS|GEORADIUS_RO <geo> <longitude> <latitude> <distance> m|ft|mi DESC [COUNT 1000 ANY] {WITHCOORD|WITHHASH} [STORE|STOREDIST <geo>]",
+    "GEORADIUSBYMEMBER|GEORADIUSBYMEMBER_RO <geo> <member> <distance> m|ft|mi ASC [COUNT 1000 ANY] {WITHDIST|WITHHASH} [STORE|STOREDIST <geo>]",
     "OBJECT ENCODING <list>|<set>|<zset>|<hash>|<stream>",
     "TYPE <list>|<set>|<zset>|<hash>|<stream>",
     "DEL|UNLINK|EXISTS|TOUCH <list>|<set> <zset>|<hash> {<stream>}",
@@ -308,7 +312,6 @@ const OTHERS: &[&str] = &[
     "EXPIRE <list>|<set>|<zset>|<hash> <time>",
     "CONFIG SET list-max-listpack-size 4|-2",
     "CONFIG SET hash-max-listpack-entries|zset-max-listpack-entries 3|128|512",
-    // Higher than the number of members in one SADD. See the same directive above.
     "CONFIG SET set-max-intset-entries 12|512",
 ];
 
@@ -345,13 +348,14 @@ pub fn is_chosen(family: &str) -> bool {
     CHOSEN.iter().any(|(name, _)| *name == family)
 }
 
-/// Returns the templates of a command in all families, and those for subscribers.
+/// Returns the templates of a command in all families, those for subscribers and those of newer commands.
 pub fn templates_of(name: &str) -> Vec<&'static str> {
     let is_of_command = |template: &str| {
         let names = template.split(' ').next().unwrap_or_default();
         names.split('|').any(|word| word.eq_ignore_ascii_case(name))
     };
-    let all = families().flat_map(|(_, templates)| templates).chain(SUBSCRIBER).copied();
+    let all = families().flat_map(|(_, templates)| templates).chain(SUBSCRIBER);
+    let all = all.chain([REDIS, REDIS_8_DATA, REDIS_SERVER].into_iter().flatten()).copied();
     all.filter(|template| is_of_command(template)).collect()
 }
 
