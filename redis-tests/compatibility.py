@@ -11,7 +11,7 @@ runs the tests and writes this page.
 A unit is a file of the suite. Some tests are left out. Their reasons are below and in `redis-tests/skip.txt`. Tests that the
 suite itself skips are not counted, for example those with the tags `large-memory` and `needs:debug`.
 
-The suite is that of Redis {version}, but Cairn behaves like later versions. If the suite of 7.2 expects another result of a test, this
+The suite is that of Redis {version}, but Cairn behaves like later versions. If the suite of 8.8 expects another result of a test, this
 result is expected here, too. Some tests are adapted for other reasons. All of them are listed below, and in
 `redis-tests/expectations.py`.
 """
@@ -19,7 +19,7 @@ result is expected here, too. Some tests are adapted for other reasons. All of t
 
 def write(outcomes, left_out, skips, changed, version):
     """Writes the page. `outcomes` has the results of the units, `left_out` the reasons of units that were not run, and
-    `changed` the unit, the tests and the reason of each different expectation of 7.2.
+    `changed` the unit, the tests and the reason of each different expectation of 8.8.
     """
     rows, reasons = [], {}
     total_passed = total_out = total_failed = 0
