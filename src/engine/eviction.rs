@@ -131,19 +131,22 @@ impl Evictor {
         let used_bytes = if ignores_limit { config.maxmemory } else { counted_bytes(engine) };
         let excess = used_bytes.saturating_sub(config.maxmemory);
         self.free_bytes = config.maxmemory.saturating_sub(used_bytes);
-        if excess == 0 || engine.cluster.imports.give_up_for_memory() {
+        if excess == 0 {
             engine.memory.over_limit_timer.stop(engine);
             return EvictionResult::UnderLimit;
         }
         engine.memory.over_limit_timer.start();
-        let policy = config.maxmemory_policy;
-        if policy == MaxmemoryPolicy::Noeviction || config.import_mode || sink.is_some_and(|sink| !sink.is_running()) {
-            return EvictionResult::Failed;
+        let is_forbidden = config.maxmemory_policy == MaxmemoryPolicy::Noeviction || config.import_mode;
+        let mut result = if is_forbidden || sink.is_some_and(|sink| !sink.is_running()) {
+            EvictionResult::Failed
+        } else {
+            let clock = AccessClock::at(now_ms, lfu_config(config));
+            let propagator = Propagator::for_engine(engine, sink, lane, true);
+            self.free_memory(&EvictionRun { engine, config, propagator, now_ms, clock }, excess)
+        };
+        if result == EvictionResult::Failed && engine.cluster.imports.give_up_for_memory() {
+            result = EvictionResult::UnderLimit;
         }
-        let clock = AccessClock::at(now_ms, lfu_config(config));
-        let propagator = Propagator::for_engine(engine, sink, lane, true);
-        let run = EvictionRun { engine, config, propagator, now_ms, clock };
-        let result = self.free_memory(&run, excess);
         if result == EvictionResult::UnderLimit {
             engine.memory.over_limit_timer.stop(engine);
         }

@@ -1,7 +1,8 @@
 //! The connections on which this node receives slots in atomic moves. `cluster::moves` decides what happens.
 //!
 //! A source connects like a client, and a worker runs its commands. [`SlotImport`] limits them to the slots of the move.
-//! An import must not cost this node any of its own keys. So it fails if memory or disk space becomes short.
+//! Like the writes of clients, they make this node evict keys. Imported keys are never evicted, because later commands
+//! may change them. An import fails if no other key can be evicted, or if disk space becomes short.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use crate::base::clock;
 use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::protocol::{Establish, Signal, SyncCommand};
 use crate::cluster::moves::{MoveEvent, MoveName};
+use crate::config::choices::MaxmemoryPolicy;
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
 use crate::replication::primary::has_timed_out;
@@ -75,8 +77,10 @@ impl SlotImport {
     }
 
     fn find_shortage(&self, engine: &Engine) -> Option<String> {
-        let (limit_bytes, now_ms) = (engine.config.load().maxmemory, clock::steady_ms());
-        if limit_bytes > 0 && eviction::counted_bytes(engine) > limit_bytes {
+        let (config, now_ms) = (engine.config.load(), clock::steady_ms());
+        // With another policy, eviction ends the import if it finds no key.
+        let is_limited = config.maxmemory > 0 && config.maxmemory_policy == MaxmemoryPolicy::Noeviction;
+        if is_limited && eviction::counted_bytes(engine) > config.maxmemory {
             return Some(OUT_OF_MEMORY.into());
         }
         if now_ms < self.disk_checked_ms.load(Ordering::Relaxed) + DISK_CHECK_MS || engine.effect_sink().is_none() {
@@ -106,7 +110,7 @@ impl SlotImports {
         self.all.lock().retain(|other| other.client.id != import.client.id);
     }
 
-    /// Ends the imports, because the memory is full. Returns true if this frees memory soon.
+    /// Ends the imports, because the memory is full and no key can be evicted. Returns true if this frees memory soon.
     pub(super) fn give_up_for_memory(&self) -> bool {
         let can_free_imported_keys = self.can_free_imported_keys.load(Ordering::Relaxed);
         if can_free_imported_keys {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::cluster_tool::{run, text};
 use crate::support::{
     Client, Counters, Load, Node, Protocol, Random, Reply, SILENT_TIMEOUT, SetOnDrop, check, encode_command,
     seed_from_environment, start_cluster, start_cluster_with, wait_until, wait_within,
@@ -186,23 +187,57 @@ fn waiting_clients_learn_of_the_handover() {
 }
 
 #[test]
-fn a_target_without_memory_refuses_the_move_and_evicts_nothing() {
+fn a_target_that_can_evict_no_key_refuses_the_move() {
     let nodes = start_cluster("cc", 2);
     let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
     send_all(&mut source, (0..200).map(|at| format!("SETRANGE {{bar}}{at} 100000 x")));
     send_all(&mut target, (0..100).map(|at| format!("SET {{foo}}{at} x")));
     let limit = target.info("memory", "used_memory").parse::<u64>().unwrap() + 5_000_000;
-    check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
-    assert_eq!(begin_move(&nodes[0], &nodes[1], RANGE), Reply::ok());
-    wait_until("the move has failed", || {
-        target.run("SET {foo}0 y") == Reply::ok() && last_move(&nodes[0], "state") == "failed"
-    });
-    assert!(last_move(&nodes[0], "message").contains("out of memory"), "{}", last_move(&nodes[0], "message"));
-    assert_eq!(wait_for_end(&nodes[1]), "failed");
-    assert!(stored_keys(&nodes[1]).starts_with("db0:keys=100,"));
-    assert_eq!((target.info("stats", "evicted_keys").as_str(), source.run("DBSIZE")), ("0", Reply::Integer(200)));
+    for policy in ["noeviction", "volatile-lru"] {
+        check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy {policy}"));
+        assert_eq!(begin_move(&nodes[0], &nodes[1], RANGE), Reply::ok());
+        wait_until("the move has failed", || {
+            target.run("SET {foo}0 y") == Reply::ok() && last_move(&nodes[0], "state") == "failed"
+        });
+        assert!(last_move(&nodes[0], "message").contains("out of memory"), "{}", last_move(&nodes[0], "message"));
+        assert_eq!(wait_for_end(&nodes[1]), "failed");
+        assert!(stored_keys(&nodes[1]).starts_with("db0:keys=100,"));
+        assert_eq!((target.info("stats", "evicted_keys").as_str(), source.run("DBSIZE")), ("0", Reply::Integer(200)));
+    }
     check(&mut target, "CONFIG SET maxmemory 0");
     move_slots(&nodes[0], &nodes[1]);
+}
+
+#[test]
+fn a_full_cache_evicts_its_own_keys_for_a_move() {
+    // From Redis, the tool moves the slot key by key.
+    for kinds in ["cc", "rc"] {
+        let nodes = start_cluster(kinds, 2);
+        let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+        send_all(&mut source, (0..50).map(|at| format!("SETRANGE {{bar}}{at} 100000 x")));
+        send_all(&mut target, (0..200).map(|at| format!("SETRANGE {{foo}}{at} 100000 x")));
+        // Only the keys of the target expire. So a key that has moved is not evicted later.
+        send_all(&mut target, (0..200).map(|at| format!("PEXPIREAT {{foo}}{at} {EXPIRY_MS}")));
+        let limit = target.info("memory", "used_memory").parse::<u64>().unwrap() - 1_000_000;
+        check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy volatile-lru"));
+        let moved = run(&["reshard", &nodes[0].address(), "--slots", "5061", "--to", &nodes[1].id()]);
+        assert!(moved.status.success(), "{}", text(&moved));
+        check(&mut target, &format!("CLUSTER COUNTKEYSINSLOT {SLOT} => :50"));
+        assert!((40..150).contains(&target.info("stats", "evicted_keys").parse::<u32>().unwrap()));
+    }
+}
+
+#[test]
+fn an_import_that_exceeds_the_whole_cache_fails_instead_of_losing_keys() {
+    let nodes = start_cluster("cc", 2);
+    let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+    send_all(&mut source, (0..200).map(|at| format!("SETRANGE {{bar}}{at} 100000 x")));
+    let limit = target.info("memory", "used_memory").parse::<u64>().unwrap() + 5_000_000;
+    check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random"));
+    assert_eq!(begin_move(&nodes[0], &nodes[1], RANGE), Reply::ok());
+    assert_eq!(wait_for_end(&nodes[0]), "failed");
+    assert!(last_move(&nodes[0], "message").contains("out of memory"), "{}", last_move(&nodes[0], "message"));
+    assert_eq!((target.info("stats", "evicted_keys").as_str(), source.run("DBSIZE")), ("0", Reply::Integer(200)));
 }
 
 /// The test is the source, so it decides when the move continues.
