@@ -3,35 +3,43 @@
 //!
 //! After a failover, two nodes can have different copies of a key, and either can be newer. Clients use the copy on the
 //! owner of the slot, so this copy stays. The other copy is first saved to a file.
+//!
+//! Only the keys of a move that is known to be open are merged. Other keys outside their owner may have been deleted by
+//! clients. They are saved to the same file, and removed.
 
-use std::fs::OpenOptions;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+mod copies;
+pub(super) mod stray_keys;
+
 use std::time::Duration;
 
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
+use self::copies::COPIES_FILE;
+use self::stray_keys::StrayKeys;
 use super::client::{Client, split_address};
 use super::members::wait;
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
-use crate::base::directory;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-use crate::resp::write_command;
+use crate::engine::cluster::BUS_PORT_OFFSET;
 use crate::tool::ToolStatus;
 
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 const KEYS_PER_REQUEST: &str = "100";
-/// In the working directory. Has a SELECT and a RESTORE for each discarded copy.
-const COPIES_FILE: &str = "discarded-copies.aof";
+/// Before this version, Redis marks a slot as importing if it finds keys of another node at its start.
+const REDIS_WITHOUT_GUESSED_IMPORTS: [u32; 2] = [8, 4];
 
 struct Primary<'c> {
     /// What the node says about itself.
     view: NodeView,
     /// What the node says about all nodes.
     known: Vec<NodeView>,
+    /// The client ports of the node without and with TLS, as far as it tells them.
+    ports: [Option<i64>; 2],
+    /// True if MIGRATE uses TLS on this node. `None` if that is not known.
+    migrates_with_tls: Option<bool>,
     client: Client,
     credentials: &'c Credentials,
 }
@@ -55,6 +63,7 @@ pub fn finish(node: &NodeArguments) -> Result<ToolStatus, String> {
         let owner = finish_slot(&mut primaries, slot).map_err(failed)?;
         println!("All keys of the slot {slot} are on {}.", primaries[owner].view.address);
     }
+    primaries.iter_mut().try_for_each(Primary::discard_stray_keys)?;
     println!("No slot is moving.");
     Ok(ToolStatus::Intact)
 }
@@ -92,13 +101,19 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
     let old_owner = find_owner(primaries, slot)?;
     let new_owner = find_target(primaries, old_owner, slot)?;
     if let Ok([source, target]) = primaries.get_disjoint_mut([old_owner, new_owner]) {
+        target.set_slot(slot, &["IMPORTING", &source.view.id])?;
         move_slot(source, target, slot)?;
     }
+    let old_owner_id = primaries[old_owner].view.id.clone();
     for at in (0..primaries.len()).filter(|at| *at != old_owner) {
         if let Ok([other, owner]) = primaries.get_disjoint_mut([at, new_owner])
             && other.peer(slot, "-<-").or(other.peer(slot, "->-")).is_some()
         {
-            other.move_keys(slot, owner)?;
+            // The owner knows no such move. After a failover of its source, Redis would name the old source.
+            match other.peer(slot, "-<-") == Some(old_owner_id.as_str()) && other.guesses_imports()? {
+                true => other.discard_keys(slot)?,
+                false => other.move_keys(slot, owner)?,
+            }
             other.set_slot(slot, &["STABLE"])?;
         }
     }
@@ -106,15 +121,20 @@ fn finish_slot(primaries: &mut [Primary<'_>], slot: u16) -> Result<usize, String
     Ok(new_owner)
 }
 
+/// Moves a slot that `target` already imports.
 fn move_slot<'c>(source: &mut Primary<'c>, target: &mut Primary<'c>, slot: u16) -> Result<(), String> {
     let target_id = target.view.id.clone();
-    target.set_slot(slot, &["IMPORTING", &source.view.id])?;
     source.set_slot(slot, &["MIGRATING", &target_id])?;
     source.move_keys(slot, target)?;
     target.set_slot(slot, &["NODE", &target_id])?;
     // If this was the last slot of the source, the source may already be a replica.
     let told = source.set_slot(slot, &["NODE", &target_id]);
     told.or_else(|error| if error.contains("only with masters") { Ok(()) } else { Err(error) })
+}
+
+/// Discards the keys that a primary has in the slots of other shards. No slot of the cluster may be open.
+pub fn discard_stray_keys(node: &NodeView, credentials: &Credentials) -> Result<(), String> {
+    Primary::connect(node, credentials)?.discard_stray_keys()
 }
 
 /// Moves slots with MIGRATE, for nodes without atomic moves.
@@ -131,6 +151,7 @@ impl<'c> KeyMover<'c> {
     pub fn move_slot(&mut self, slot: u16) -> Result<(), String> {
         self.check_databases(slot)?;
         let failed = |reason| format!("slot {slot}: {reason}\nThe slot may be open. Run: cairn cluster finish-moves");
+        self.target.open_empty_slot(slot, &self.source.view.id).map_err(failed)?;
         move_slot(&mut self.source, &mut self.target, slot).map_err(failed)
     }
 
@@ -145,14 +166,27 @@ impl<'c> KeyMover<'c> {
     }
 }
 
-fn save_copy(db: &str, key: &[u8], payload: &[u8]) -> std::io::Result<()> {
-    let mut commands = Vec::new();
-    write_command(&mut commands, &["SELECT", db]);
-    write_command(&mut commands, &[b"RESTORE", key, b"0", payload, b"REPLACE"]);
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(COPIES_FILE)?;
-    file.write_all(&commands)?;
-    file.sync_data()?;
-    directory::sync_name(COPIES_FILE.as_ref())
+/// `info` is the reply of a server to INFO.
+fn is_cairn(info: &str) -> bool {
+    !Client::field(info, "cairn_version").is_empty()
+}
+
+/// Returns the client ports of the node `id`, without and with TLS. Servers before Redis 7 name none.
+fn read_ports(client: &mut Client, id: &str) -> [Option<i64>; 2] {
+    let shards = client.run(&["CLUSTER", "SHARDS"]).unwrap_or(OwnedFrame::Null);
+    let mut nodes =
+        Client::items(&shards).iter().filter_map(|shard| Client::entry(shard, "nodes")).flat_map(Client::items);
+    let own = nodes.find(|node| Client::entry_text(node, "id") == id);
+    ["port", "tls-port"].map(|name| Client::integer(Client::entry(own?, name)?))
+}
+
+/// Returns the value of `tls-cluster`. Without the permission for CONFIG, the default port of the bus shows it.
+fn read_tls_cluster(client: &mut Client, node: &NodeView, ports: [Option<i64>; 2]) -> Option<bool> {
+    if let Ok(reply) = client.run(&["CONFIG", "GET", "tls-cluster"]) {
+        return Some(Client::entry_text(&reply, "tls-cluster") == "yes");
+    }
+    let main_port = node.bus_port.parse::<i64>().ok()? - i64::from(BUS_PORT_OFFSET);
+    [false, true].into_iter().find(|has_tls| ports[usize::from(*has_tls)] == Some(main_port))
 }
 
 impl<'c> Primary<'c> {
@@ -160,7 +194,18 @@ impl<'c> Primary<'c> {
         let mut client = Client::connect_within(&node.address, credentials, REPLY_TIMEOUT)?;
         let known = view::read(&mut client)?;
         let view = known.iter().find(|own| own.has("myself") && own.id == node.id).cloned();
-        Ok(Primary { view: view.ok_or(format!("{} has another id now", node.address))?, known, client, credentials })
+        let view = view.ok_or(format!("{} has another id now", node.address))?;
+        let ports = read_ports(&mut client, &view.id);
+        let migrates_with_tls = read_tls_cluster(&mut client, &view, ports);
+        Ok(Primary { view, known, ports, migrates_with_tls, client, credentials })
+    }
+
+    /// Returns true if this server also marks a slot as importing when no move is open.
+    fn guesses_imports(&mut self) -> Result<bool, String> {
+        let info = self.client.text(&["INFO", "server"])?;
+        let version = Client::field(&info, "redis_version");
+        let is_old = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt(REDIS_WITHOUT_GUESSED_IMPORTS);
+        Ok(is_old && !is_cairn(&info) && !view::is_valkey(&info))
     }
 
     /// Returns the id of the node to which (`->-`) or from which (`-<-`) the slot moves.
@@ -184,34 +229,82 @@ impl<'c> Primary<'c> {
         Ok(found)
     }
 
+    /// Returns the next keys of a slot in the selected database. `previous` are the keys that the caller has just removed.
+    fn next_keys(&mut self, slot: u16, previous: &[Vec<u8>]) -> Result<Vec<Vec<u8>>, String> {
+        let reply = self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?;
+        let keys: Vec<Vec<u8>> = Client::items(&reply).iter().filter_map(OwnedFrame::as_bytes).map(Vec::from).collect();
+        if !keys.is_empty() && keys == previous {
+            let address = &self.view.address;
+            return Err(format!(
+                "{address} keeps expired keys of slot {slot}. If it has import-mode on, end the import first."
+            ));
+        }
+        Ok(keys)
+    }
+
+    /// Begins to import a slot, and discards the keys that this node has in it. Redis 8 shows them only in an open slot.
+    fn open_empty_slot(&mut self, slot: u16, owner_id: &str) -> Result<(), String> {
+        self.set_slot(slot, &["IMPORTING", owner_id])?;
+        // In an open slot, the remaining keys would count as moved. The first error is the one to report.
+        self.discard_keys(slot).inspect_err(|_| drop(self.set_slot(slot, &["STABLE"])))
+    }
+
+    fn discard_stray_keys(&mut self) -> Result<(), String> {
+        let found = StrayKeys::read(&mut self.client)?;
+        if found.count <= 0 {
+            return Ok(());
+        }
+        for owner in view::read(&mut self.client)?.iter().filter(|node| !node.has("myself") && node.slot_count() > 0) {
+            for slot in found.slots_of(owner, &mut self.client)?.iter().map(SlotId::number) {
+                self.open_empty_slot(slot, &owner.id)?;
+                self.set_slot(slot, &["STABLE"])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Saves the keys of an importing slot to the file, and removes them.
+    fn discard_keys(&mut self, slot: u16) -> Result<(), String> {
+        let mut count = 0;
+        for db in &self.databases_with(slot)? {
+            self.client.run(&["SELECT", db])?;
+            let mut keys = self.next_keys(slot, &[])?;
+            while !keys.is_empty() {
+                for key in &keys {
+                    self.dump(key)?.map_or(Ok(()), |payload| copies::save(db, key, &payload))?;
+                }
+                copies::sync()?;
+                keys.iter().try_for_each(|key| self.ask("DEL", key).map(drop))?;
+                count += keys.len();
+                keys = self.next_keys(slot, &keys)?;
+            }
+        }
+        if count > 0 {
+            let address = &self.view.address;
+            println!(
+                "{address} had {count} old keys in the slot {slot}. They are removed, and saved in {COPIES_FILE}."
+            );
+        }
+        Ok(())
+    }
+
     /// Moves the keys of a slot in all databases. If both nodes have a key, the value of the owner stays.
     fn move_keys(&mut self, slot: u16, to: &mut Self) -> Result<(), String> {
         let is_owner = self.view.owns(slot);
         for db in &self.databases_with(slot)? {
             self.client.run(&["SELECT", db])?;
             to.client.run(&["SELECT", db])?;
-            let mut previous = Vec::new();
-            while let OwnedFrame::Array(keys) =
-                self.client.run(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), KEYS_PER_REQUEST])?
-                && !keys.is_empty()
-            {
-                if keys == previous {
-                    let address = &self.view.address;
-                    return Err(format!(
-                        "{address} keeps expired keys of slot {slot}. If it has import-mode on, end the import first."
-                    ));
-                }
-                keys.iter()
-                    .filter_map(OwnedFrame::as_bytes)
-                    .try_for_each(|key| self.move_key(db, key, to, is_owner))?;
-                previous = keys;
+            let mut keys = self.next_keys(slot, &[])?;
+            while !keys.is_empty() {
+                keys.iter().try_for_each(|key| self.move_key(db, key, to, is_owner))?;
+                keys = self.next_keys(slot, &keys)?;
             }
         }
         Ok(())
     }
 
     fn move_key(&mut self, db: &str, key: &[u8], to: &mut Self, is_owner: bool) -> Result<(), String> {
-        match self.migrate(db, key, &to.view, false) {
+        match self.migrate(db, key, to, false) {
             Err(error) if error.contains("BUSYKEY") => {}
             Err(error) if error.contains("Bad data format") || error.contains("DUMP payload version") => {
                 let (key, address) = (key.escape_ascii(), &to.view.address);
@@ -223,13 +316,24 @@ impl<'c> Primary<'c> {
             moved => return moved,
         }
         let (owner, other) = if is_owner { (&mut *self, &mut *to) } else { (&mut *to, &mut *self) };
-        let (kept, discarded) = (owner.ask("DUMP", key)?, other.ask("DUMP", key)?);
-        if let Some(payload) = discarded.as_bytes().filter(|_| kept != discarded) {
-            save_copy(db, key, payload).map_err(|error| format!("{COPIES_FILE}: {error}"))?;
+        if let (kept, Some(discarded)) = (owner.dump(key)?, other.dump(key)?)
+            && kept.is_none_or(|kept| !copies::have_same_value(&kept, &discarded))
+        {
+            copies::save(db, key, &discarded).and_then(|()| copies::sync())?;
             let (key, address) = (key.escape_ascii(), &owner.view.address);
             println!("\"{key}\" has two values. That of {address} stays. The other is saved in {COPIES_FILE}.");
         }
-        if is_owner { self.migrate(db, key, &to.view, true) } else { self.ask("DEL", key).map(drop) }
+        if is_owner { self.migrate(db, key, to, true) } else { self.ask("DEL", key).map(drop) }
+    }
+
+    /// Returns the payload of a key, or `None` if this node does not have the key.
+    fn dump(&mut self, key: &[u8]) -> Result<Option<Vec<u8>>, String> {
+        match self.ask("DUMP", key) {
+            Ok(OwnedFrame::BulkString(payload)) => Ok(Some(payload)),
+            // The source of a move redirects for a key that has expired, or that a client has deleted.
+            Err(error) if !error.contains(": ASK ") => Err(error),
+            Ok(_) | Err(_) => Ok(None),
+        }
     }
 
     /// Runs a command on a key, even if this node only imports its slot.
@@ -238,9 +342,12 @@ impl<'c> Primary<'c> {
         self.client.run(&[command.as_bytes(), key])
     }
 
-    fn migrate(&mut self, db: &str, key: &[u8], to: &NodeView, replaces: bool) -> Result<(), String> {
-        let (host, port) = split_address(&to.address);
-        let mut words = vec!["MIGRATE", host, port, "", db, MIGRATE_TIMEOUT_MS];
+    fn migrate(&mut self, db: &str, key: &[u8], to: &Self, replaces: bool) -> Result<(), String> {
+        // `tls-cluster` decides the protocol of MIGRATE. This tool may use the other one.
+        let (host, own_port) = split_address(&to.view.address);
+        let port = self.migrates_with_tls.and_then(|has_tls| to.ports[usize::from(has_tls)]);
+        let port = port.map_or(own_port.to_owned(), |port| port.to_string());
+        let mut words = vec!["MIGRATE", host, &port, "", db, MIGRATE_TIMEOUT_MS];
         words.extend(replaces.then_some("REPLACE"));
         if let Some(password) = &self.credentials.password {
             words.extend(["AUTH2", self.credentials.user.as_deref().unwrap_or("default"), password]);

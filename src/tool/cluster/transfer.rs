@@ -8,6 +8,7 @@ use indicatif::ProgressBar;
 
 use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
+use super::moves::stray_keys::StrayKeys;
 use super::view::{NodeReport, NodeView, is_valkey};
 use super::{Credentials, moves};
 use crate::base::clock;
@@ -69,6 +70,9 @@ pub fn run_quietly(transfer: &Transfer<'_>, credentials: &Credentials) -> Result
     if !can_move_atomically(&mut from, &mut to)? {
         return Err("These nodes must move slots key by key. Use: cairn cluster rebalance".into());
     }
+    if StrayKeys::read(&mut to)?.count > 0 {
+        return Err(format!("{} has keys of other shards. Use: cairn cluster rebalance", transfer.target.address));
+    }
     require_working_replicas(&mut to, transfer.target)?;
     move_atomically(&mut from, transfer.target, &transfer.slots, &Interrupt::default())
 }
@@ -91,6 +95,7 @@ impl Run<'_> {
             let mut mover = moves::KeyMover::connect(source, target, self.credentials)?;
             return slots.iter().try_for_each(|slot| self.run_batch(1, |_| mover.move_slot(slot.number())));
         }
+        moves::discard_stray_keys(target, self.credentials)?;
         let batch_slots = self.pace.max_rate.map_or(BATCH_SLOTS_MAX, |rate| BATCH_SLOTS_MAX.min(usize::from(rate)));
         for batch in slots.chunks(batch_slots) {
             require_working_replicas(&mut to, target)?;
