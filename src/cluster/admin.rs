@@ -139,37 +139,29 @@ impl ClusterState {
     /// CLUSTER DELSLOTS
     pub fn remove_slots(&mut self, slots: &SlotSet) {
         self.changes.commitment = true;
+        self.begin_repair(slots);
         for slot in slots.iter() {
             self.key_moves.open.remove(&slot);
             self.set_owner(slot, None);
         }
     }
 
-    /// Updates the slot states after a start. `slots` are the slots with keys. A primary takes such a
-    /// slot if it has no owner, and marks it as importing if another node owns it.
+    /// Updates the slot states after a start. `slots` are the slots with keys. A primary takes such a slot if it has no
+    /// owner. `moves::stray_keys` decides about the keys in the slots of other nodes.
     pub fn claim_used_slots(&mut self, slots: &SlotSet) {
-        if self.myself().is_replica() || slots.is_empty() {
+        if self.myself().is_replica() {
             return;
         }
-        for slot in slots
-            .iter()
-            .filter(|slot| !self.is_mine(*slot) && self.importing_from(*slot).is_none())
-            .filter(|slot| !self.has_move_record(*slot))
-            .collect::<Vec<_>>()
-        {
-            match self.owner(slot) {
-                None => {
-                    tracing::warn!(
-                        "There are keys for the slot {}, which has no owner. This node takes it.",
-                        slot.number()
-                    );
-                    self.set_owner(slot, Some(self.myself));
-                }
-                Some(owner) => self.mark_as_importing(slot, owner),
+        for slot in slots.iter() {
+            if self.owner(slot).is_none() && self.importing_from(slot).is_none() && !self.has_move_record(slot) {
+                tracing::warn!(
+                    "There are keys for the slot {}, which has no owner. This node takes it.",
+                    slot.number()
+                );
+                self.set_owner(slot, Some(self.myself));
             }
         }
-        self.ping_replicas();
-        self.changes.add(Changes::visible());
+        self.check_loaded_keys(slots);
     }
 
     /// CLUSTER SAVECONFIG

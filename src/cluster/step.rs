@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::current_replicas::Acknowledgements;
 use super::message::{Body, HeartbeatKind, Message, message_flag};
+use super::moves::stray_keys::StrayTask;
 use super::moves::{MoveName, MoveTask, Phase};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::position::{ReplicationId, ShardData};
@@ -127,6 +128,8 @@ pub enum Action {
     /// Another node has taken over these moving slots. If keys are left here, they may be the only copy. The
     /// caller must look for keys, and then call [`ClusterState::finish_exports`].
     CheckExports(Box<SlotSet>),
+    /// Find or remove keys in the slots of other nodes.
+    Strays(StrayTask),
     /// A replica of this node has answered a ping. Wake the clients that wait in CLUSTER SETSLOT.
     ReplicaAnswered,
     /// Become a replica of this primary, or follow it at its new address.

@@ -2,6 +2,7 @@
 
 use super::cluster;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -37,11 +38,14 @@ pub fn failover(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// CLUSTER SYNCSLOTS reports the progress of a slot migration of Valkey or Redis 8. A replica can ignore it: normal
-/// replicated commands add and remove the keys.
+/// CLUSTER SYNCSLOTS reports the progress of a slot migration of Valkey or Redis 8. Normal replicated commands add and
+/// remove its keys. A replica only notes which slots its primary imports.
 pub fn syncslots(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if !is_from_primary(cx) {
         return cluster::syncslots(cx, args);
+    }
+    if let Some(notice) = ImportNotice::parse(&args[2..]) {
+        cx.engine().administer_cluster(|state| state.read_import_of_primary(notice));
     }
     cx.reply.ok();
     Ok(())

@@ -1,4 +1,4 @@
-//! Removes the keys that this primary has in the slots of other shards.
+//! Removes the keys that this primary has in the slots of other shards, and keeps them out of snapshots.
 
 use std::time::Duration;
 
@@ -40,6 +40,14 @@ impl ForeignSlots {
 }
 
 impl Engine {
+    /// Returns the slots that a snapshot file leaves out: an atomic move has not completed their keys, or removes them.
+    pub fn unsaved_slots(&self) -> SlotSet {
+        self.cluster
+            .topology()
+            .map(|topology| topology.moving.hidden.without(&topology.moving.stray))
+            .unwrap_or_default()
+    }
+
     /// Removes the keys of slots that another node has taken over without a move.
     pub fn drop_lost_keys(&self, slots: &SlotSet) {
         for id in slots.iter() {

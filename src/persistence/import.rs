@@ -21,6 +21,8 @@ use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::user_data;
 use crate::base::{clock, directory};
+use crate::cluster::moves::MoveName;
+use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::config::Config;
 use crate::config::choices::VersionCheck;
 use crate::engine::clients::{ClientHandle, Peer};
@@ -35,7 +37,9 @@ use crate::log::directory_lock;
 use crate::log::fsync::FsyncPolicy;
 use crate::rdb::aof::import_state::{self, BACKUP_SUFFIX, ImportState};
 use crate::rdb::aof::{AofEvent, AofFiles};
-use crate::rdb::{CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey};
+use crate::rdb::{
+    CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey,
+};
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
@@ -377,6 +381,10 @@ struct Importer<'e> {
     selected_db: DbIndex,
     /// The value of [`CLUSTER_SLOT_STATES`].
     open_slots: Vec<u8>,
+    /// The atomic imports that were running when the snapshot was written.
+    imports: Vec<ImportNotice>,
+    /// True if the keys of these imports are left out, because nothing else would complete or remove them.
+    skips_imports: bool,
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
@@ -439,6 +447,7 @@ pub struct SyncHeader {
     pub library_codes: Vec<Vec<u8>>,
     /// The value of [`CLUSTER_SLOT_STATES`]. Only Valkey sends it.
     pub open_slots: Vec<u8>,
+    pub imports: Vec<ImportNotice>,
 }
 
 /// Loads the keys in the snapshot of a primary into an empty engine that nobody else uses. Returns the rest.
@@ -446,8 +455,8 @@ pub fn load_snapshot(snapshot: impl Read, engine: &Arc<Engine>) -> Result<SyncHe
     let mut importer = Importer::new(engine);
     (importer.keep_expired, importer.library_codes) = (true, Some(Vec::new()));
     importer.read_snapshot(snapshot)?;
-    let Importer { selected_db, library_codes, open_slots, .. } = importer;
-    Ok(SyncHeader { selected_db, library_codes: library_codes.unwrap_or_default(), open_slots })
+    let Importer { selected_db, library_codes, open_slots, imports, .. } = importer;
+    Ok(SyncHeader { selected_db, library_codes: library_codes.unwrap_or_default(), open_slots, imports })
 }
 
 impl<'e> Importer<'e> {
@@ -466,6 +475,8 @@ impl<'e> Importer<'e> {
             db: 0,
             selected_db: 0,
             open_slots: Vec::new(),
+            imports: Vec::new(),
+            skips_imports: false,
             now_ms: clock::unix_ms(),
             keep_expired: engine.config.load().import_mode,
             library_codes: None,
@@ -474,6 +485,7 @@ impl<'e> Importer<'e> {
     }
 
     fn read_file(&mut self, path: &Path) -> Result<(), String> {
+        self.skips_imports = !self.engine.cluster.is_enabled();
         let file = File::open(path).map_err(|error| error.to_string());
         let read = file.and_then(|file| self.read_snapshot(BufReader::with_capacity(1 << 20, file)));
         read.map_err(|error| format!("{}: {error}", path.display()))
@@ -557,7 +569,22 @@ impl<'e> Importer<'e> {
                 self.db = database_index(number, &self.config)?;
                 Ok(())
             }
+            RdbEvent::Key(saved) if self.skips_imports && self.is_being_imported(saved.key) => Ok(()),
             RdbEvent::Key(saved) => self.insert_key(saved),
+            RdbEvent::SlotImport { name, slots } => {
+                if self.skips_imports {
+                    tracing::warn!(
+                        "The keys of {} slots are left out, because their move was unfinished.",
+                        slots.len()
+                    );
+                }
+                self.imports.extend(MoveName::parse(name).map(|name| ImportNotice::Running(name, slots.into())));
+                Ok(())
+            }
+            RdbEvent::Aux { name, value } if name == CLUSTER_ASM_TASK => {
+                self.imports.extend(ImportNotice::parse_task(value));
+                Ok(())
+            }
             RdbEvent::EmptyKey(key) => {
                 if self.stats.empty < LOGGED_EMPTY_KEYS_MAX {
                     tracing::info!(
@@ -597,6 +624,11 @@ impl<'e> Importer<'e> {
             | RdbEvent::SlotInfo { .. }
             | RdbEvent::End => Ok(()),
         }
+    }
+
+    fn is_being_imported(&self, key: &[u8]) -> bool {
+        let has_key = |notice: &ImportNotice| matches!(notice, ImportNotice::Running(_, slots) if slots.contains(SlotId::of_key(key)));
+        self.imports.iter().any(has_key)
     }
 
     fn insert_key(&mut self, mut saved: SavedKey<'_>) -> Result<(), String> {

@@ -79,8 +79,10 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
     let (keyspace, dialect) = (&engine.keyspace, dialect_for(path, config));
     let thread_count = snapshot_threads::count_for(used_memory_bytes).min(THREADS_MAX);
+    let unsaved = engine.unsaved_slots();
+    let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
     let readers =
-        Arc::new(ReaderGroup::new(keyspace, SlotId::all(), thread_count, || Box::new(write_options(config, dialect))));
+        Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
     // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
     let (observer, libraries) =
         engine.change_feeds(|feeds| (feeds.add_observer(readers.clone()), engine.scripting.libraries.current()));

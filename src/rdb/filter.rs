@@ -53,6 +53,7 @@ pub fn copy_keys(from: impl Read, to: impl Write, mut keeps: impl FnMut(&[u8]) -
             }
             // These counts would include keys that are left out.
             RdbEvent::SlotInfo { .. } => false,
+            RdbEvent::SlotImport { .. } => true,
             RdbEvent::Aux { .. } | RdbEvent::SelectDb(_) | RdbEvent::ResizeDb { .. } | RdbEvent::Library(_) => true,
         };
     }

@@ -74,6 +74,8 @@ pub const CHECKSUM_BYTES: usize = 8;
 pub const REPL_STREAM_DB: &[u8] = b"repl-stream-db";
 /// AUX field in a full sync from Valkey: the slots that are moving to or from the primary.
 pub const CLUSTER_SLOT_STATES: &[u8] = b"cluster-slot-states";
+/// AUX field in a full sync from Redis: the atomic move that is running on the primary.
+pub const CLUSTER_ASM_TASK: &[u8] = b"cluster-asm-task";
 
 /// Opcodes. Smaller bytes are type bytes of values.
 pub mod opcode {

@@ -12,7 +12,9 @@ use super::error::{RdbError, RdbFault};
 use super::format::{CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VERSION_WITH_CHECKSUM, opcode};
 use super::module_data;
 use super::value::{self, ACTIVE_TIMES, ActiveTimes, ValueBuffer};
+use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
+use crate::base::slot_set::SlotSet;
 use crate::store::encoding_limits::EncodingLimits;
 
 #[derive(Clone, Copy, Debug)]
@@ -68,6 +70,11 @@ pub enum RdbEvent<'a> {
         slot: u64,
         keys: u64,
         expiring: u64,
+    },
+    /// An atomic import of Valkey that has not finished. Its keys follow as normal keys.
+    SlotImport {
+        name: &'a [u8],
+        slots: Box<SlotSet>,
     },
     Key(SavedKey<'a>),
     /// The name of a key with an empty collection. Redis does not load such keys.
@@ -211,13 +218,14 @@ impl<R: Read> RdbReader<R> {
                     self.attributes = attributes;
                     return self.module_event(offset, module, false);
                 }
-                // Skips Valkey's record of an unfinished slot migration. The keys migrated so far are in the file as
-                // normal keys. If the migration fails, the primary deletes them.
                 opcode::SLOT_IMPORT => {
                     source.read_string(&mut self.aux)?;
+                    let mut slots = Box::<SlotSet>::default();
                     for _ in 0..source.read_length()? {
-                        let _first_and_last = (source.read_length()?, source.read_length()?);
+                        let numbers = source.read_length()?..=source.read_length()?;
+                        slots.extend(numbers.map_while(|number| SlotId::new(number.try_into().ok()?)));
                     }
+                    return Ok(RdbEvent::SlotImport { name: &self.aux, slots });
                 }
                 opcode::SLOT_INFO => {
                     let (slot, keys, expiring) = (source.read_length()?, source.read_length()?, source.read_length()?);

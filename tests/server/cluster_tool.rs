@@ -15,7 +15,7 @@ pub fn run(arguments: &[&str]) -> Output {
     run_in(Path::new("."), arguments)
 }
 
-fn run_in(directory: &Path, arguments: &[&str]) -> Output {
+pub fn run_in(directory: &Path, arguments: &[&str]) -> Output {
     let output =
         Command::new(env!("CARGO_BIN_EXE_cairn")).current_dir(directory).arg("cluster").args(arguments).output();
     output.expect("start the tool")

@@ -56,6 +56,7 @@ mod scripts;
 mod service;
 mod sets;
 mod sorted_sets;
+mod stray_keys;
 mod stream_lag;
 mod strings;
 mod support;

@@ -23,15 +23,19 @@
 //! - The source takes the slots back only if the target shard has no record, and so can never claim them.
 //!
 //! A node with the record of a source does not claim the slots. So no new epoch of its shard can take them back.
+//!
+//! `stray_keys` has the rule for keys in the slots of other shards, for both kinds of moves.
 
 pub mod by_key;
 mod export;
 mod import;
+pub mod peer_imports;
 mod peers;
 mod phase;
 pub mod protocol;
 mod questions;
 pub mod records;
+pub mod stray_keys;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,6 +44,7 @@ pub use self::phase::{ExportPhase, ImportPhase, Phase};
 use self::protocol::{Establish, Signal};
 pub use self::questions::Answer;
 use self::records::RecordKind;
+use self::stray_keys::Strays;
 use super::admin::AdminResult;
 use super::node::NodeAddress;
 use super::node_id::NodeId;
@@ -165,6 +170,7 @@ pub(super) struct Moves {
     running: Vec<Move>,
     /// The oldest is first.
     ended: VecDeque<Move>,
+    strays: Strays,
 }
 
 /// What the moves mean for the commands of clients. Part of the topology.
@@ -178,6 +184,8 @@ pub struct MovingSlots {
     pub hidden: SlotSet,
     /// The hidden slots whose keys must stay.
     pub importing: SlotSet,
+    /// The hidden slots that belong to no atomic move. See [`stray_keys`].
+    pub stray: SlotSet,
     /// True if commands that can use any slot must wait.
     pub is_handing_over: bool,
 }
@@ -192,7 +200,8 @@ impl ClusterState {
     }
 
     pub(super) fn moving_slots(&self) -> MovingSlots {
-        let mut moving = MovingSlots::default();
+        let stray = self.moves.strays.slots.clone();
+        let mut moving = MovingSlots { hidden: stray.clone(), stray, ..MovingSlots::default() };
         for one in &self.moves.running {
             moving.is_handing_over |= one.phase.is_handover() && !one.is_overdue;
             let kind = one.record_kind();
@@ -416,6 +425,7 @@ impl ClusterState {
 
     /// Does all steps of the moves that are possible now.
     pub(super) fn advance_moves(&mut self) {
+        self.advance_strays();
         // Before the first tick, the data set is not loaded.
         if self.moves.running.is_empty() || self.started_ms == 0 {
             return;
@@ -434,7 +444,7 @@ impl ClusterState {
     }
 
     fn archive_ended_moves(&mut self) {
-        let Moves { running, ended } = &mut self.moves;
+        let Moves { running, ended, .. } = &mut self.moves;
         ended.extend(running.extract_if(.., |one| one.phase == Phase::Ended).filter(|one| one.outcome.is_some()));
         ended.drain(..ended.len().saturating_sub(ENDED_MOVES_MAX));
     }

@@ -113,7 +113,7 @@ impl ClusterState {
         self.inherit_record(record);
     }
 
-    fn inherit_record(&mut self, MoveRecord { name, kind, peer, epoch, slots }: MoveRecord) {
+    pub(super) fn inherit_record(&mut self, MoveRecord { name, kind, peer, epoch, slots }: MoveRecord) {
         let phase = Phase::Inherited(kind);
         let at = self.find_move(name).unwrap_or_else(|| self.add_move(name, peer, slots.clone(), phase));
         let one = &mut self.moves.running[at];
@@ -269,11 +269,15 @@ impl ClusterState {
 
     /// Replaces the records of this replica by those that its primary lists.
     pub(in crate::cluster) fn read_records_of_primary(&mut self, header: &Header, listed: &[MoveRecord]) {
-        if self.moves.running.is_empty() && listed.is_empty() || !header.has(cairn_flag::MOVE_RECORDS) {
+        if self.moves.running.is_empty() && listed.is_empty() {
             return;
         }
         // The same heartbeat may have made this node a replica.
         self.hand_moves_to_primary();
+        if !header.has(cairn_flag::MOVE_RECORDS) {
+            // Such a primary does not continue the imports of its predecessor. See `peer_imports` for its own.
+            return self.end_inherited_imports(|record| record.peer != header.sender);
+        }
         let before: Vec<MoveRecord> = self.move_records().collect();
         let had = |name, kind| before.iter().any(|old| (old.name, old.kind) == (name, kind));
         // The primary may have learned of the new owner before this node. Until then, a promotion must not take the slots.

@@ -12,7 +12,7 @@ use crate::cluster::moves::{ExportPhase, Outcome, Phase};
 use crate::cluster::{Settings, SlotSet};
 
 const TIMEOUT_MS: u64 = 4000;
-const HEALING_MS: u64 = 40_000;
+pub(super) const HEALING_MS: u64 = 40_000;
 /// A move has fewer changes of a phase than this.
 const STEPS: u64 = 23;
 const FAULTS: u64 = 8;
@@ -22,7 +22,7 @@ const VICTIMS: u64 = 4;
 const FIRST_LARGE_CASE: u64 = 461;
 
 /// Returns a cluster of three shards with clients. `spare` more primaries have no slots.
-fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> World {
+pub(super) fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> World {
     let mut world = World::new(seed, 3 * (replicas + 1) + spare, settings);
     (world.full_sync_ms, world.network.skips_encoding) = (50..300, seed % 16 != 1);
     world.create_cluster(3, replicas);
@@ -31,21 +31,21 @@ fn cluster(seed: u64, replicas: usize, spare: usize, settings: &Settings) -> Wor
     world
 }
 
-fn slots(count: usize) -> SlotSet {
+pub(super) fn slots(count: usize) -> SlotSet {
     SlotId::all().take(count).collect()
 }
 
-fn begin(world: &mut World, source: MachineId, target: MachineId, slots: SlotSet) -> Result<(), String> {
+pub(super) fn begin(world: &mut World, source: MachineId, target: MachineId, slots: SlotSet) -> Result<(), String> {
     let target = world.id_of(target);
     world.administer(source, |state| state.begin_exports(&[(slots, target)]))
 }
 
-fn phases(world: &World) -> Vec<Phase> {
+pub(super) fn phases(world: &World) -> Vec<Phase> {
     let phases = world.running().flat_map(|(_, state)| state.moves().into_iter().map(|one| one.phase));
     phases.filter(|phase| *phase != Phase::Ended).collect()
 }
 
-fn outcome(world: &World, id: MachineId) -> Option<Outcome> {
+pub(super) fn outcome(world: &World, id: MachineId) -> Option<Outcome> {
     world.machines[id].state.as_ref()?.moves().first()?.outcome.clone()
 }
 
@@ -60,7 +60,7 @@ fn run_steps(world: &mut World, count: u64) {
 }
 
 /// Asserts that all moves end without an operator, and that no key is lost or in two shards.
-fn assert_settled(world: &mut World) {
+pub(super) fn assert_settled(world: &mut World) {
     world.run_until(HEALING_MS, |world| phases(world).is_empty() && world.agreed_owners().is_ok());
     let since_ms = world.now_ms;
     world.run_until(HEALING_MS, |world| world.clients.are_all_served_since(since_ms));
@@ -97,7 +97,7 @@ fn cause_fault(world: &mut World, id: MachineId, fault: u64) {
     if world.machines[id].state.is_none() { world.start(id) } else { world.resume(id) }
 }
 
-fn settings_of(seed: u64) -> Settings {
+pub(super) fn settings_of(seed: u64) -> Settings {
     Settings { replica_acks: seed as usize % 2, allow_replica_migration: false, ..settings(TIMEOUT_MS) }
 }
 
@@ -242,7 +242,7 @@ fn run_until_granted(world: &mut World) {
     run_until_phase(world, ExportPhase::Granted);
 }
 
-fn run_until_phase(world: &mut World, phase: ExportPhase) {
+pub(super) fn run_until_phase(world: &mut World, phase: ExportPhase) {
     let end_ms = world.now_ms + HEALING_MS;
     while !phases(world).contains(&Phase::Export(phase)) {
         assert!(world.now_ms < end_ms, "{:?}", phases(world));

@@ -50,6 +50,10 @@ impl Clients {
         self.last_number
     }
 
+    pub fn slot_of(&self, key: usize) -> SlotId {
+        self.slots[key]
+    }
+
     pub fn keys_in(&self, slots: &SlotSet) -> impl Iterator<Item = usize> + use<> {
         (0..self.slots.len()).filter(|key| slots.contains(self.slots[*key])).collect::<Vec<_>>().into_iter()
     }

@@ -23,7 +23,7 @@
 //! | `stop` | SIGTERM |
 //! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `restores`, `slot_moves`, `atomic_moves`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `restores`, `slot_moves`, `atomic_moves`, `stray_keys`, `single_node`, `large_clusters` | the tests |
 
 mod atomic_moves;
 mod checks;
@@ -42,6 +42,7 @@ mod scenarios;
 mod single_node;
 mod slot_moves;
 mod stop;
+mod stray_keys;
 mod takeovers;
 mod valkey;
 mod world;

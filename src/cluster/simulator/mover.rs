@@ -9,7 +9,9 @@ use super::world::{Event, MachineId, World};
 use super::writes::Value;
 use crate::cluster::SlotSet;
 use crate::cluster::moves::protocol::{Establish, Signal};
+use crate::cluster::moves::stray_keys::{Finding, OwnerReply, StrayTask};
 use crate::cluster::moves::{ExportPhase, MoveEvent, MoveName, MoveTask, Phase};
+use crate::cluster::node::NodeAddress;
 
 /// Maximum duration of a task, and of the way of a message.
 const STEP_MS_MAX: u64 = 30;
@@ -38,6 +40,8 @@ struct Connection {
 #[derive(Default)]
 pub struct Mover {
     connections: BTreeMap<MoveName, Connection>,
+    /// True if no node answers a question about stray keys.
+    pub are_owners_silent: bool,
 }
 
 impl World {
@@ -82,6 +86,34 @@ impl World {
                 self.report_later(id, name, MoveEvent::Done(phase));
             }
         }
+    }
+
+    pub fn run_stray_task(&mut self, id: MachineId, task: StrayTask) {
+        match task {
+            StrayTask::Ask(questions) => {
+                let ask = |(address, slots): (NodeAddress, SlotSet)| {
+                    let owner = self.machine_at(&address.ip).filter(|owner| {
+                        self.responds(*owner) && !self.is_cut(id, *owner) && !self.mover.are_owners_silent
+                    });
+                    let slots_with_keys = self.slots_with_keys(id, &slots);
+                    let state = owner.filter(|_| !slots_with_keys.is_empty());
+                    let state = state.and_then(|owner| self.machines[owner].state.as_ref());
+                    let reply = state.map_or(OwnerReply::Silence, |state| OwnerReply::Nodes(state.nodes_text(false)));
+                    Finding { slots, slots_with_keys, reply }
+                };
+                let findings = questions.into_iter().map(ask).collect();
+                self.administer(id, |state| state.on_owners_asked(findings));
+            }
+            StrayTask::Remove { slots, .. } => {
+                self.remove_keys(id, &slots);
+                self.administer(id, |state| state.on_strays_removed(Some(&slots)));
+            }
+        }
+    }
+
+    pub fn slots_with_keys(&self, id: MachineId, slots: &SlotSet) -> SlotSet {
+        let keys = self.clients.keys_in(slots).filter(|key| self.value_at(id, *key).is_some());
+        keys.map(|key| self.clients.slot_of(key)).collect()
     }
 
     /// Removes the keys of those slots that this primary does not own.

@@ -199,7 +199,8 @@ impl World {
         let primary = primary.and_then(|ip| self.machine_at(&ip));
         self.load_data(id, primary);
         // Like the server, complete one step before the first message arrives. This step counts the voters.
-        self.administer(id, |_| ());
+        let used = self.slots_with_keys(id, &SlotSet::all());
+        self.administer(id, |state| state.claim_used_slots(&used));
         self.find_rivals(id);
         let first_ms = self.rng.below(TICK_MS);
         self.schedule(first_ms, Event::Tick(id));
@@ -317,6 +318,7 @@ impl World {
                 Action::UpdateTopology => self.find_rivals(id),
                 Action::DropKeys(slots) => self.remove_keys(id, &slots),
                 Action::Move { name, phase, task } => self.run_move_task(id, name, phase, task),
+                Action::Strays(task) => self.run_stray_task(id, task),
                 Action::ReplicaAnswered | Action::Deliver { .. } => {}
                 Action::CheckExports(slots) => {
                     self.administer(id, |state| state.finish_exports(&slots, &SlotSet::default()));

@@ -1,10 +1,14 @@
-//! Writes the keys of some slots as commands, for the target of an atomic move.
+//! Writes the keys of some slots as commands, for the target of an atomic move, or to a file.
 
-use std::io;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::PersistenceService;
 use crate::base::slot_set::SlotSet;
+use crate::base::{clock, directory};
 use crate::engine::feeds::FullSyncStart;
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
@@ -67,12 +71,42 @@ impl PersistenceService {
         mut write: impl FnMut(&[u8], usize, &ReplicationCursor) -> io::Result<()>,
     ) -> io::Result<ReplicationCursor> {
         let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
-        let encoder = CommandEncoder { has_several_databases: engine.keyspace.database_count() > 1 };
-        let reader = Arc::new(LiveReader::of_slots(&engine.keyspace, slots.iter(), Box::new(encoder), 1));
+        let reader = self.new_command_reader(slots);
         let FullSyncStart { observer, cursor, .. } = engine.begin_full_sync(reader.clone());
         let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
         reader.read(&engine.keyspace, &mut pacer, &mut |commands, key_count| write(commands, key_count, &cursor))?;
         drop(observer);
         Ok(cursor)
+    }
+
+    /// Writes the commands that rebuild the slots to a new file in the data directory, and returns its path. After an
+    /// error, no file remains.
+    pub fn save_discarded_keys(&self, slots: &SlotSet) -> io::Result<PathBuf> {
+        let mut seconds = clock::unix_ms() / 1000;
+        let (path, file) = loop {
+            let path = self.directory.join(format!("discarded-keys-{seconds}.aof"));
+            match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
+                created => break (path, created?),
+            }
+        };
+        let written = self.write_commands(slots, &file).and_then(|()| directory::sync_name(&path));
+        // If the incomplete file stays, it only needs space.
+        written.inspect_err(|_| drop(fs::remove_file(&path))).map(|()| path)
+    }
+
+    fn write_commands(&self, slots: &SlotSet, file: &File) -> io::Result<()> {
+        let (engine, _data_set) = (&self.engine, self.data_set_lock.lock_shared());
+        let (reader, mut out) = (self.new_command_reader(slots), BufWriter::new(file));
+        let _observer = engine.change_feeds(|feeds| feeds.add_observer(reader.clone()));
+        let mut pacer = CpuSharePacer::new(CpuShare::new(EXPORT_PERCENT));
+        reader.read(&engine.keyspace, &mut pacer, &mut |commands, _| out.write_all(commands))?;
+        out.flush().and_then(|()| file.sync_all())
+    }
+
+    fn new_command_reader(&self, slots: &SlotSet) -> Arc<LiveReader> {
+        let keyspace = &self.engine.keyspace;
+        let encoder = CommandEncoder { has_several_databases: keyspace.database_count() > 1 };
+        Arc::new(LiveReader::of_slots(keyspace, slots.iter(), Box::new(encoder), 1))
     }
 }

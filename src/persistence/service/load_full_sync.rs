@@ -71,9 +71,12 @@ impl PersistenceService {
             LoadPlan::Beside(access) => self.load_beside(offer, access, format, &mut source),
         };
         engine.end_sync_load();
-        let SyncHeader { selected_db, open_slots, .. } = loaded?;
+        let SyncHeader { selected_db, open_slots, imports, .. } = loaded?;
         if engine.replication.role.is_current(offer.generation) {
-            engine.administer_cluster(|state| state.read_open_slots_of_full_sync(&open_slots));
+            engine.administer_cluster(|state| {
+                state.read_open_slots_of_full_sync(&open_slots);
+                state.read_imports_of_full_sync(imports);
+            });
         }
         tracing::info!(
             "The {format} of the primary is loaded: {} keys, {:.3} seconds",

@@ -158,26 +158,27 @@ impl ClusterState {
             else {
                 continue;
             };
-            // If the owner has changed since the last heartbeat, the move is complete.
             match (is_import, self.is_mine(slot)) {
                 (true, false) => {
-                    self.key_moves.open.insert(slot, KeyMove::Importing { source: peer, is_inherited: true })
+                    self.key_moves.open.insert(slot, KeyMove::Importing { source: peer, is_inherited: true });
                 }
-                (false, true) => self.key_moves.open.insert(slot, KeyMove::Migrating { target: peer }),
-                _ => None,
-            };
+                (false, true) => {
+                    self.key_moves.open.insert(slot, KeyMove::Migrating { target: peer });
+                }
+                // The target has taken the slot, but the old primary may have had keys left.
+                (false, false) if self.is_synced() && !self.key_moves.exported_by_primary.contains(slot) => {
+                    self.check_exports_to(peer, [slot].into_iter().collect());
+                }
+                (false, false) | (true, true) => {}
+            }
         }
     }
 
     /// Handles the keys that this new primary has in slots of other shards. If the old primary had moved them, this
-    /// node has only missed their deletion. Otherwise they may be the only copy.
+    /// node has only missed their deletion. The keys of other slots may be stray.
     pub(in crate::cluster) fn check_inherited_keys(&mut self) {
         self.actions.push(Action::DropKeys(Box::new(std::mem::take(&mut self.key_moves.exported_by_primary))));
-        if self.is_synced() && self.has_slots_or_imports() {
-            self.check_exports(
-                SlotId::all().filter(|slot| !self.is_mine(*slot) && !self.has_move_record(*slot)).collect(),
-            );
-        }
+        self.check_for_strays(&SlotSet::all());
     }
 
     /// Takes the importing slots that the replaced primary of this shard claims. That node had completed their move
@@ -194,7 +195,11 @@ impl ClusterState {
             let KeyMove::Importing { source, is_inherited } = **one else { return false };
             claimed.contains(**slot) && source != claimant && (is_inherited || self.node(source).config_epoch < epoch)
         };
-        let complete: SlotSet = self.key_moves.open.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
+        let mut complete: SlotSet = self.key_moves.open.iter().filter(is_complete).map(|(slot, _)| *slot).collect();
+        // A replica of Redis does not know the imports of its primary. It has only their keys.
+        let is_newer = |owner: NodeKey| owner != claimant && self.node(owner).config_epoch < epoch;
+        let stray = self.moves.strays.slots.common(claimed);
+        complete.extend(stray.iter().filter(|slot| self.owner(*slot).is_some_and(is_newer)));
         if !complete.is_empty() {
             self.add_slots(&complete);
             self.key_moves.imported_ms.extend(complete.iter().map(|slot| (slot, self.environment.now_ms)));

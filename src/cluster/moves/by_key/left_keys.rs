@@ -1,5 +1,5 @@
-//! Keeps the keys that are left in a slot after another shard has claimed it. They may be the only copy. So this node marks
-//! the slot as importing, and an operator can move them.
+//! Keeps the keys that are left in an open slot after another shard has claimed it. They may be the only copy. So this
+//! node marks the slot as importing, and an operator can move them.
 
 use super::KeyMove;
 use crate::base::key_slot::SlotId;
@@ -26,10 +26,6 @@ impl ClusterState {
     pub(in crate::cluster) fn check_exports_to(&mut self, target: NodeKey, slots: SlotSet) {
         let peer = self.node(target).id;
         self.key_moves.unchecked_exports.extend(slots.iter().map(|slot| OpenSlot { slot, is_import: false, peer }));
-        self.check_exports(slots);
-    }
-
-    pub(in crate::cluster) fn check_exports(&mut self, slots: SlotSet) {
         self.key_moves.running_export_checks += 1;
         self.actions.push(Action::CheckExports(Box::new(slots)));
     }
@@ -57,7 +53,7 @@ impl ClusterState {
     /// Keeps the keys that this primary has in a slot of `owner`, so that an operator can move them.
     pub(in crate::cluster) fn mark_as_importing(&mut self, slot: SlotId, owner: NodeKey) {
         if self.myself().is_primary() && owner != self.myself && self.importing_from(slot).is_none() {
-            tracing::warn!("There are keys for the slot {} of another node. It is marked as importing.", slot.number());
+            tracing::warn!("A move has left keys of the slot {} here. It is marked as importing.", slot.number());
             self.key_moves.open.insert(slot, KeyMove::importing_from(owner));
             self.changes.add(Changes::visible());
         }

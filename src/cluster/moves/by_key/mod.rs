@@ -73,6 +73,11 @@ impl KeyMoves {
         self.open.iter().filter(|(_, one)| one.is_import()).map(|(slot, one)| (*slot, one.peer()))
     }
 
+    /// Returns true if a move has brought keys of the slot to this node, or may have left some here.
+    pub fn may_have_only_copy(&self, slot: SlotId) -> bool {
+        self.open.contains_key(&slot) || self.unchecked_exports.iter().any(|open| open.slot == slot)
+    }
+
     /// Closes the slot if it is migrating. Returns true if it was.
     pub fn end_export(&mut self, slot: SlotId) -> bool {
         self.open.get(&slot).is_some_and(|one| !one.is_import()) && self.open.remove(&slot).is_some()

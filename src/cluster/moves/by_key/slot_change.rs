@@ -11,12 +11,15 @@
 //! The target takes the slot with a new epoch. If a replica had replaced the target, this epoch would take back the
 //! whole shard. So the target first asks its replicas if it is still their primary.
 //!
+//! Before a slot moves to a node, that node removes the keys that it still has in the slot: see `stray_keys`.
+//!
 //! A replica need not answer if it is suspected, or if its port refuses connections.
 
 use std::task::Poll;
 
 use super::KeyMove;
 use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::cluster::admin::AdminResult;
 use crate::cluster::node::{Node, NodeKey, flag};
 use crate::cluster::node_id::NodeId;
@@ -33,11 +36,20 @@ pub enum SlotChange {
     OwnedBy(NodeId),
 }
 
-/// A CLUSTER SETSLOT that waits for the answers of the replicas.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The change waits until this node has no outdated keys in the slot.
+    Clearing(SlotId, SlotChange),
+    /// This node takes the imported slot after the answers of the replicas.
+    Taking(SlotId),
+    /// The reply waits for the answers of the replicas.
+    Applied,
+}
+
+/// A CLUSTER SETSLOT that waits.
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSlotChange {
-    /// The imported slot that this node takes after the answers. `None` if the change is already applied.
-    slot_to_take: Option<SlotId>,
+    step: Step,
     /// The current epoch at the time of the ping.
     epoch: u64,
     /// Ends the wait for a replica that sends other messages, but no answer.
@@ -46,8 +58,17 @@ pub struct PendingSlotChange {
 
 impl PendingSlotChange {
     pub fn is_applied(&self) -> bool {
-        self.slot_to_take.is_none()
+        !self.may_take_slot()
     }
+
+    /// Returns true if this node has not taken the slot yet, and may still fail to.
+    pub fn may_take_slot(&self) -> bool {
+        matches!(self.step, Step::Taking(_) | Step::Clearing(_, SlotChange::OwnedBy(_)))
+    }
+}
+
+fn outdated_keys_error(slot: SlotId) -> String {
+    format!("This node still has old keys of hash slot {}. Try again later, or use TRIMSLOTS.", slot.number())
 }
 
 impl ClusterState {
@@ -59,19 +80,30 @@ impl ClusterState {
         change: SlotChange,
         has_keys: bool,
     ) -> Result<Option<PendingSlotChange>, String> {
+        if self.must_clear_slot(slot, change, has_keys) {
+            return Ok(Some(self.pending_slot_change(Step::Clearing(slot, change))));
+        }
         let has_replicas = self.replicas_of(self.myself).next().is_some();
         if has_replicas && self.completes_import(slot, change) {
             self.ping_replicas();
-            return Ok(Some(self.pending_slot_change(Some(slot))));
+            return Ok(Some(self.pending_slot_change(Step::Taking(slot))));
         }
         self.set_slot(slot, change, has_keys)?;
         let opens_slot = matches!(change, SlotChange::ImportingFrom(_) | SlotChange::MigratingTo(_));
-        Ok((has_replicas && opens_slot).then(|| self.pending_slot_change(None)))
+        Ok((has_replicas && opens_slot).then(|| self.pending_slot_change(Step::Applied)))
     }
 
     /// Continues CLUSTER SETSLOT. Call this after [`Action::ReplicaAnswered`](crate::cluster::Action::ReplicaAnswered), and
     /// from time to time.
     pub fn poll_slot_change(&mut self, pending: &mut PendingSlotChange) -> Poll<AdminResult> {
+        if let Step::Clearing(slot, change) = pending.step {
+            if self.has_outdated_keys(slot) {
+                let is_late = self.environment.now_ms >= pending.deadline_ms;
+                return if is_late { Poll::Ready(Err(outdated_keys_error(slot))) } else { Poll::Pending };
+            }
+            let Some(next) = self.begin_slot_change(slot, change, false)? else { return Poll::Ready(Ok(())) };
+            *pending = next;
+        }
         let replicas = || self.replicas_of(self.myself).map(|(_, node)| node);
         let silent = || replicas().filter(|node| !node.is_connected || !node.unanswered_pings.is_empty());
         let may_answer = |node: &Node| !node.has(flag::SUSPECTED | flag::FAILED) && node.refused_since_ms.is_none();
@@ -85,13 +117,13 @@ impl ClusterState {
         if is_replaced || is_unconfirmed || self.manual_failover.is_running() {
             return Poll::Ready(Err(MAY_BE_REPLACED.into()));
         }
-        let Some(slot) = pending.slot_to_take else { return Poll::Ready(Ok(())) };
+        let Step::Taking(slot) = pending.step else { return Poll::Ready(Ok(())) };
         if self.importing_from(slot).is_none() && !self.is_mine(slot) {
             return Poll::Ready(Err(format!("Another client has ended the import of hash slot {}", slot.number())));
         }
         if pending.epoch == self.current_epoch {
             self.set_slot(slot, SlotChange::OwnedBy(self.myself().id), true)?;
-            *pending = self.pending_slot_change(None);
+            *pending = self.pending_slot_change(Step::Applied);
         } else {
             // A replica may have won an election after its answer.
             pending.epoch = self.current_epoch;
@@ -100,12 +132,27 @@ impl ClusterState {
         self.poll_slot_change(pending)
     }
 
-    fn pending_slot_change(&self, slot_to_take: Option<SlotId>) -> PendingSlotChange {
+    fn pending_slot_change(&self, step: Step) -> PendingSlotChange {
         PendingSlotChange {
-            slot_to_take,
+            step,
             epoch: self.current_epoch,
             deadline_ms: self.environment.now_ms + 2 * self.settings.node_timeout_ms,
         }
+    }
+
+    /// Returns true if the change brings the slot to this node, which has outdated keys in it. Starts their removal.
+    fn must_clear_slot(&mut self, slot: SlotId, change: SlotChange, has_keys: bool) -> bool {
+        let slots: SlotSet = [slot].into_iter().collect();
+        let brings_slot = match change {
+            SlotChange::ImportingFrom(source) => self.find_primary(&source, "").is_ok(),
+            SlotChange::OwnedBy(owner) => owner == self.myself().id,
+            SlotChange::MigratingTo(_) | SlotChange::Stable => false,
+        };
+        if !has_keys || !brings_slot || self.undecided_slot(&slots).is_some() {
+            return false;
+        }
+        self.check_for_strays(&slots);
+        self.has_outdated_keys(slot)
     }
 
     fn completes_import(&self, slot: SlotId, change: SlotChange) -> bool {
@@ -116,6 +163,9 @@ impl ClusterState {
     pub fn set_slot(&mut self, slot: SlotId, change: SlotChange, has_keys: bool) -> AdminResult {
         if self.myself().is_replica() {
             return Err("Please use SETSLOT only with masters.".into());
+        }
+        if self.must_clear_slot(slot, change, has_keys) {
+            return Err(outdated_keys_error(slot));
         }
         let is_moving = |slot: SlotId| format!("Hash slot {} is part of an atomic slot migration", slot.number());
         if matches!(change, SlotChange::ImportingFrom(_) | SlotChange::MigratingTo(_)) {
@@ -178,6 +228,8 @@ impl ClusterState {
         let was_mine = self.is_mine(slot);
         if !has_keys {
             self.key_moves.end_export(slot);
+        } else if self.owner(slot).is_none() {
+            self.begin_repair(&[slot].into_iter().collect());
         }
         self.set_owner(slot, Some(owner));
         if was_mine {

@@ -144,6 +144,9 @@ impl ClusterDriver for BusDriver {
                 Action::UpdateTopology => self.role.send(RoleTask::ApplyTopology).map_err(drop),
                 Action::DropKeys(slots) => self.role.send(RoleTask::DropKeys(slots)).map_err(drop),
                 Action::CheckExports(slots) => self.role.send(RoleTask::CheckExports(slots)).map_err(drop),
+                Action::Strays(task) => {
+                    self.role.send(RoleTask::HandleStrays(task, self.mover.service())).map_err(drop)
+                }
                 Action::Follow { address, origin } => {
                     self.role.send(RoleTask::Follow { address, origin }).map_err(drop)
                 }

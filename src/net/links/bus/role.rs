@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 use crate::base::supervisor;
+use crate::cluster::moves::stray_keys::StrayTask;
 use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::ShardData;
@@ -14,18 +15,21 @@ use crate::cluster::step::Origin;
 use crate::cluster::{Input, SlotSet};
 use crate::engine::Engine;
 use crate::net::links::moves::removal::{self, Removal};
+use crate::net::links::moves::strays;
+use crate::persistence::service::PersistenceService;
 use crate::replication::link_to_primary::{PrimaryAddress, ReplicaStatus};
 
 /// Time between two checks if a migration has ended.
 const MIGRATION_POLL: Duration = Duration::from_millis(5);
 
-#[derive(Debug)]
 pub enum RoleTask {
     ApplyTopology,
     DropKeys(Box<SlotSet>),
     CheckExports(Box<SlotSet>),
     /// It begins after the earlier tasks, so this server has its new role by then.
     RemoveMovedKeys(Removal),
+    /// Like `RemoveMovedKeys`, it begins after the earlier tasks.
+    HandleStrays(StrayTask, Arc<PersistenceService>),
     ReportMove {
         name: MoveName,
         event: MoveEvent,
@@ -70,6 +74,7 @@ fn run(engine: &Arc<Engine>, tasks: &Receiver<RoleTask>, removals: &Sender<Remov
                 engine.administer_cluster(|state| state.finish_exports(&slots, &used));
             }
             RoleTask::RemoveMovedKeys(removal) => drop(removals.send(removal)),
+            RoleTask::HandleStrays(task, service) => strays::start(engine, service, task),
             RoleTask::ReportMove { name, event } => engine.report_move_event(name, event),
             RoleTask::Follow { address, origin } => follow(engine, address, origin),
             RoleTask::BecomePrimary => {

@@ -9,6 +9,7 @@
 mod export;
 mod peer;
 pub(super) mod removal;
+pub(super) mod strays;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -46,6 +47,10 @@ impl Mover {
 
     pub fn set_service(&self, service: Arc<PersistenceService>) {
         assert!(self.service.set(service).is_ok(), "a server starts once");
+    }
+
+    pub fn service(&self) -> Arc<PersistenceService> {
+        self.service.get().expect("the bus starts after the data set is loaded").clone()
     }
 
     /// Starts a task. Fails if no thread can be started for it. [`MoveTask::RemoveKeys`] is no task of the mover.

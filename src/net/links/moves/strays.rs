@@ -1,0 +1,72 @@
+//! Does the tasks for stray keys, each on a thread of its own. `cluster::moves::stray_keys` decides them.
+
+use std::io::{self, ErrorKind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use super::peer;
+use crate::base::slot_set::SlotSet;
+use crate::cluster::moves::stray_keys::{Finding, OwnerReply, StrayTask};
+use crate::cluster::node::NodeAddress;
+use crate::engine::Engine;
+use crate::engine::foreign_keys::ForeignSlots;
+use crate::persistence::service::PersistenceService;
+
+/// Starts a task, which reports its result to the cluster state. The caller must not be carrying out actions.
+pub fn start(engine: &Arc<Engine>, service: Arc<PersistenceService>, task: StrayTask) {
+    let is_question = matches!(task, StrayTask::Ask(_));
+    let report_failure = move |engine: &Engine| {
+        engine.administer_cluster(|state| match is_question {
+            true => state.on_owners_asked(Vec::new()),
+            false => state.on_strays_removed(None),
+        });
+    };
+    let own_engine = engine.clone();
+    let work = move || {
+        if catch_unwind(AssertUnwindSafe(|| run(&own_engine, &service, task))).is_err() {
+            report_failure(&own_engine);
+        }
+    };
+    if let Err(error) = std::thread::Builder::new().name("stray-keys".into()).spawn(work) {
+        tracing::warn!("The keys in the slots of other nodes cannot be checked now: {error}");
+        report_failure(engine);
+    }
+}
+
+fn run(engine: &Engine, service: &PersistenceService, task: StrayTask) {
+    match task {
+        StrayTask::Ask(questions) => {
+            let findings = questions.into_iter().map(|(address, slots)| ask(engine, &address, slots)).collect();
+            engine.administer_cluster(|state| state.on_owners_asked(findings));
+        }
+        StrayTask::Remove { slots, saved } => {
+            let removed = remove(engine, service, &slots, &saved).inspect_err(|error| {
+                tracing::warn!("The keys in the slots of other nodes cannot be saved, and stay hidden: {error}");
+            });
+            engine.administer_cluster(|state| state.on_strays_removed(removed.ok().map(|()| &*slots)));
+        }
+    }
+}
+
+fn ask(engine: &Engine, owner: &NodeAddress, slots: SlotSet) -> Finding {
+    let slots_with_keys = engine.slots_with_keys(&slots);
+    let reply = match (!slots_with_keys.is_empty()).then(|| peer::read_nodes(engine, owner)) {
+        Some(Ok(text)) => OwnerReply::Nodes(text),
+        Some(Err(error)) if error.kind() == ErrorKind::PermissionDenied => {
+            tracing::warn!("{}:{} does not say if it moves slots to this node. {error}", owner.ip, owner.port);
+            OwnerReply::Refusal
+        }
+        Some(Err(_)) | None => OwnerReply::Silence,
+    };
+    Finding { slots, slots_with_keys, reply }
+}
+
+fn remove(engine: &Engine, service: &PersistenceService, slots: &SlotSet, saved: &SlotSet) -> io::Result<()> {
+    let remark = match saved.is_empty() {
+        true => "They came from the snapshot".to_owned(),
+        false => format!("{} has them as commands", service.save_discarded_keys(saved)?.display()),
+    };
+    let count: usize = slots.iter().map(|id| engine.remove_foreign_keys(id, ForeignSlots::Moved)).sum();
+    tracing::warn!("{count} keys are removed, because other nodes own their {} slots. {remark}.", slots.len());
+    Ok(())
+}
