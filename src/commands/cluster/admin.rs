@@ -289,8 +289,8 @@ pub fn setslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         false => state.begin_slot_change(slot, change, has_keys),
     });
     let pending = pending.unwrap_or(Ok(None)).map_err(error)?;
-    // A change that is not applied yet may still fail. The replica learns its result from the bus.
-    if has_valkey_replica && pending.is_none_or(|pending| pending.is_applied()) {
+    // The replica learns from the bus if this node has taken the slot.
+    if has_valkey_replica && !pending.is_some_and(|pending| pending.may_take_slot()) {
         engine.feeds.replication_stream.append_control(args);
     }
     match pending {

@@ -45,6 +45,8 @@ impl PersistenceService {
         // uncounted changes, and the snapshot will contain them.
         self.engine.global_lock.wait_for_batches();
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
+        // Only a snapshot of the memory can leave out slots.
+        let log = log.filter(|_| self.engine.unsaved_slots().is_empty());
         let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {
             None => Box::new(move || service.write_background_snapshot()),
             Some(log) => match self.checkpointed_version(&log) {

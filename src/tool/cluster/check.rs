@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::client::Client;
+use super::client::{Client, in_parallel};
 use super::handovers::{self, StuckHandover};
+use super::moves::stray_keys::StrayKeys;
 use super::view::{self, NodeReport, NodeView};
 use super::write_error::WriteError;
 use super::{Credentials, NodeArguments};
@@ -67,13 +68,30 @@ impl Findings {
 }
 
 pub fn run(node: &NodeArguments, as_json: bool) -> Result<ToolStatus, String> {
-    let findings = Findings::read(&mut Client::to_node(node)?, &node.credentials)?;
+    let mut client = Client::to_node(node)?;
+    let mut findings = Findings::read(&mut client, &node.credentials)?;
+    findings.problems.extend(find_stray_keys(&view::read(&mut client)?, node));
     match &findings.problems[..] {
         _ if as_json => println!("{}", findings.to_json()),
         [] => println!("The cluster has {} nodes, and all {SLOT_COUNT} slots are served.", findings.node_count),
         problems => problems.iter().for_each(|problem| println!("{}\n    {}", problem.what, problem.remedy)),
     }
     Ok(if findings.problems.is_empty() { ToolStatus::Intact } else { ToolStatus::Damaged })
+}
+
+/// This search is too expensive for the page, which repeats the other checks all the time.
+fn find_stray_keys(nodes: &[NodeView], arguments: &NodeArguments) -> Vec<Problem> {
+    let primaries: Vec<&NodeView> = nodes.iter().filter(|node| node.has("master") && !node.is_silent()).collect();
+    // A node that does not answer is reported as another problem.
+    let find = |node: &&NodeView| {
+        let client = Client::connect(&node.address, &arguments.credentials);
+        let count = StrayKeys::read(&mut client.ok()?).ok()?.count;
+        (count > 0).then(|| Problem {
+            what: format!("{} has {count} keys in the slots of other shards. No client can use them.", node.address),
+            remedy: act(format!("cairn cluster finish-moves {}", arguments.node)),
+        })
+    };
+    in_parallel(&primaries, find).into_iter().flatten().collect()
 }
 
 fn examine(client: &mut Client, credentials: &Credentials) -> Result<Findings, String> {

@@ -5,6 +5,7 @@
 
 use cairn::acl::{self, RuleContext, User};
 use cairn::base::quoting::split_arguments;
+use cairn::cluster::moves::peer_imports::ImportNotice;
 use cairn::cluster::moves::protocol::SyncCommand;
 use cairn::cluster::node::flag;
 use cairn::cluster::{ClusterState, Settings};
@@ -139,6 +140,10 @@ pub fn backup_manifest(text: &[u8]) -> bool {
 /// `line` has the arguments of CLUSTER SYNCSLOTS.
 pub fn sync_command(line: &[u8]) -> bool {
     let words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    // A replica also reads these commands, and the tasks of Redis.
+    for notice in [ImportNotice::parse(&words), ImportNotice::parse_task(line)] {
+        assert!(!matches!(notice, Some(ImportNotice::Running(_, slots)) if slots.is_empty()));
+    }
     let Ok(command) = SyncCommand::parse(&words) else { return false };
     let (bytes, mut written) = (command.encode(), Vec::new());
     parser::parse(&bytes, stream_parser::LIMITS, &mut written);

@@ -133,6 +133,31 @@ fn the_bus_and_replication_can_differ() {
     use_cluster([Program::Cairn; 3], false, true);
 }
 
+/// MIGRATE uses the protocol of the bus, and the tool uses the other one.
+#[test]
+fn finish_moves_works_over_either_port() {
+    let made = Certificates::new();
+    for bus_has_tls in [false, true] {
+        let directives = format!("--timeout 1 --tls-cluster {}", if bus_has_tls { "yes" } else { "no" });
+        let [(source, bus_port), (target, _)] = [0; 2].map(|_| start_node(&made, Program::Cairn, &directives));
+        let on = |node: &TlsServer, line: &str| node.server.client().run(line);
+        let [source_id, target_id] = [&source, &target].map(|node| on(node, "CLUSTER MYID").text().to_owned());
+        let ports = [source.server.port(), source.port];
+        on(&source, "CLUSTER ADDSLOTSRANGE 0 16383");
+        on(&target, &format!("CLUSTER MEET 127.0.0.1 {} {bus_port}", ports[usize::from(bus_has_tls)]));
+        wait_until("the slot is open", || {
+            on(&source, "SET bar 1") == Reply::ok()
+                && on(&target, &format!("CLUSTER SETSLOT 5061 IMPORTING {source_id}")) == Reply::ok()
+                && on(&source, &format!("CLUSTER SETSLOT 5061 MIGRATING {target_id}")) == Reply::ok()
+        });
+        let options = if bus_has_tls { String::new() } else { made.client_options("node") };
+        let line = format!("finish-moves 127.0.0.1:{} {options}", ports[usize::from(!bus_has_tls)]);
+        let output = run(&line.split_whitespace().collect::<Vec<_>>());
+        assert!(output.status.success(), "{}", text(&output));
+        assert_eq!(on(&target, "DBSIZE"), Reply::Integer(1));
+    }
+}
+
 #[test]
 fn the_bus_needs_a_certificate_even_if_clients_need_none() {
     let made = Certificates::new();

@@ -57,10 +57,6 @@ pub struct PendingSlotChange {
 }
 
 impl PendingSlotChange {
-    pub fn is_applied(&self) -> bool {
-        !self.may_take_slot()
-    }
-
     /// Returns true if this node has not taken the slot yet, and may still fail to.
     pub fn may_take_slot(&self) -> bool {
         matches!(self.step, Step::Taking(_) | Step::Clearing(_, SlotChange::OwnedBy(_)))
