@@ -55,7 +55,7 @@ fn watched_key_changed(cx: &mut Cx<'_>) -> bool {
     // A kept key sets no flag when it expires, so check that it still exists.
     let has_expired = cx.session.watched_keys().iter().filter(|watched| watched.existed).any(|watched| {
         cx.keyspace.db = watched.db;
-        !cx.keyspace.exists(&watched.key)
+        !cx.keyspace.exists_no_touch(&watched.key)
     });
     cx.keyspace.db = selected;
     has_expired || cx.session.watched_key_changed()

@@ -76,14 +76,15 @@ fn remove_members(cx: &mut Cx<'_>, key: &[u8], members: &[impl AsRef<[u8]>]) -> 
 /// SMOVE source destination member
 pub fn smove(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (from, to, member) = (args[1], args[2], args[3]);
-    let is_member = match cx.keyspace.collection_for_change(from, ValueType::Set)? {
-        Some(entry) => SetRef::new(entry).contains(Element::from_text(member)),
-        None => {
-            cx.reply.integer(0);
-            return Ok(());
-        }
+    let source = cx.keyspace.collection_for_change(from, ValueType::Set);
+    let source = source.map(|entry| entry.map(|entry| SetRef::new(entry).contains(Element::from_text(member))));
+    // As in Redis, each call uses the destination. Its type matters only if the source exists.
+    let destination = cx.keyspace.collection_for_change(to, ValueType::Set).map(drop);
+    let Some(is_member) = source? else {
+        cx.reply.integer(0);
+        return Ok(());
     };
-    cx.keyspace.collection_for_change(to, ValueType::Set)?;
+    destination?;
     if is_member && from != to {
         let db = cx.keyspace.db;
         remove_members(cx, from, &[member])?;

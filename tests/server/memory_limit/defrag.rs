@@ -46,25 +46,27 @@ fn sparse_pages_are_freed_and_the_data_stays() {
 }
 
 /// Runs `add` for eight keys in turn, so that they share all pages. Then removes seven keys.
-fn check_type(count: usize, add: &str) {
-    let fill = format!("for i = 1, {count} do local text = string.rep('x', 1500) .. i for key = 1, 8 do {add} end end");
+fn check_type(count: usize, text_bytes: usize, add: &str) {
+    let fill = format!(
+        "for i = 1, {count} do local text = string.rep('x', {text_bytes}) .. i for key = 1, 8 do {add} end end"
+    );
     let remove_most = "redis.call('del', 2, 3, 4, 5, 6, 7, 8)";
     check_defragmentation(&fill, remove_most, 4 << 20);
 }
 
 #[test]
 fn a_sorted_set_is_moved() {
-    check_type(1000, "redis.call('zadd', key, i % 7, text)");
+    check_type(700, 1500, "redis.call('zadd', key, i % 7, text)");
 }
 
 #[test]
 fn a_stream_is_moved() {
-    check_type(1500, "redis.call('xadd', key, i .. '-1', 'field', text)");
+    check_type(1500, 1500, "redis.call('xadd', key, i .. '-1', 'field', text)");
 }
 
 #[test]
 fn an_array_is_moved() {
-    check_type(2000, "redis.call('arset', key, i, text)");
+    check_type(500, 4500, "redis.call('arset', key, i, text)");
 }
 
 #[test]

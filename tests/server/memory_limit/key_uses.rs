@@ -65,6 +65,7 @@ const CALLS: &str = r#"
     EVAL_RO return(1) 1 s;"#;
 
 const NOT_COMPARED: &[(&str, &str)] = &[
+    ("clusterscan", "its key is a cursor"),
     ("delifeq", "only Valkey has it"),
     ("evalsha", "finds keys as EVAL does"),
     ("evalsha_ro", "finds keys as EVAL does"),
@@ -79,7 +80,7 @@ const NOT_COMPARED: &[(&str, &str)] = &[
 
 /// Calls that are a use for LRM in only one of the servers. Cairn counts a call if it changes the key.
 const OTHER_LRM: &str = "
-    ZREMRANGEBYRANK z 0 0; ZREMRANGEBYSCORE z 0 1; ZREMRANGEBYLEX z [a [a";
+    ZREMRANGEBYRANK z 0 0; ZREMRANGEBYSCORE z 0 1; ZREMRANGEBYLEX z [a [a; PFDEBUG TODENSE p; LTRIM l 0 -1";
 
 const OLD_COUNTER: i64 = 20;
 const OLD_IDLE_SECONDS: i64 = 100_000;
