@@ -100,6 +100,16 @@ EXPECTATIONS = (
     ),
     Expectation(
         "tests/unit/maxmemory.tcl",
+        "as in Redis 8, a reply shares a large string with its key, so the tests read a part that is copied",
+        "unit/maxmemory",
+        (
+            "eviction due to output buffers of many MGET clients, client eviction: false",
+            "eviction due to output buffers of many MGET clients, client eviction: true",
+        ),
+        (("$rr mget 1", "$rr getrange 1 0 40000"),),
+    ),
+    Expectation(
+        "tests/unit/maxmemory.tcl",
         "a full sync can enlarge the replica's receive buffer to 32 MB, so the tests reconnect before they fill it",
         "unit/maxmemory",
         ("slave buffer are counted correctly", "replica buffer don't induce eviction"),

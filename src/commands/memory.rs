@@ -52,7 +52,9 @@ impl MemoryStats {
         let (mut clients_bytes, mut replicas_bytes) = (0, stream.cursor_bytes);
         engine.clients.for_each(|client| {
             let of_class = if client.kind() == ClientKind::Replica { &mut replicas_bytes } else { &mut clients_bytes };
-            *of_class += client.memory_bytes() as u64;
+            // A shared string is memory of the data set.
+            *of_class +=
+                client.memory_bytes().saturating_sub(client.output_shared_bytes.load(Ordering::Relaxed)) as u64;
         });
         let resident = process::resident_memory();
         let dbs = counts.iter().copied().enumerate().filter(|(_, counts)| counts.keys > 0).collect();

@@ -6,9 +6,10 @@ use super::string_options::{ExpiryOption, ExpiryUnit, KeyCondition, SetOptions, 
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
 use crate::engine::Expiry;
+use crate::engine::attachments::ATTACHED_BYTES_MIN;
 use crate::engine::notify::{GENERIC, STRING};
-use crate::engine::session::{Attachment, ReplyMode};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::shared_replies::reply_string_part;
 use crate::resp::ReplyError;
 use crate::store::StringEncoding;
 use crate::store::lcs::{LcsTable, table_bytes};
@@ -27,36 +28,30 @@ pub(super) fn clip_range(start: i64, end: i64, len: u64) -> Option<(u64, u64)> {
 // ---- reading ------------------------------------------------------------------------------------------------------
 
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let value = cx.keyspace.read_string(args[1])?;
-    // Transactions, CLIENT REPLY and `replica-acks` need the whole reply in the output.
-    let can_attach = || !cx.in_exec && cx.session.reply_mode == ReplyMode::On && cx.worker.config().replica_acks == 0;
-    match value {
-        Some(value) if value.len() >= cx.session.attachment_bytes_min && can_attach() => attach_string(cx, args[1]),
-        value => cx.reply.bulk_or_null(value),
+    reply_string(cx, args[1]).map(drop)
+}
+
+/// Replies with the string of a key, or with null. Returns true if the key exists.
+#[inline(always)]
+fn reply_string(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
+    let Some(value) = cx.keyspace.read_string(key)? else {
+        cx.reply.null();
+        return Ok(false);
+    };
+    match value.len() {
+        len @ ATTACHED_BYTES_MIN.. => reply_string_part(cx, key, 0..len),
+        _ => cx.reply.bulk(value),
     }
-    Ok(())
-}
-
-/// Replies with a large string, without a copy.
-#[cold]
-fn attach_string(cx: &mut Cx<'_>, key: &[u8]) {
-    let bytes = cx.keyspace.share_string(key);
-    let attachment = Attachment { at: cx.reply.bulk_without_bytes(bytes.len()), bytes };
-    assert!(cx.session.attachment.replace(attachment).is_none(), "the previous attachment must be sent first");
-}
-
-/// Replies with a string that the command changes next.
-fn reply_old_string(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
-    let value = cx.keyspace.read_string(key)?;
-    cx.reply.bulk_or_null(value);
-    Ok(())
+    Ok(true)
 }
 
 pub fn mget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     cx.reply.array(args.len() - 1);
     for key in &args[1..] {
         // As in Redis, a key with another type counts as missing.
-        cx.reply.bulk_or_null(cx.keyspace.read_string(key).unwrap_or(None));
+        if reply_string(cx, key).is_err() {
+            cx.reply.null();
+        }
     }
     Ok(())
 }
@@ -79,6 +74,9 @@ pub fn getrange(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let value = cx.keyspace.read_string(args[1])?.unwrap_or_default();
     let reversed = start < 0 && end < 0 && start > end;
     match clip_range(start, end, value.len() as u64).filter(|_| !reversed) {
+        Some((start, end)) if end - start + 1 >= ATTACHED_BYTES_MIN as u64 => {
+            reply_string_part(cx, args[1], start as usize..end as usize + 1);
+        }
         Some((start, end)) => cx.reply.bulk(&value[start as usize..=end as usize]),
         None => cx.reply.bulk(b""),
     }
@@ -125,7 +123,7 @@ fn set_with_options(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let options = SetOptions::parse(&args[3..])?;
     let expiry = options.new_expiry(cx)?;
     if options.get {
-        reply_old_string(cx, args[1])?;
+        reply_string(cx, args[1])?;
     }
     let is_met = options.condition.is_met(&mut cx.keyspace, key)?;
     match expiry {
@@ -254,7 +252,7 @@ fn set_all(cx: &mut Cx<'_>, pairs: &[[&[u8]; 2]]) {
 // ---- reading and changing -----------------------------------------------------------------------------------------
 
 pub fn getset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    reply_old_string(cx, args[1])?;
+    reply_string(cx, args[1])?;
     cx.keyspace.set_string(args[1], args[2], Expiry::Clear, StringEncoding::Auto);
     cx.keyspace.notify(STRING, "set", args[1]);
     cx.keyspace.effect.set(cx.keyspace.db, &[b"SET", args[1], args[2]]);
@@ -262,7 +260,7 @@ pub fn getset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 pub fn getdel(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    reply_old_string(cx, args[1])?;
+    reply_string(cx, args[1])?;
     delete_key(cx, args[1]);
     Ok(())
 }
@@ -296,11 +294,9 @@ pub fn delifeq(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn getex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let key = args[1];
     let option = ExpiryOption::parse_getex(&args[2..])?;
-    let Some(value) = cx.keyspace.read_string(key)? else {
-        cx.reply.null();
+    if !reply_string(cx, key)? {
         return Ok(());
-    };
-    cx.reply.bulk(value);
+    }
     match option {
         ExpiryOption::Time(unit, text) => {
             let expiry_ms = unit.parse(cx, text)?;
@@ -423,7 +419,8 @@ pub fn lcs(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         Ok(value) => Ok(value.unwrap_or_default().to_vec()),
         Err(_) => Err(ReplyError::new("ERR The specified keys must contain string values")),
     };
-    let (first, second) = (string(args[1])?, string(args[2])?);
+    let (first, second) = (string(args[1]), string(args[2]));
+    let (first, second) = (first?, second?);
     let (mut only_length, mut indexes, mut with_lengths, mut shortest) = (false, false, false, 0);
     let mut options = ArgumentReader::from(args, 3);
     while !options.is_done() {

@@ -126,6 +126,8 @@ pub struct ClientHandle {
     pub queue_bytes: AtomicUsize,
     pub watched_bytes: AtomicUsize,
     pub output_bytes: AtomicUsize,
+    /// The part of `output_bytes` that the replies share with keys.
+    pub output_shared_bytes: AtomicUsize,
     /// Unused bytes of the output buffer, and the memory of TLS.
     pub output_free_bytes: AtomicUsize,
     /// This client's share of the total [`Clients::memory_bytes`].
@@ -231,6 +233,7 @@ impl ClientHandle {
             queue_bytes: AtomicUsize::new(0),
             watched_bytes: AtomicUsize::new(0),
             output_bytes: AtomicUsize::new(0),
+            output_shared_bytes: AtomicUsize::new(0),
             output_free_bytes: AtomicUsize::new(0),
             counted_bytes: AtomicUsize::new(0),
             closing_bytes: AtomicUsize::new(0),

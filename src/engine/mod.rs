@@ -1,6 +1,7 @@
 //! The state that all threads share, and the code that connects the data in memory with clients, the log and replicas:
 //! locks, effects, blocked clients, expiry, eviction and notifications.
 
+pub mod attachments;
 pub mod background_events;
 pub mod blocking;
 pub mod bus_outbox;

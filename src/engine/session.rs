@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::attachments::Attachments;
 use super::blocking::BlockedClient;
 use super::clients::{ClientHandle, ClientKind, WatchSummary, flag};
 use super::mailbox::MessageBuffer;
@@ -27,7 +28,6 @@ use crate::replication::acks::Dependency;
 use crate::replication::command_failure::CommandFailure;
 use crate::replication::psync::PsyncRequest;
 use crate::resp::{Protocol, ReplyWriter};
-use crate::store::shared_string::SharedString;
 use crate::store::{DbIndex, SlotData, WatchFlag};
 
 /// Mode that was set with CLIENT REPLY.
@@ -104,20 +104,6 @@ pub struct Unacknowledged {
     /// The dependency of a blocked command, at the time when it began to wait.
     pub of_blocked: Option<Dependency>,
     pub replies: Vec<DependentReply>,
-}
-
-/// A large string that is a part of a reply, but is not copied to the output.
-pub struct Attachment {
-    /// Position in the output at which the string belongs.
-    pub at: usize,
-    pub bytes: SharedString,
-}
-
-impl Attachment {
-    /// Returns the bytes of `output` and of the string, in the order of sending.
-    pub fn parts<'a>(&'a self, output: &'a [u8]) -> [&'a [u8]; 3] {
-        [&output[..self.at], &self.bytes, &output[self.at..]]
-    }
 }
 
 /// A command that waits for EXEC.
@@ -221,10 +207,10 @@ pub struct Session {
     pub redacted: Vec<usize>,
     /// The large buffer that contains the running requests. A key can keep this buffer as its string.
     pub shared_input: Option<Arc<LendableBuffer>>,
-    /// Length of the shortest string that becomes an [`Attachment`]. Only a connection lowers it from `usize::MAX`.
-    pub attachment_bytes_min: usize,
-    /// The large string of the last reply. The batch stops until the connection sends this string.
-    pub attachment: Option<Attachment>,
+    /// True while a connection runs requests. Other callers need whole replies in their output.
+    pub accepts_attachments: bool,
+    /// The large strings of the replies that the connection has not taken yet.
+    pub attachments: Attachments,
 }
 
 impl Session {
@@ -276,15 +262,22 @@ impl Session {
             has_published: false,
             redacted: Vec::new(),
             shared_input: None,
-            attachment_bytes_min: usize::MAX,
-            attachment: None,
+            accepts_attachments: false,
+            attachments: Attachments::default(),
         }
     }
 
-    /// Returns the length of `output`, including the attachment.
+    /// Returns the length of `output`, including the attachments.
     #[inline]
     pub fn output_len(&self, output: &[u8]) -> usize {
-        output.len() + self.attachment.as_ref().map_or(0, |attachment| attachment.bytes.len())
+        output.len() + self.attachments.bytes()
+    }
+
+    /// Removes the replies after the first `len` bytes of `output`.
+    #[inline]
+    pub fn truncate_output(&mut self, output: &mut Vec<u8>, len: usize) {
+        output.truncate(len);
+        self.attachments.truncate(len);
     }
 
     pub fn select(&mut self, db: DbIndex) {

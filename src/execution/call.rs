@@ -31,6 +31,7 @@ pub fn run_handler(cx: &mut Cx<'_>, args: &[&[u8]]) -> bool {
         Ok(()) => false,
         Err(error) => {
             cx.reply.truncate(start);
+            cx.session.attachments.truncate(start);
             cx.reply.error(&error);
             let has_changed = changes > 0 || cx.in_exec || copy_check::runs_other_commands(cx.command);
             copy_check::note_failure(cx.session, Some(cx.command), args, &error, has_changed);

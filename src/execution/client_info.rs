@@ -94,10 +94,12 @@ pub fn write_client_info(caller: &ClientHandle, args: &[&[u8]], client: &ClientH
         names.library_version,
     ));
     // Add new fields at the end, because some programs find a field by its position.
+    let shared_bytes = client.output_shared_bytes.load(Ordering::Relaxed);
     let watched_keys = client.watched.lock().key_hashes.len();
     line.push_str(&format!(
-        " watch={watched_keys} omem-shared=0 omem-unshared={output_bytes} io-thread={} tot-net-in={} tot-net-out={} \
-         tot-cmds={} read-events={} avg-pipeline-len-sum={} avg-pipeline-len-cnt={}\n",
+        " watch={watched_keys} omem-shared={shared_bytes} omem-unshared={} io-thread={} tot-net-in={} \
+         tot-net-out={} tot-cmds={} read-events={} avg-pipeline-len-sum={} avg-pipeline-len-cnt={}\n",
+        output_bytes.saturating_sub(shared_bytes),
         client.worker,
         client.input_bytes_total.load(Ordering::Relaxed),
         client.output_bytes_total.load(Ordering::Relaxed),

@@ -230,7 +230,7 @@ impl<'e> BatchRunner<'e> {
         resolved: &[ResolvedRequest],
         out: &mut Vec<u8>,
     ) -> Option<BatchProgress> {
-        let first_byte = out.len();
+        let first_byte = session.output_len(out);
         // If a busy script holds the global lock, this is `None`, and most requests get a BUSY error.
         let mut shared_guard = self.lock_shared();
         self.engine.idle.end();
@@ -259,7 +259,7 @@ impl<'e> BatchRunner<'e> {
             if let Some(relay) = &mut session.relay_buffer {
                 relay.extend_from_slice(batch.raw_bytes(index));
             }
-            let reply_start = out.len();
+            let reply_start = session.output_len(out);
             match self.run_request(session, resolved, args, out, &mut shared_guard, started) {
                 Ok(ended) => {
                     let took_ns = ended.nanos_since(started);
@@ -296,8 +296,7 @@ impl<'e> BatchRunner<'e> {
                     || !session.is_user_current(&self.engine.users));
             if session.close_mode != CloseMode::KeepOpen
                 || session.blocked_on.is_some()
-                || session.attachment.is_some()
-                || out.len() - first_byte > OUTPUT_BYTES_PER_RUN
+                || session.output_len(out) - first_byte > OUTPUT_BYTES_PER_RUN
                 || sees_new_config
             {
                 let reason = session.blocked_on.as_ref().map(|_| DelayReason::Blocked);
@@ -375,13 +374,13 @@ impl<'e> BatchRunner<'e> {
             ReplyMode::On => {}
             ReplyMode::SkipNext => {
                 session.reply_mode = ReplyMode::Skip;
-                out.truncate(before);
+                session.truncate_output(out, before);
             }
             ReplyMode::Skip => {
                 session.reply_mode = ReplyMode::On;
-                out.truncate(before);
+                session.truncate_output(out, before);
             }
-            ReplyMode::Off => out.truncate(before),
+            ReplyMode::Off => session.truncate_output(out, before),
         }
         if let Some(dependency) = session.unacknowledged.of_request {
             session.unacknowledged.of_request = None;
@@ -489,7 +488,7 @@ impl<'e> BatchRunner<'e> {
         started: RawTicks,
     ) -> Result<RawTicks, NotRun> {
         let Request { command, args, key_location } = request;
-        let (mut exclusive_guard, mut unserved_keys) = (None, Vec::new());
+        let (mut exclusive_guard, mut unserved_keys, attached_before) = (None, Vec::new(), session.attachments.bytes());
         let busy = self.engine.scripting.busy.busy_flag();
         let mut lock_timeout = match &session.slot_reservation {
             None if session.waits_for_locks => LockTimeout::never(busy),
@@ -580,6 +579,7 @@ impl<'e> BatchRunner<'e> {
             }
             if cx.keyspace.slots.skipped_busy_slot {
                 cx.reply.truncate(*reply_start);
+                cx.session.attachments.truncate(*reply_start);
             } else if let Some(term) = ack_term {
                 unacknowledged::note_dependency(&mut cx, term);
             }
@@ -602,7 +602,8 @@ impl<'e> BatchRunner<'e> {
             return Err(NotRun::Delayed(SLOTS_BUSY));
         }
         let ended = clock::raw_ticks();
-        let (took_ns, reply_bytes) = (ended.nanos_since(started), session.output_len(out).saturating_sub(*reply_start));
+        let (took_ns, reply_bytes) =
+            (ended.nanos_since(started), session.output_len(out).saturating_sub(*reply_start + attached_before));
         statistics::record_traffic(
             self.worker,
             session,

@@ -375,6 +375,7 @@ impl Connection {
     fn update_output_info(&self, shared: &WorkerShared) {
         let (unsent, handle) = (&self.unsent, &self.handle);
         handle.output_bytes.store(unsent.len(), Ordering::Relaxed);
+        handle.output_shared_bytes.store(unsent.shared_bytes(), Ordering::Relaxed);
         handle.output_free_bytes.store(unsent.free_bytes() + self.socket.memory_bytes(), Ordering::Relaxed);
         self.limit_client_memory(shared);
     }

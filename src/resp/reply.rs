@@ -3,6 +3,8 @@
 //! Each method writes one element. Methods such as `array` write only the header: the caller then writes the elements.
 //! If RESP2 does not have a type, the method writes what Redis sends to RESP2 clients.
 
+use std::ops::Range;
+
 use super::error::ReplyError;
 use crate::base::number::{DOUBLE_AS_INTEGER_MAX, DecimalText, format_double};
 
@@ -146,7 +148,9 @@ impl<'a> ReplyWriter<'a> {
     /// Makes space for `bytes` more bytes. Returns false if the limit does not allow them.
     #[cold]
     fn grow(&mut self, bytes: usize) -> bool {
-        self.check_room(bytes).map(|()| self.out.reserve(bytes)).is_ok()
+        // Spare capacity counts for `maxmemory`, so a large buffer grows only by a quarter.
+        let spare_bytes = self.out.len().min(SMALL_REPLY_BYTES).max(self.out.len() / 4);
+        self.check_room(bytes).map(|()| self.out.reserve_exact(bytes.max(spare_bytes))).is_ok()
     }
 
     /// Returns the number of bytes in the buffer, including earlier replies.
@@ -171,6 +175,16 @@ impl<'a> ReplyWriter<'a> {
     /// Removes everything after `len` and returns it.
     pub fn split_off(&mut self, len: usize) -> Vec<u8> {
         self.out.split_off(len)
+    }
+
+    /// Removes ranges of the buffer, which must be in ascending order.
+    pub fn remove_ranges(&mut self, ranges: impl Iterator<Item = Range<usize>>) {
+        let (mut ranges, mut removed_bytes, len) = (ranges.peekable(), 0, self.out.len());
+        while let Some(range) = ranges.next() {
+            removed_bytes += range.len();
+            self.out.copy_within(range.end..ranges.peek().map_or(len, |next| next.start), range.end - removed_bytes);
+        }
+        self.out.truncate(len - removed_bytes);
     }
 
     /// Appends bytes that are already a valid reply.

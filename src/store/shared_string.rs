@@ -8,11 +8,12 @@ use std::sync::Arc;
 use crate::base::memory::size_class;
 use crate::base::zero_copy::{LendableBuffer, Loan};
 
-/// Length of the shortest string that is shared. Copying a shorter string is cheaper.
+/// Length of the shortest argument that a key shares with the input buffer. Copying a shorter string is cheaper.
 pub const SHARED_BYTES_MIN: usize = 32 << 10;
 /// An entry keeps an input buffer only if the buffer needs at most 1/32 more memory than a copy.
 const WASTE_DIVISOR: usize = 32;
 
+#[derive(Clone)]
 pub struct SharedString {
     pub(super) buffer: Arc<LendableBuffer>,
     pub(super) range: Range<usize>,
@@ -26,6 +27,12 @@ impl SharedString {
         let fills_buffer = size_class(buffer.capacity()) <= size_class(part.len()) + part.len() / WASTE_DIVISOR;
         (range.end <= buffer.len() && part.len() >= SHARED_BYTES_MIN && fills_buffer)
             .then(|| SharedString { buffer: buffer.clone(), range })
+    }
+
+    /// Keeps only a part of the bytes.
+    pub fn narrow(&mut self, part: Range<usize>) {
+        assert!(part.start <= part.end && part.end <= self.range.len(), "the part must be within the string");
+        self.range = self.range.start + part.start..self.range.start + part.end;
     }
 
     /// See [`LendableBuffer::lend`].

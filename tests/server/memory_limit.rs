@@ -6,6 +6,7 @@ mod jobs;
 mod key_uses;
 mod large_slots;
 mod overhead;
+mod slow_readers;
 
 use crate::support::{Client, DataDirectory, Reply, Server, check, encode_command, wait_until};
 

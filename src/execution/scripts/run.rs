@@ -14,6 +14,7 @@ use crate::engine::script::flags::{ALLOW_OOM, ALLOW_STALE, EVAL_COMPAT_MODE, NO_
 use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
 use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::shared_replies::share_script_reply;
 use crate::execution::{copy_check, effects};
 use crate::resp::ReplyError;
 
@@ -87,6 +88,7 @@ pub fn run_script(
     let engine = script_engine(cx)?;
     let (command, in_exec, db, protocol) = (cx.command, cx.in_exec, cx.keyspace.db, cx.reply.protocol);
     let (changes_before, lacks_database) = (cx.keyspace.changes, cx.session.lacks_database);
+    let reply_start = cx.reply.len();
     cx.in_exec = true;
     cx.session.in_script = true;
     let mut context = ScriptContext::new(cx, runnable, flags_of(runnable), args, keys, !in_exec);
@@ -108,7 +110,10 @@ pub fn run_script(
         cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
     }
     match result {
-        ScriptResult::Replied => Ok(()),
+        ScriptResult::Replied => {
+            share_script_reply(cx, reply_start, keys);
+            Ok(())
+        }
         ScriptResult::Failed { text, is_counted: true } => Err(ReplyError::AlreadyCounted(text)),
         ScriptResult::Failed { text, is_counted: false } => Err(ReplyError::Bytes(text)),
         ScriptResult::Killed { line } => {

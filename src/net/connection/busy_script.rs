@@ -34,8 +34,8 @@ impl Connection {
         let has_become_durable = self.awaited_ticket.take_if(is_durable).is_some();
         if has_become_durable || self.held.is_some() {
             if self.held.is_some() {
-                let Ok(replies) = self.release_replies(&executor.worker) else { return };
-                self.queue_output(&replies, &executor.worker);
+                let Ok((mut bytes, attachments)) = self.release_replies(&executor.worker) else { return };
+                self.unsent.take_output(&mut bytes, attachments, 0);
             }
             if self.awaited_ticket.is_none() && self.write_unsent().is_err() {
                 self.on_write_error();

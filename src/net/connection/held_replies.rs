@@ -9,9 +9,11 @@
 
 use std::task::Context;
 
+use super::output_buffer::MOVED_BYTES_PER_STEP;
 use super::{Connection, Timer, wake_at};
 use crate::base::clock;
 use crate::engine::Worker;
+use crate::engine::attachments::Attachments;
 use crate::engine::session::DependentReply;
 use crate::execution::Executor;
 use crate::replication::acks::AckStatus;
@@ -22,6 +24,7 @@ const ERROR_TEXT: &str = "The result is unknown: too few replicas have acknowled
 #[derive(Default)]
 pub(super) struct HeldReplies {
     pub bytes: Vec<u8>,
+    attachments: Attachments,
     /// The sockets of the replicas must get the stream up to this offset.
     offset: u64,
     /// The replies in `bytes` that wait for acknowledgements, in their order.
@@ -33,6 +36,21 @@ pub(super) struct HeldReplies {
 }
 
 impl HeldReplies {
+    pub fn len(&self) -> usize {
+        self.bytes.len() + self.attachments.bytes()
+    }
+
+    /// Adds an output with its attachments. Leaves `output` empty.
+    pub fn take_output(&mut self, output: &mut Vec<u8>, attachments: Attachments) {
+        self.attachments.append(self.bytes.len(), attachments);
+        if self.bytes.is_empty() && output.len() > MOVED_BYTES_PER_STEP {
+            self.bytes = std::mem::take(output);
+            self.bytes.shrink_to_fit();
+        } else {
+            self.bytes.append(output);
+        }
+    }
+
     pub fn waits_for_acks(&self) -> bool {
         !self.dependent.is_empty()
     }
@@ -45,10 +63,11 @@ impl HeldReplies {
     #[cold]
     fn replace_unacknowledged(&mut self, worker: &Worker) {
         let acks = &worker.engine.feeds.replication_stream.acks;
-        let (mut bytes, mut copied) = (Vec::new(), 0);
+        let (mut bytes, mut copied, error) = (Vec::new(), 0, format!("-{ERROR_CODE} {ERROR_TEXT}\r\n"));
         for reply in self.dependent.iter().filter(|reply| acks.status(reply.dependency) != AckStatus::Acknowledged) {
             bytes.extend_from_slice(&self.bytes[copied..reply.bytes.start]);
-            bytes.extend_from_slice(format!("-{ERROR_CODE} {ERROR_TEXT}\r\n").as_bytes());
+            self.attachments.replace_range(bytes.len()..bytes.len() + reply.bytes.len(), error.len());
+            bytes.extend_from_slice(error.as_bytes());
             worker.engine.statistics.count_error(ERROR_CODE);
             copied = reply.bytes.end;
         }
@@ -99,7 +118,7 @@ impl Connection {
             return true;
         }
         match self.release_replies(&executor.worker) {
-            Ok(bytes) => self.send_bytes(cx, &bytes, executor),
+            Ok((mut bytes, attachments)) => self.write_or_take(cx, &mut bytes, attachments),
             Err(retry_ms) => {
                 let held = self.held.as_mut().expect("the replies are still held");
                 wake_at(&mut held.timer, cx, retry_ms, clock::steady_ms());
@@ -108,10 +127,10 @@ impl Connection {
         self.held.is_some()
     }
 
-    /// Returns the held output if its wait is over. Otherwise returns the deadline for the next call as the error.
+    /// Counts and returns the held output if its wait is over. Otherwise returns the deadline for the next call as the error.
     /// `None` means no deadline. If the wait ends earlier, the client is woken.
-    pub(super) fn release_replies(&mut self, worker: &Worker) -> Result<Vec<u8>, Option<u64>> {
-        let Some(held) = &mut self.held else { return Ok(Vec::new()) };
+    pub(super) fn release_replies(&mut self, worker: &Worker) -> Result<(Vec<u8>, Attachments), Option<u64>> {
+        let Some(held) = &mut self.held else { return Ok(Default::default()) };
         let (engine, stream) = (&worker.engine, &worker.engine.feeds.replication_stream);
         let dependencies = held.dependent.iter().map(|reply| reply.dependency);
         let (first, last) = (dependencies.clone().min(), dependencies.max());
@@ -135,6 +154,8 @@ impl Connection {
             }
             self.reset_idle_time();
         }
-        Ok(self.held.take().map(|held| held.bytes).unwrap_or_default())
+        let held = self.held.take().expect("the replies are still held");
+        self.count_output(held.len(), worker);
+        Ok((held.bytes, held.attachments))
     }
 }

@@ -137,6 +137,7 @@ impl Connection {
         let mut arguments: Vec<&[u8]> = std::mem::take(spare_arguments);
         // If a task has panicked, its replies are still in this buffer. No other client may get them.
         output.clear();
+        self.session.accepts_attachments = true;
         let mut request_count = 0;
         let (mut consumed, import_began) = (0, self.session.slot_import.as_ref().map(|_| clock::raw_ticks()));
         let result = loop {
@@ -146,14 +147,6 @@ impl Connection {
             let request_ends = &mut RequestEnds::new();
             let rest =
                 parse_batch(&data[consumed..], &self.session, executor, partial, &mut arguments, ends, request_ends);
-            let is_last_request = request_ends.first() == Some(&(data.len() - consumed));
-            self.session.attachment_bytes_min = match is_last_request {
-                // TLS would put each part of the reply into records of its own.
-                _ if self.socket.has_tls() => usize::MAX,
-                true => SHARED_BYTES_MIN,
-                // An attachment needs its own system call. So in a pipeline, a shorter string is copied.
-                false => OUTPUT_BYTES_PER_RUN,
-            };
             let mut at = consumed;
             if !ends.is_empty() {
                 let source = Some((&data[consumed..], &request_ends[..]));
@@ -167,9 +160,7 @@ impl Connection {
                     break RunResult::all_consumed(data);
                 }
                 let is_limited = self.output_limit(&executor.worker).hard_bytes > 0;
-                // The output can have only one attachment. So send it before the next request runs.
-                let must_send_attachment = self.session.attachment.is_some() && consumed < data.len();
-                if output.len() >= SEND_BYTES && !is_limited || stopped || must_send_attachment {
+                if self.session.output_len(output) >= SEND_BYTES && !is_limited || stopped {
                     self.send(cx, output, executor);
                 }
                 if self.must_stop_running() {
@@ -203,7 +194,7 @@ impl Connection {
                     if self.close_if_over_limit(output, &executor.worker) {
                         break RunResult::all_consumed(data);
                     }
-                    if self.session.attachment.is_some() {
+                    if self.session.attachments.bytes() > OUTPUT_BYTES_PER_RUN {
                         self.send(cx, output, executor);
                     }
                     if progress.delay_reason.is_some() {
@@ -240,6 +231,7 @@ impl Connection {
         } else {
             self.send(cx, output, executor);
         }
+        self.session.accepts_attachments = false;
         *spare_arguments = reuse_allocation(arguments);
         result
     }

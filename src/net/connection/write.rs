@@ -1,21 +1,25 @@
 //! Sends replies and messages to the socket, and applies the output buffer limits.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-use super::{Connection, ReplicaSender};
+use super::output_buffer::MOVED_BYTES_PER_STEP;
+use super::{Connection, HeldReplies, ReplicaSender};
 use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
+use crate::engine::attachments::Attachments;
 use crate::engine::clients::ClientState;
-use crate::engine::session::{Attachment, CloseMode};
+use crate::engine::session::CloseMode;
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
 
 /// Replies are sent when they have this size, even if more requests can run.
 pub(super) const SEND_BYTES: usize = 64 * 1024;
+/// Maximum number of attachments in one write. The system accepts 1,024 slices.
+const STRINGS_PER_WRITE_MAX: usize = 256;
 /// Maximum size of the unsent replies of a client that is not authenticated.
 const UNAUTHENTICATED_UNSENT_BYTES_MAX: u64 = 1024;
 
@@ -33,18 +37,24 @@ impl Connection {
             return;
         }
         self.delay_until_safe(&executor.worker);
-        self.send_with_attachment(cx, output, executor);
+        self.send_replies(cx, output, executor);
         clear_output(output);
     }
 
-    /// Sends `output` with the attachment of the session. The caller has called [`Connection::delay_until_safe`].
-    pub(super) fn send_with_attachment(&mut self, cx: &mut Context<'_>, output: &[u8], executor: &Executor) {
-        let Some(attachment) = self.session.attachment.take() else { return self.send_bytes(cx, output, executor) };
-        if self.held.is_some() {
-            return attachment.parts(output).into_iter().for_each(|part| self.queue_output(part, &executor.worker));
+    /// Sends `output` with the attachments of the session. The caller has called [`Connection::delay_until_safe`].
+    #[inline]
+    pub(super) fn send_replies(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, executor: &Executor) {
+        if self.session.attachments.is_empty() && output.len() <= MOVED_BYTES_PER_STEP {
+            return self.send_bytes(cx, output, executor);
         }
-        self.count_output(output.len() + attachment.bytes.len(), &executor.worker);
-        self.write_or_queue_attached(cx, output, &attachment);
+        let attachments = std::mem::take(&mut self.session.attachments);
+        match &mut self.held {
+            Some(held) => held.take_output(output, attachments),
+            None => {
+                self.count_output(output.len() + attachments.bytes(), &executor.worker);
+                self.write_or_take(cx, output, attachments);
+            }
+        }
     }
 
     /// Makes new replies wait for the disk or for replicas, if the configuration asks for this.
@@ -63,17 +73,35 @@ impl Connection {
         self.deferred.is_none() && self.unsent.len() == 0 && self.held.is_none() && self.awaited_ticket.is_none()
     }
 
-    /// Like [`Connection::write_or_queue`], for output with an attachment.
-    #[cold]
-    pub(super) fn write_or_queue_attached(&mut self, cx: &mut Context<'_>, output: &[u8], attachment: &Attachment) {
-        let parts @ [before, _, after] = attachment.parts(output);
-        let mut sent =
-            if self.can_write() { self.socket.try_write_string(before, &attachment.bytes, after) } else { 0 };
-        for part in parts {
-            let rest = &part[sent.min(part.len())..];
-            sent -= part.len() - rest.len();
-            self.write_or_queue(cx, rest);
+    /// Like [`Connection::write_or_queue`], but keeps no second copy of `output`, and no copy of an attachment.
+    pub(super) fn write_or_take(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, attachments: Attachments) {
+        if attachments.is_empty() {
+            let sent = self.write(cx, output);
+            if sent < output.len() {
+                self.unsent.take_output(output, attachments, sent);
+            }
+            return;
         }
+        let can_write = self.can_write();
+        let sent = if can_write && !self.socket.has_tls() { self.try_write_attached(output, &attachments) } else { 0 };
+        if sent < output.len() + attachments.bytes() {
+            self.unsent.take_output(output, attachments, sent);
+            if can_write {
+                self.send_unsent(cx);
+            }
+        }
+    }
+
+    /// Writes once to a socket without TLS, and returns the number of bytes. The next write reports a broken socket.
+    fn try_write_attached(&self, output: &[u8], attachments: &Attachments) -> usize {
+        let (mut pairs, rest) = attachments.split(output);
+        let (before, string) = pairs.next().expect("there is an attachment");
+        if string.len() == attachments.bytes() {
+            return self.socket.try_write_string(before, string, rest);
+        }
+        let parts = [(before, string)].into_iter().chain(pairs).flat_map(|(before, string)| [before, &string[..]]);
+        let slices: Vec<_> = parts.chain([rest]).take(2 * STRINGS_PER_WRITE_MAX + 1).map(IoSlice::new).collect();
+        self.socket.output_ref().send_vectored(&slices).unwrap_or(0)
     }
 
     #[inline]
@@ -93,6 +121,15 @@ impl Connection {
     }
 
     pub(super) fn write_or_queue(&mut self, cx: &mut Context<'_>, output: &[u8]) {
+        let sent = self.write(cx, output);
+        if sent < output.len() {
+            self.unsent.push(&output[sent..]);
+        }
+    }
+
+    /// Writes as much as may be sent now. Returns the number of bytes that need no further write.
+    #[inline]
+    fn write(&mut self, cx: &mut Context<'_>, output: &[u8]) -> usize {
         let mut sent = 0;
         if self.can_write() {
             while sent < output.len() {
@@ -106,9 +143,7 @@ impl Connection {
                 }
             }
         }
-        if sent < output.len() {
-            self.unsent.push(&output[sent..]);
-        }
+        sent
     }
 
     /// Adds output that the next poll sends.
@@ -125,12 +160,13 @@ impl Connection {
 
     /// Returns the number of bytes in `unsent` and `held`.
     pub(super) fn pending_bytes(&self) -> usize {
-        self.unsent.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
+        self.unsent.len() + self.held.as_ref().map_or(0, HeldReplies::len)
     }
 
     pub(super) fn send_unsent(&mut self, cx: &mut Context<'_>) {
         while self.unsent.len() > 0 {
-            match self.socket.poll_write(cx, self.unsent.next_chunk()) {
+            let written = self.socket.poll_write(cx, &self.unsent.next_bytes());
+            match written {
                 Poll::Ready(Ok(count)) if count > 0 => {
                     self.unsent.advance(count);
                     self.reset_idle_time();
@@ -148,7 +184,8 @@ impl Connection {
     /// Like [`Connection::send_unsent`], but does not use the runtime.
     pub(super) fn write_unsent(&mut self) -> io::Result<()> {
         while self.unsent.len() > 0 {
-            match self.socket.write_now(self.unsent.next_chunk()) {
+            let written = self.socket.write_now(&self.unsent.next_bytes());
+            match written {
                 Ok(count) => self.unsent.advance(count),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) => return Err(error),
@@ -203,8 +240,7 @@ impl Connection {
         if over {
             self.log_over_limit(worker);
             self.handle.kill();
-            self.session.attachment = None;
-            output.clear();
+            self.session.truncate_output(output, 0);
             output.shrink_to(worker::READ_BUFFER_BYTES);
         }
         over

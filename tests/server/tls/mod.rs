@@ -289,11 +289,13 @@ fn large_values_pipelines_and_messages_pass_unchanged() {
     let made = Certificates::new();
     let TlsServer { server, port } = made.start(Program::Cairn, "");
     let cli = format!("timeout 60 redis-cli {} -p {port}", made.client_options("node"));
-    // The reader of the reply begins late, so that the socket of the server becomes full.
+    // The reader of the reply begins late, so that the socket of the server becomes full. The rest is not copied.
     made.shell(&format!(
         "head -c 20000000 /dev/urandom > value; {cli} -x SET large < value
          printf 'GET large\\r\\nQUIT\\r\\n' | timeout 60 openssl s_client -connect 127.0.0.1:{port} -quiet -cert node.crt -key node.key |
-             (sleep 1; tail -c +12 > reply)
+             (for _ in $(seq 300); do {cli} CLIENT LIST < /dev/null | grep 'omem-shared=[1-9]' > shared && break; sleep 0.1; done
+              tail -c +12 > reply)
+         test -s shared
          head -c 20000000 reply | cmp - value
          yes 'INCR counter' | head -n 20000 | {cli} --pipe"
     ));
