@@ -31,7 +31,8 @@ const SINGLE_COMMAND_BYTES_MAX: usize = 64 << 10;
 const ITEM_OVERHEAD_BYTES: usize = 32;
 
 /// Calls `emit` with each command that is needed to rebuild the entry under the name `key`. The commands replace an
-/// existing key.
+/// existing key. The last command sets the expiry. Otherwise the key could expire midway, and later commands would create
+/// a part of it again.
 pub fn emit_rebuild_commands(entry: EntryRef<'_>, key: &[u8], mut emit: impl FnMut(&[&[u8]])) {
     match entry.value_type() {
         ValueType::String => match entry.expiry_ms() {
@@ -149,6 +150,16 @@ fn emit_field_expiry(key: &[u8], field: &[u8], expiry_ms: Option<u64>, emit: &mu
     }
 }
 
+/// Like [`emit_rebuild_commands`] for a string, but each command has at most `part_bytes` of the value.
+pub fn emit_string_in_parts(entry: EntryRef<'_>, key: &[u8], part_bytes: usize, mut emit: impl FnMut(&[&[u8]])) {
+    emit(&[b"SET", key, b""]);
+    // The last part comes first, so that the string gets its whole length at once.
+    for (number, part) in entry.value().chunks(part_bytes).enumerate().rev() {
+        emit(&[b"SETRANGE", key, DecimalText::new((number * part_bytes) as i64).as_bytes(), part]);
+    }
+    emit_expiry(key, entry.expiry_ms(), &mut emit);
+}
+
 /// Emits the first commands for a key that is rebuilt in parts. [`emit_items`] and [`emit_end`] follow.
 pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&[&[u8]])) {
     emit(&[b"DEL", key]);
@@ -158,7 +169,7 @@ pub fn emit_start(LargeKey { key, head, .. }: &LargeKey, emit: &mut impl FnMut(&
         ValueHead::Stream { producers, .. } => {
             let mut stream = Stream::default();
             stream.producers.clone_from(producers);
-            emit_stream_groups(&stream, key, None, emit);
+            emit_stream_groups(&stream, key, emit);
         }
         ValueHead::List { .. }
         | ValueHead::Set { .. }
@@ -227,17 +238,17 @@ pub fn emit_end(LargeKey { key, head, expiry_ms, .. }: &LargeKey, emit: &mut imp
 /// deleted entries.
 fn emit_large_stream(entry: EntryRef<'_>, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
     let stream = entry.downcast_large::<Stream>();
-    emit_stream_groups(stream, key, entry.expiry_ms(), emit);
+    emit_stream_groups(stream, key, emit);
     stream.entries.range(StreamId::MIN, StreamId::MAX).for_each(|item| emit_stream_entry(item, key, emit));
     emit_stream_counters(&stream.entries, key, emit);
+    emit_expiry(key, entry.expiry_ms(), emit);
 }
 
 /// The groups are restored first, because they may refer to entries that no longer exist.
-fn emit_stream_groups(stream: &Stream, key: &[u8], expiry_ms: Option<u64>, emit: &mut impl FnMut(&[&[u8]])) {
+fn emit_stream_groups(stream: &Stream, key: &[u8], emit: &mut impl FnMut(&[&[u8]])) {
     let groups = CollectionValue::Large(Box::new(stream.clone_without_entries())).into_entry(b"", None, 0);
-    let expiry = DecimalText::new(expiry_ms.unwrap_or(0) as i64);
     let payload = payload::encode(to_rdb_value(groups.view()), true);
-    emit(&[b"RESTORE", key, expiry.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
+    emit(&[b"RESTORE", key, b"0", &payload, b"REPLACE", b"ABSTTL"]);
 }
 
 /// Emits the commands for parts of a group. The consumers come last, because claims change their times.

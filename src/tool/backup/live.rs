@@ -117,8 +117,8 @@ impl Ownership {
 }
 
 fn copy_slots((address, wanted): &Task, downloader: &Downloader<'_>) -> Result<Part, Failure> {
-    // If the server restarts between the two reads, this connection fails.
     let mut client = Client::connect(address, downloader.credentials)?;
+    client.require_same_process()?;
     let before = Ownership::read(&mut client, address)?;
     let position = client.text(&["INFO", "replication"])?;
     let download = downloader.begin(address, None)?;

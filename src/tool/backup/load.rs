@@ -1,28 +1,22 @@
 //! Restores a backup into a running server or cluster. The primaries get normal commands, so the keys also reach their
 //! logs and replicas. All checks come before the first write.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use super::pipeline::{Pipeline, run_patiently};
 use super::source::Source;
+use super::target::Abilities;
 use crate::base::clock;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::slot_set::SlotSet;
-use crate::engine::rdb_convert::from_rdb_value;
-use crate::execution::rebuild_commands::emit_rebuild_commands;
-use crate::execution::registry;
-use crate::execution::spec::WRITE;
 use crate::rdb::{SavedKey, libraries};
-use crate::resp::write_command;
 use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
 use crate::tool::progress::progress_bar;
 
-/// Commands for one primary are collected up to this size before they are sent.
-const BATCH_BYTES: usize = 128 << 10;
 /// FLUSHALL of a large data set takes long.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -37,21 +31,17 @@ struct Primary {
     address: String,
     client: Client,
     slots: SlotSet,
+    abilities: Abilities,
     /// The value of `evicted_keys` before the restore.
     evicted_before: u64,
-    selected_db: Option<u64>,
-    batch: Vec<u8>,
-    /// Number of the commands in `batch`.
-    batch_count: usize,
-    /// Number of the commands whose replies are not read yet.
-    unanswered_count: usize,
+    pipeline: Pipeline,
 }
 
 pub fn run(path: &Path, server: &str, credentials: &Credentials, old_data: OldData) -> Result<ToolStatus, String> {
     let unchanged = |reason| format!("{reason}\nNothing was written.");
     let source = Source::open(path).map_err(unchanged)?;
     let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
-    check_commands(&mut primaries, &source, old_data).map_err(unchanged)?;
+    check_commands(&primaries, &source, old_data).map_err(unchanged)?;
     let mut status = source.print_warnings();
     let expired_count = write(&source, &mut primaries, old_data)
         .map_err(|reason| format!("{reason}\nThe restore is incomplete. To begin again, add --replace."))?;
@@ -86,22 +76,15 @@ fn connect(
     }
     let connect = |(slots, address): (SlotSet, String)| {
         let mut client = Client::connect_within(&address, credentials, REPLY_TIMEOUT)?;
+        // After a restart, the server may lack keys that it has received.
+        client.require_same_process()?;
         if is_cluster && !view::is_cluster_up(&mut client)? {
             return Err(format!("{address}: the cluster is down"));
         }
         check_primary(&mut client, &address, source, old_data)?;
         check_newer_keys(&mut client, &address, &slots, source)?;
-        let evicted_before = read_evicted(&mut client)?;
-        Ok(Primary {
-            address,
-            client,
-            slots,
-            evicted_before,
-            selected_db: None,
-            batch: Vec::new(),
-            batch_count: 0,
-            unanswered_count: 0,
-        })
+        let (abilities, evicted_before) = (Abilities::read(&mut client), read_evicted(&mut client)?);
+        Ok(Primary { address, client, slots, abilities, evicted_before, pipeline: Pipeline::default() })
     };
     owners.into_iter().map(connect).collect()
 }
@@ -150,38 +133,39 @@ fn check_newer_keys(client: &mut Client, address: &str, slots: &SlotSet, source:
     Ok(())
 }
 
-/// Fails if a primary has renamed or disabled a command that the restore needs.
-fn check_commands(primaries: &mut [Primary], source: &Source, old_data: OldData) -> Result<(), String> {
-    let writes = registry::all().iter().filter(|command| command.has(WRITE));
-    let names = writes.filter_map(|command| command.full_name.split('|').next());
-    let request: Vec<&str> = ["COMMAND", "INFO"].into_iter().chain(names).collect();
-    let mut missing: BTreeMap<Vec<u8>, Vec<usize>> = BTreeMap::new();
-    for (at, primary) in primaries.iter_mut().enumerate() {
-        // A user can be allowed to write, but not to run COMMAND.
-        let Ok(reply) = primary.client.run(&request) else { continue };
-        for (name, _) in request[2..].iter().zip(Client::items(&reply)).filter(|(_, row)| Client::items(row).is_empty())
-        {
-            missing.entry(name.to_ascii_uppercase().into_bytes()).or_default().push(at);
-        }
-    }
-    let lacking = |name: &[u8]| missing.get(name).into_iter().flatten().map(|at| &primaries[*at]);
-    if let Some(Primary { address, .. }) = lacking(b"FLUSHALL").next().filter(|_| old_data == OldData::Replace) {
+/// Fails if a primary would refuse a command that the restore needs.
+fn check_commands(primaries: &[Primary], source: &Source, old_data: OldData) -> Result<(), String> {
+    let cannot_flush = |primary: &&Primary| old_data == OldData::Replace && primary.abilities.lacks(b"FLUSHALL");
+    if let Some(Primary { address, .. }) = primaries.iter().find(cannot_flush) {
         return Err(format!(
             "{address} has no FLUSHALL. Remove all keys and functions, and restore without --replace."
         ));
     }
-    if missing.is_empty() {
+    if primaries.iter().all(|primary| primary.abilities.is_unrestricted()) {
         return Ok(());
     }
-    source.for_each_key(|_, SavedKey { key, value, expiry_ms, .. }| {
-        let (slot, mut result) = (SlotId::of_key(key), Ok(()));
-        emit_rebuild_commands(from_rdb_value(key, value, expiry_ms, 0).view(), key, |command| {
-            if let Some(Primary { address, .. }) = lacking(command[0]).find(|primary| primary.slots.contains(slot)) {
-                result = Err(format!("{address} has no {}. Remove its rename-command.", command[0].escape_ascii()));
-            }
-        });
-        result
+    let owners = Owners::of(primaries);
+    source.for_each_key(|_, saved| {
+        let Primary { address, abilities, .. } = &primaries[owners.of_key(saved.key)];
+        abilities.check_key(saved).map_err(|reason| format!("{address} {reason}"))
     })
+}
+
+/// For each slot, the index of its primary.
+struct Owners(Vec<usize>);
+
+impl Owners {
+    fn of(primaries: &[Primary]) -> Owners {
+        let mut owners = vec![0; SLOT_COUNT];
+        for (at, primary) in primaries.iter().enumerate() {
+            primary.slots.iter().for_each(|slot| owners[slot.index()] = at);
+        }
+        Owners(owners)
+    }
+
+    fn of_key(&self, key: &[u8]) -> usize {
+        self.0[SlotId::of_key(key).index()]
+    }
 }
 
 fn read_evicted(client: &mut Client) -> Result<u64, String> {
@@ -195,20 +179,21 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
     if old_data == OldData::Replace {
         primaries.iter_mut().try_for_each(Primary::remove_keys)?;
     }
-    let mut owners = vec![0; SLOT_COUNT];
-    for (at, primary) in primaries.iter().enumerate() {
-        primary.slots.iter().for_each(|slot| owners[slot.index()] = at);
-    }
-    let (progress, mut expired_count, now_ms) = (progress_bar("Restoring", source.key_count), 0, clock::unix_ms());
+    let (owners, progress, mut expired_count) = (Owners::of(primaries), progress_bar("Restoring", source.key_count), 0);
     source.for_each_key(|db, saved| {
         progress.inc(1);
-        if saved.expiry_ms.is_some_and(|expiry_ms| expiry_ms <= now_ms) {
-            expired_count += 1;
-            return Ok(());
+        let primary = &mut primaries[owners.of_key(saved.key)];
+        if saved.expiry_ms.is_none_or(|expiry_ms| expiry_ms > clock::unix_ms()) {
+            return primary.add_key(db, saved);
         }
-        primaries[owners[SlotId::of_key(saved.key).index()]].add_key(db, saved)
+        expired_count += 1;
+        if source.may_repeat_keys() {
+            // An older copy of the key must not stay.
+            primary.pipeline.add(&mut primary.client, db, &[b"DEL", saved.key])?;
+        }
+        Ok(())
     })?;
-    primaries.iter_mut().try_for_each(|primary| primary.send_batch().and_then(|()| primary.read_replies()))?;
+    primaries.iter_mut().try_for_each(|primary| primary.pipeline.finish(&mut primary.client))?;
     Ok(expired_count)
 }
 
@@ -220,49 +205,21 @@ impl Primary {
             (true, OldData::Replace) => &[b"FUNCTION", b"FLUSH"],
             (false, _) => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
         };
-        match self.client.run(command) {
+        match run_patiently(&mut self.client, command) {
             // A server whose memory is full takes no functions.
             Err(error) if old_data == OldData::Replace && error.contains(": OOM ") => {
                 self.remove_keys()?;
-                self.client.run(command).map(drop)
+                run_patiently(&mut self.client, command)
             }
-            result => result.map(drop),
+            result => result,
         }
     }
 
     fn remove_keys(&mut self) -> Result<(), String> {
-        self.client.run(&["FLUSHALL", "SYNC"]).map(drop)
+        run_patiently(&mut self.client, &[b"FLUSHALL", b"SYNC"])
     }
 
-    fn add_key(&mut self, db: u64, SavedKey { key, value, expiry_ms, .. }: SavedKey<'_>) -> Result<(), String> {
-        if self.selected_db.replace(db) != Some(db) {
-            self.add_command(&[b"SELECT", db.to_string().as_bytes()])?;
-        }
-        let mut result = Ok(());
-        emit_rebuild_commands(from_rdb_value(key, value, expiry_ms, 0).view(), key, |command| {
-            if result.is_ok() {
-                result = self.add_command(command);
-            }
-        });
-        result
-    }
-
-    fn add_command(&mut self, command: &[&[u8]]) -> Result<(), String> {
-        write_command(&mut self.batch, command);
-        self.batch_count += 1;
-        if self.batch.len() < BATCH_BYTES { Ok(()) } else { self.send_batch() }
-    }
-
-    /// The server runs this batch while the next one is collected.
-    fn send_batch(&mut self) -> Result<(), String> {
-        self.read_replies()?;
-        self.client.send(&self.batch)?;
-        self.batch.clear();
-        self.unanswered_count = std::mem::take(&mut self.batch_count);
-        Ok(())
-    }
-
-    fn read_replies(&mut self) -> Result<(), String> {
-        (0..std::mem::take(&mut self.unanswered_count)).try_for_each(|_| self.client.read_reply().map(drop))
+    fn add_key(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
+        self.abilities.for_each_command(saved, |command| self.pipeline.add(&mut self.client, db, command))
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! cairn backup   live (now), earlier (--at) --> download: one RDB file from one node --> manifest: backup.json
 //! cairn restore  source: finds and checks the files --> load: sends their keys to the primaries
+//!                load uses target: what a primary accepts; pipeline: sends batches, and repeats refused commands
 //! ```
 //! The manifest is written last (`unfinished`). So a directory without it is no backup.
 
@@ -11,7 +12,9 @@ mod earlier;
 mod live;
 pub(super) mod load;
 pub mod manifest;
+mod pipeline;
 mod source;
+mod target;
 mod unfinished;
 
 use std::path::{Path, PathBuf};

@@ -120,9 +120,14 @@ impl Source {
         }
     }
 
+    /// Returns true if a key can be in two files.
+    pub fn may_repeat_keys(&self) -> bool {
+        self.foreign_key_count > 0
+    }
+
     /// Calls `visit` with each key and its database. If a key is in two files, the copy of the owner comes last.
     pub fn for_each_key(&self, mut visit: impl FnMut(u64, SavedKey<'_>) -> Result<(), String>) -> Result<(), String> {
-        let passes: &[bool] = if self.foreign_key_count == 0 { &[true] } else { &[false, true] };
+        let passes: &[bool] = if self.may_repeat_keys() { &[false, true] } else { &[true] };
         for &wants_own in passes {
             for file in &self.files {
                 let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;

@@ -1,24 +1,33 @@
-//! A connection to a server, for a few commands.
+//! A connection to a server, for the commands of the tool.
 //!
 //! An address is `host:port`. An IPv6 host has no brackets, because CLUSTER NODES and redis-cli use none.
+//!
+//! Servers close idle connections (`timeout`). So after a pause, the client tests its connection before it sends a
+//! command, and opens a new connection if needed. It repeats AUTH, SELECT, READONLY and ASKING, but no other command.
+//! So send a transaction in one call.
+
+mod dialer;
+mod session;
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use redis_protocol::resp2::decode::decode;
 use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame};
 
+use self::dialer::Dialer;
+use self::session::Session;
 use super::{Credentials, NodeArguments};
-use crate::base::open_files;
+use crate::base::clock;
 use crate::resp::write_command;
 use crate::tls::{self, BlockingStream};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A connection is tested after a pause of this length. The shortest `timeout` of a server is one second.
+const PAUSE_MS: u64 = 500;
 
 /// Returns an address of the command line without the brackets that an IPv6 host may have.
 pub fn parse_address(text: &str) -> Result<String, Infallible> {
@@ -36,17 +45,6 @@ pub fn is_loading(error: &str) -> bool {
     error.contains(": LOADING ")
 }
 
-/// Connects to the first IP address of the host that answers.
-fn open_stream(address: &str, timeout: Duration) -> io::Result<TcpStream> {
-    let (host, port) = split_address(address);
-    let port: u16 = port.parse().map_err(|_| io::Error::other("the address must be HOST:PORT"))?;
-    let mut result = Err(io::Error::other("no such address"));
-    for candidate in (host, port).to_socket_addrs()? {
-        result = result.or_else(|_| TcpStream::connect_timeout(&candidate, timeout.min(CONNECT_TIMEOUT)));
-    }
-    result
-}
-
 /// Calls `work` for all items at the same time, each on its own thread. Returns the results in their order.
 pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
     std::thread::scope(|scope| {
@@ -55,8 +53,14 @@ pub fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync)
     })
 }
 
+fn encode(command: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write_command(&mut bytes, command);
+    bytes
+}
+
 enum Link {
-    Network(BlockingStream),
+    Network(BlockingStream, Dialer),
     /// The server runs in this process.
     InProcess(UnixStream),
 }
@@ -64,17 +68,26 @@ enum Link {
 impl Link {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         match self {
-            Link::Network(stream) => stream.read(into),
+            Link::Network(stream, _) => stream.read(into),
             Link::InProcess(stream) => stream.read(into),
         }
     }
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Link::Network(stream) => stream.write_all(bytes),
+            Link::Network(stream, _) => stream.write_all(bytes),
             Link::InProcess(stream) => stream.write_all(bytes),
         }
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LinkState {
+    Open,
+    /// The server has closed the connection, or has sent invalid bytes.
+    Broken,
+    /// A reply has not arrived in time. It could still arrive, in the place of a later reply.
+    Silent,
 }
 
 pub struct Client {
@@ -83,6 +96,14 @@ pub struct Client {
     received: Vec<u8>,
     /// Number of the bytes at the start of `received` that are decoded.
     decoded_bytes: usize,
+    state: LinkState,
+    /// Number of the sent commands whose replies are not read yet.
+    unanswered_count: usize,
+    /// Value of `clock::steady_ms` before the last write. The idle time on the server begins later.
+    sent_ms: u64,
+    session: Session,
+    /// The `run_id` that the server must have on a new connection.
+    required_run_id: Option<String>,
 }
 
 impl Client {
@@ -92,37 +113,77 @@ impl Client {
 
     /// Like [`Client::connect`], with another time limit for each reply.
     pub fn connect_within(address: &str, credentials: &Credentials, timeout: Duration) -> Result<Client, String> {
-        let failed = |error: std::io::Error| format!("{address}: {error}");
-        let tls = credentials.connector()?;
-        let stream = open_stream(address, timeout).map_err(failed)?;
-        if open_files::is_protected(stream.as_raw_fd()) {
-            return Err(failed(io::Error::from_raw_os_error(libc::EMFILE)));
-        }
-        if credentials.forbids_loopback && stream.local_addr().map_err(failed)?.ip().to_canonical().is_loopback() {
-            return Err(format!("{address} can be reached only from its own machine"));
-        }
-        stream.set_read_timeout(Some(timeout)).map_err(failed)?;
-        stream.set_write_timeout(Some(timeout)).map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let stream = tls.connect_blocking(split_address(address).0, stream).map_err(failed)?;
-        let mut client = Client::new(address, Link::Network(stream));
-        match (&credentials.user, &credentials.password) {
-            (Some(user), Some(password)) => client.run(&["AUTH", user, password])?,
-            (None, Some(password)) => client.run(&["AUTH", password])?,
-            (_, None) => return Ok(client),
-        };
-        Ok(client)
+        let dialer = Dialer::new(credentials, timeout)?;
+        let mut client = Client::new(address, Link::Network(dialer.open(address)?, dialer), Session::new(credentials));
+        client.begin_session().map(|()| client)
     }
 
     /// Uses a connection to the server of this process. `address` names the server in errors.
     pub fn in_process(address: &str, stream: UnixStream) -> io::Result<Client> {
         stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
         stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-        Ok(Client::new(address, Link::InProcess(stream)))
+        Ok(Client::new(address, Link::InProcess(stream), Session::default()))
     }
 
-    fn new(address: &str, link: Link) -> Client {
-        Client { address: address.to_owned(), link, received: Vec::new(), decoded_bytes: 0 }
+    fn new(address: &str, link: Link, session: Session) -> Client {
+        Client {
+            address: address.to_owned(),
+            link,
+            received: Vec::new(),
+            decoded_bytes: 0,
+            state: LinkState::Open,
+            unanswered_count: 0,
+            sent_ms: clock::steady_ms(),
+            session,
+            required_run_id: None,
+        }
+    }
+
+    /// Makes all later commands fail if the server has restarted meanwhile.
+    pub fn require_same_process(&mut self) -> Result<(), String> {
+        self.required_run_id = Some(Client::field(&self.text(&["INFO", "server"])?, "run_id"));
+        Ok(())
+    }
+
+    /// Replaces the connection if it does not work any more.
+    fn ensure_connected(&mut self) -> Result<(), String> {
+        let has_paused = self.unanswered_count == 0 && clock::steady_ms() >= self.sent_ms + PAUSE_MS;
+        if matches!(self.link, Link::InProcess(_)) || self.state == LinkState::Open && !has_paused {
+            return Ok(());
+        }
+        // HELLO needs no permission, and any reply is enough. It also restarts the idle time.
+        if self.state == LinkState::Open
+            && let Err(error) = self.exchange(&["HELLO"])
+            && self.state == LinkState::Silent
+        {
+            return Err(error);
+        }
+        if self.state != LinkState::Open {
+            self.reconnect().inspect_err(|_| self.state = LinkState::Broken)?;
+        }
+        if self.session.is_asking { self.exchange(&["ASKING"]).map(drop) } else { Ok(()) }
+    }
+
+    fn reconnect(&mut self) -> Result<(), String> {
+        let Link::Network(stream, dialer) = &mut self.link else { unreachable!("only a network link is replaced") };
+        *stream = dialer.open(&self.address)?;
+        self.received.clear();
+        (self.decoded_bytes, self.unanswered_count, self.state) = (0, 0, LinkState::Open);
+        self.begin_session()?;
+        let Some(run_id) = self.required_run_id.clone() else { return Ok(()) };
+        let info = self.exchange(&["INFO", "server"])?.to_string().unwrap_or_default();
+        if Client::field(&info, "run_id") == run_id { Ok(()) } else { Err(format!("{} has restarted", self.address)) }
+    }
+
+    fn begin_session(&mut self) -> Result<(), String> {
+        let commands = self.session.commands().to_vec();
+        commands.iter().try_for_each(|command| self.exchange(command).map(drop))
+    }
+
+    /// Like [`Client::run`], but uses the connection as it is.
+    fn exchange(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
+        self.write(&encode(command), 1)?;
+        self.read_reply()
     }
 
     pub fn address(&self) -> &str {
@@ -135,7 +196,7 @@ impl Client {
 
     /// Returns the IP address and the port of the server.
     pub fn peer(&self) -> Result<SocketAddr, String> {
-        let Link::Network(stream) = &self.link else { unreachable!("only the tool asks for the address") };
+        let Link::Network(stream, _) = &self.link else { unreachable!("only the tool asks for the address") };
         stream.socket.peer_addr().map_err(|error| format!("{}: {error}", self.address))
     }
 
@@ -145,30 +206,39 @@ impl Client {
 
     /// Sends a command and returns its reply. An error reply is an `Err`.
     pub fn run(&mut self, command: &[impl AsRef<[u8]>]) -> Result<OwnedFrame, String> {
-        self.send_command(command)?;
-        self.read_reply()
-    }
-
-    fn send_command(&mut self, command: &[impl AsRef<[u8]>]) -> Result<(), String> {
-        let mut bytes = Vec::new();
-        write_command(&mut bytes, command);
-        self.send(&bytes)
+        self.ensure_connected()?;
+        let reply = self.exchange(command);
+        self.session.note(command, reply.is_ok());
+        reply
     }
 
     /// Sends a command whose reply the caller reads from the returned socket.
     pub fn send_last(mut self, command: &[&str]) -> Result<BlockingStream, String> {
-        self.send_command(command)?;
-        let Link::Network(stream) = self.link else { unreachable!("only the tool reads a socket itself") };
+        self.send(&encode(command), 1)?;
+        let Link::Network(stream, _) = self.link else { unreachable!("only the tool reads a socket itself") };
         Ok(stream)
     }
 
-    /// Sends encoded commands.
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
-        self.link.write_all(bytes).map_err(|error| format!("{}: {error}", self.address))
+    /// Sends `count` encoded commands. A SELECT among them does not apply to a new connection.
+    pub fn send(&mut self, bytes: &[u8], count: usize) -> Result<(), String> {
+        self.ensure_connected()?;
+        self.write(bytes, count)
+    }
+
+    fn write(&mut self, bytes: &[u8], count: usize) -> Result<(), String> {
+        self.sent_ms = clock::steady_ms();
+        self.unanswered_count += count;
+        let written = self.link.write_all(bytes).inspect_err(|_| self.state = LinkState::Broken);
+        written.map_err(|error| format!("{}: {error}", self.address))
+    }
+
+    /// Returns the replies to all commands of [`Client::send`], also the error replies.
+    pub fn read_replies(&mut self) -> Result<Vec<OwnedFrame>, String> {
+        (0..self.unanswered_count).map(|_| self.read_frame()).collect()
     }
 
     /// Returns the next reply. An error reply is an `Err`.
-    pub fn read_reply(&mut self) -> Result<OwnedFrame, String> {
+    fn read_reply(&mut self) -> Result<OwnedFrame, String> {
         match self.read_frame()? {
             OwnedFrame::Error(error) => Err(format!("{}: {error}", self.address)),
             reply => Ok(reply),
@@ -179,18 +249,33 @@ impl Client {
     pub fn run_all<W: AsRef<[u8]>>(&mut self, commands: &[impl AsRef<[W]>]) -> Result<Vec<OwnedFrame>, String> {
         let mut bytes = Vec::new();
         commands.iter().for_each(|command| write_command(&mut bytes, command.as_ref()));
-        self.send(&bytes)?;
-        commands.iter().map(|_| self.read_frame()).collect()
+        self.send(&bytes, commands.len())?;
+        let read = |command: &[W]| {
+            let reply = self.read_frame()?;
+            self.session.note(command, !matches!(reply, OwnedFrame::Error(_)));
+            Ok(reply)
+        };
+        commands.iter().map(AsRef::as_ref).map(read).collect()
     }
 
     fn read_frame(&mut self) -> Result<OwnedFrame, String> {
+        let frame = self.receive_frame().inspect(|_| self.unanswered_count -= 1);
+        frame.map_err(|(state, error)| {
+            self.state = state;
+            error
+        })
+    }
+
+    /// An error has the new state of the link.
+    fn receive_frame(&mut self) -> Result<OwnedFrame, (LinkState, String)> {
+        let broken = |error| (LinkState::Broken, error);
         let address = &self.address;
         loop {
             let rest = &self.received[self.decoded_bytes..];
             if tls::is_alert(rest) {
-                return Err(format!("{address} expects TLS. See the option --tls"));
+                return Err(broken(format!("{address} expects TLS. See the option --tls")));
             }
-            if let Some((reply, length)) = decode(rest).map_err(|error| format!("{address}: {error}"))? {
+            if let Some((reply, length)) = decode(rest).map_err(|error| broken(format!("{address}: {error}")))? {
                 self.decoded_bytes += length;
                 return Ok(reply);
             }
@@ -199,12 +284,12 @@ impl Client {
             let mut chunk = vec![0; self.received.len().max(16 * 1024)];
             match self.link.read(&mut chunk) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Ok(0) => return Err(format!("{address}: the connection was closed")),
+                Ok(0) => return Err(broken(format!("{address}: the connection was closed"))),
                 Ok(count) => self.received.extend_from_slice(&chunk[..count]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    return Err(format!("{address} does not answer"));
+                    return Err((LinkState::Silent, format!("{address} does not answer")));
                 }
-                Err(error) => return Err(format!("{address}: {error}")),
+                Err(error) => return Err(broken(format!("{address}: {error}"))),
             }
         }
     }

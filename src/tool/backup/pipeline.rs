@@ -1,0 +1,178 @@
+//! Sends the commands of a restore to one primary in batches. The server runs a batch while the next one is collected.
+//!
+//! A server can refuse writes for a short time, for example until a checkpoint has freed disk space. The refused
+//! commands are then sent again, before the next batch. So the commands of each key run once, and in their order.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use redis_protocol::resp2::types::OwnedFrame;
+
+use crate::base::clock;
+use crate::resp::write_command;
+use crate::tool::cluster::client::Client;
+
+/// A batch is sent when it has this size.
+const BATCH_BYTES: usize = 128 << 10;
+/// Maximum number of commands in a batch. Their replies must fit into `client-output-buffer-limit`.
+const BATCH_COMMANDS_MAX: usize = 1000;
+/// The restore fails if a server refuses a command for this time.
+const PATIENCE_MS: u64 = 30_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns true for the error reply to a command that has not run, and may succeed later.
+fn is_temporary(error: &str) -> bool {
+    error.starts_with("BUSY ")
+        || error.starts_with("CLUSTERDOWN ")
+        || error.starts_with("MISCONF ") && error.contains("No space left")
+}
+
+/// Runs a write. Repeats it while the server refuses it temporarily.
+pub(super) fn run_patiently(client: &mut Client, command: &[&[u8]]) -> Result<(), String> {
+    repeat_while_refused(client, |client| client.run_all(&[command]))
+}
+
+/// `attempt` sends one command, and returns its reply.
+fn repeat_while_refused(
+    client: &mut Client,
+    attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, String>,
+) -> Result<(), String> {
+    let deadline_ms = clock::steady_ms() + PATIENCE_MS;
+    loop {
+        match attempt(client)?.pop() {
+            Some(OwnedFrame::Error(error)) if is_temporary(&error) && clock::steady_ms() < deadline_ms => {
+                std::thread::sleep(RETRY_PAUSE);
+            }
+            Some(OwnedFrame::Error(error)) => return Err(format!("{}: {error}", client.address())),
+            _ => return Ok(()),
+        }
+    }
+}
+
+struct Command {
+    db: u64,
+    /// `None` for SELECT.
+    key: Option<Vec<u8>>,
+    /// The position of the command in [`Batch::bytes`].
+    range: Range<usize>,
+}
+
+/// A batch selects its databases itself, because it may be sent on a new connection.
+#[derive(Default)]
+struct Batch {
+    bytes: Vec<u8>,
+    commands: Vec<Command>,
+}
+
+impl Batch {
+    fn add(&mut self, db: u64, command: &[&[u8]]) {
+        if self.commands.last().is_none_or(|last| last.db != db) {
+            self.push(db, None, &[b"SELECT", db.to_string().as_bytes()]);
+        }
+        self.push(db, Some(command[1].to_vec()), command);
+    }
+
+    fn push(&mut self, db: u64, key: Option<Vec<u8>>, command: &[&[u8]]) {
+        let start = self.bytes.len();
+        write_command(&mut self.bytes, command);
+        self.commands.push(Command { db, key, range: start..self.bytes.len() });
+    }
+
+    /// Returns the commands with keys that must be sent again. Fails after another error, or if a later command of such a
+    /// key has run.
+    fn refused(&self, replies: &[OwnedFrame]) -> Result<Vec<&Command>, String> {
+        let (mut refused, mut key_errors, mut select_error) = (Vec::new(), BTreeMap::new(), None);
+        for (command, reply) in self.commands.iter().zip(replies) {
+            let error = if let OwnedFrame::Error(error) = reply { Some(error) } else { None };
+            match (&command.key, error) {
+                (_, Some(error)) if !is_temporary(error) => return Err(error.clone()),
+                (None, _) => select_error = error,
+                (Some(key), Some(error)) => {
+                    refused.push(command);
+                    key_errors.insert((command.db, key), error);
+                }
+                // After a refused SELECT, the command has run in the wrong database.
+                (Some(key), None) => {
+                    if let Some(error) = select_error.or(key_errors.get(&(command.db, key)).copied()) {
+                        return Err(error.clone());
+                    }
+                }
+            }
+        }
+        Ok(refused)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Pipeline {
+    /// The batch whose replies are not read yet.
+    sent: Batch,
+    next: Batch,
+}
+
+impl Pipeline {
+    /// Adds a command whose first argument is its key.
+    pub fn add(&mut self, client: &mut Client, db: u64, command: &[&[u8]]) -> Result<(), String> {
+        self.next.add(db, command);
+        let is_full = self.next.bytes.len() >= BATCH_BYTES || self.next.commands.len() >= BATCH_COMMANDS_MAX;
+        if is_full { self.send_next(client) } else { Ok(()) }
+    }
+
+    /// Returns when all commands have run.
+    pub fn finish(&mut self, client: &mut Client) -> Result<(), String> {
+        self.send_next(client)?;
+        self.complete_sent(client)
+    }
+
+    fn send_next(&mut self, client: &mut Client) -> Result<(), String> {
+        self.complete_sent(client)?;
+        self.sent = std::mem::take(&mut self.next);
+        client.send(&self.sent.bytes, self.sent.commands.len())
+    }
+
+    fn complete_sent(&mut self, client: &mut Client) -> Result<(), String> {
+        let (sent, replies) = (std::mem::take(&mut self.sent), client.read_replies()?);
+        let refused = sent.refused(&replies).map_err(|error| format!("{}: {error}", client.address()))?;
+        // Each command is sent alone, because the server may refuse one command of a key and run the next.
+        let mut selected_db = None;
+        for Command { db, range, .. } in refused {
+            if selected_db.replace(*db) != Some(*db) {
+                run_patiently(client, &[b"SELECT", db.to_string().as_bytes()])?;
+            }
+            repeat_while_refused(client, |client| {
+                client.send(&sent.bytes[range.clone()], 1)?;
+                client.read_replies()
+            })?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FULL: &str = "MISCONF Errors writing to the AOF file: No space left on device";
+
+    /// Returns the numbers of the commands to repeat. The batch has SELECT, two commands for `a`, and one for `b`.
+    fn refused(errors: [&str; 4]) -> Result<Vec<usize>, String> {
+        let mut batch = Batch::default();
+        [b"a", b"a", b"b"].into_iter().for_each(|key| batch.add(3, &[b"RPUSH", key, b"x"]));
+        let reply =
+            |error: &str| if error.is_empty() { OwnedFrame::Integer(1) } else { OwnedFrame::Error(error.into()) };
+        let number = |command: &Command| batch.commands.iter().position(|other| other.range == command.range).unwrap();
+        Ok(batch.refused(&errors.map(reply))?.into_iter().map(number).collect())
+    }
+
+    #[test]
+    fn refused_commands_are_repeated_only_in_their_order() {
+        assert_eq!(refused(["", "", "", ""]), Ok(vec![]));
+        assert_eq!(refused(["", "", FULL, ""]), Ok(vec![2]));
+        assert_eq!(refused(["", FULL, FULL, FULL]), Ok(vec![1, 2, 3]));
+        assert_eq!(refused(["BUSY script"; 4]), Ok(vec![1, 2, 3]));
+        assert_eq!(refused(["", FULL, "", ""]), Err(FULL.into()));
+        assert_eq!(refused(["BUSY script", "", "", ""]), Err("BUSY script".into()));
+        assert_eq!(refused(["", FULL, FULL, "OOM full"]), Err("OOM full".into()));
+    }
+}
