@@ -3,7 +3,7 @@
 //! All slots must have the state of the same offset. So the global lock is held exclusively while the observer of a
 //! live snapshot is added and the current offset is read. Then the slots are read as for a snapshot without a log.
 //!
-//! A backup can ask for the data set of an earlier moment instead. It comes from the slot logs, and no stream follows it.
+//! A backup can ask for the data set of an earlier moment instead. It comes from the log, and no stream follows it.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -12,17 +12,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::live_reader::LiveReader;
+use super::slot_history::LogHistory;
 use super::snapshot::{self, SnapshotStats, SnapshotWriter};
 use super::{live_snapshot, log_snapshot, restore, slot_copy_writer};
 use crate::base::clock;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::feeds::FullSyncStart;
-use crate::engine::replicas::full_sync::{FullSync, unlinked_file};
+use crate::engine::replicas::full_sync::{FullSync, FullSyncs, unlinked_file};
 use crate::engine::replicas::replication_stream::ReplicationCursor;
 use crate::engine::script::library::LibrarySet;
 use crate::log::checkpoint::Pacer;
-use crate::log::tablespace::TablespaceVersion;
 use crate::rdb::RdbWriteOptions;
 use crate::replication::features::Feature;
 use crate::replication::primary::SyncMethod;
@@ -34,6 +34,7 @@ const STEP_BYTES: u64 = 256 << 10;
 /// The destination of an RDB file: a temporary file, or the pipe of the full sync.
 struct RdbOutput<'s> {
     file: Option<File>,
+    full_syncs: &'s FullSyncs,
     full_sync: &'s FullSync,
     written_bytes: u64,
     reported_bytes: u64,
@@ -51,7 +52,7 @@ impl Write for RdbOutput<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(STEP_BYTES as usize)];
         match &mut self.file {
-            Some(file) => file.write_all(bytes)?,
+            Some(file) => file.write_all(bytes).inspect_err(|_| self.full_syncs.on_file_error())?,
             None => self.full_sync.send(self.full_sync.pipe.memory.measure(|| bytes.to_vec()))?,
         }
         self.written_bytes += bytes.len() as u64;
@@ -84,10 +85,12 @@ fn write_rdb(
     (cursor, libraries, selected_db): (ReplicationCursor, &LibrarySet, DbIndex),
     write_keys: impl FnOnce(&mut SnapshotWriter<RdbOutput<'_>>) -> io::Result<()>,
 ) -> io::Result<SnapshotStats> {
-    let file = full_sync.method.has_file().then(temporary_file).transpose()?;
+    let full_syncs = &engine.replication.replicas.full_syncs;
+    let file =
+        full_sync.method.has_file().then(temporary_file).transpose().inspect_err(|_| full_syncs.on_file_error())?;
     full_sync.begin(file.as_ref().map(File::try_clone).transpose()?, cursor);
     let (content, used_memory_bytes) = (full_sync.content, engine.memory.used_bytes.load(Ordering::Relaxed));
-    let output = RdbOutput { file, full_sync, written_bytes: 0, reported_bytes: 0 };
+    let output = RdbOutput { file, full_syncs, full_sync, written_bytes: 0, reported_bytes: 0 };
     let codes = libraries.codes().filter(|_| content.functions);
     let options = RdbWriteOptions { version: content.rdb_version, ..snapshot::write_options(config, content.dialect) };
     let mut keys = SnapshotWriter::begin(output, config, options, used_memory_bytes, codes)?;
@@ -144,20 +147,20 @@ fn refuse(engine: &Engine, subject: &str, feature: Feature) -> io::Error {
     io::Error::other(engine.replication.replicas.older.on_refused_sync(subject, feature))
 }
 
-/// Writes the keys that the slot logs had at the Unix time `moment_ms`, and the current function libraries.
+/// Writes the keys that the log had at the Unix time `moment_ms`, and the current function libraries.
 fn write_earlier_rdb(
     engine: &Engine,
     full_sync: &FullSync,
-    version: &TablespaceVersion,
+    log: &LogHistory,
     moment_ms: u64,
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
-    restore::check_restorable(version, moment_ms).map_err(io::Error::other)?;
+    restore::check_restorable(&log.version, moment_ms).map_err(io::Error::other)?;
     let (config, libraries) = (engine.config.load(), engine.scripting.libraries.current());
     let cursor = engine.change_feeds(|feeds| feeds.start_replication_stream());
     write_rdb(engine, full_sync, &config, (cursor, &libraries, 0), |keys| {
         let mut pacer = CancellablePacer { pacer, full_sync };
-        log_snapshot::add_earlier_keys(keys, version, moment_ms, &config, &mut pacer).map_err(io::Error::other)
+        log_snapshot::add_earlier_keys(keys, log, moment_ms, &config, &mut pacer).map_err(io::Error::other)
     })
 }
 
@@ -186,15 +189,15 @@ pub fn run_full_sync(engine: &Arc<Engine>, full_sync: &Arc<FullSync>, pacer: &mu
     });
 }
 
-/// Runs a full sync of the data set at the Unix time `moment_ms`. `read_logs` returns the slot logs with all changes so far.
+/// Runs a full sync of the data set at the Unix time `moment_ms`. `read_log` returns the log with all changes so far.
 pub(super) fn run_earlier_full_sync(
     engine: &Engine,
     full_sync: &Arc<FullSync>,
     moment_ms: u64,
-    read_logs: impl FnOnce() -> io::Result<Arc<TablespaceVersion>>,
+    read_log: impl FnOnce(&mut dyn Pacer) -> io::Result<LogHistory>,
     pacer: &mut dyn Pacer,
 ) {
-    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, &*read_logs()?, moment_ms, pacer));
+    write_and_finish(engine, full_sync, || write_earlier_rdb(engine, full_sync, &read_log(pacer)?, moment_ms, pacer));
 }
 
 /// Calls `write`, logs its result, and ends the full sync.

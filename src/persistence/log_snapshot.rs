@@ -9,6 +9,7 @@ use std::path::Path;
 
 use parking_lot::Mutex;
 
+use super::slot_history::{LogHistory, read_slot_history};
 use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
 use super::snapshot_threads;
 use crate::base::key_slot::SlotId;
@@ -88,7 +89,7 @@ fn add_slots(
     loop {
         let next = slots.next();
         if let Some(slot) = next {
-            let history = read_history(version, slot, u64::MAX, &mut buffer);
+            let history = version.read_log(slot, &mut buffer).map(|records| records.map(|stored| Ok(stored?.record)));
             replay_slot(&mut scratch, slot, history, pacer, |db, entry| {
                 keys.push(db, &SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
             })?;
@@ -104,34 +105,25 @@ fn add_slots(
     }
 }
 
-/// Writes the keys that the slot logs had at the Unix time `moment_ms`. Uses no buffer, because slots can be large.
+/// Writes the keys that the log had at the Unix time `moment_ms`. Uses no buffer, because slots can be large.
 pub(super) fn add_earlier_keys(
     keys: &mut SnapshotWriter<impl Write>,
-    version: &TablespaceVersion,
+    log: &LogHistory,
     moment_ms: u64,
     config: &Config,
     pacer: &mut dyn Pacer,
 ) -> Result<(), String> {
     let (mut scratch, mut buffer) = (ScratchKeyspace::new(config), Vec::new());
-    for (slot, _) in version.slot_logs() {
+    for slot in log.slots() {
         if pacer.is_cancelled() {
             return Err(CANCELLED.into());
         }
-        let history = read_history(version, slot, moment_ms, &mut buffer);
+        let history = read_slot_history(&log.version, &log.index, slot, &mut buffer).map(|records| {
+            records.take_while(|record| !record.as_ref().is_ok_and(|record| record.header.time_ms > moment_ms))
+        });
         replay_slot(&mut scratch, slot, history, pacer, |db, entry| keys.add(db, entry))?;
     }
     Ok(())
-}
-
-/// Returns the records of a slot up to the Unix time `moment_ms`.
-fn read_history<'a>(
-    version: &'a TablespaceVersion,
-    slot: SlotId,
-    moment_ms: u64,
-    buffer: &'a mut Vec<u8>,
-) -> Result<impl Iterator<Item = Result<Record<'a>, SlotFault>>, SlotFault> {
-    let records = version.read_log(slot, buffer)?.map(|stored| Ok(stored?.record));
-    Ok(records.take_while(move |record| !record.as_ref().is_ok_and(|record| record.header.time_ms > moment_ms)))
 }
 
 /// Replays the history of a slot, and passes the resulting keys to `write`.

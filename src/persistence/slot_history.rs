@@ -1,10 +1,34 @@
 //! Reads all records of one slot from the disk.
 
+use std::sync::Arc;
+
+use super::log_store::LogStore;
 use crate::base::key_slot::SlotId;
+use crate::log::checkpoint::Pacer;
 use crate::log::record::Record;
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::tablespace::TablespaceVersion;
+
+/// The slot logs and the journal of a running server. Checkpoints continue meanwhile, but do not reuse this disk space.
+pub(super) struct LogHistory {
+    pub version: Arc<TablespaceVersion>,
+    pub index: SlotIndex,
+}
+
+impl LogHistory {
+    /// Returns a history with all records that were appended before the call. Writes nothing to the disk.
+    pub fn of(log: &LogStore, pacer: &mut dyn Pacer) -> LogHistory {
+        // The segments come first. If a checkpoint releases a segment before this, the slot logs have its records.
+        let segments = log.journal.unreleased_segments();
+        LogHistory { version: log.tablespace.current(), index: SlotIndex::build(&segments, &mut || pacer.pause()) }
+    }
+
+    /// Returns the slots that have records.
+    pub fn slots(&self) -> impl Iterator<Item = SlotId> {
+        SlotId::all().filter(|slot| self.version.slot_log(*slot).bytes > 0 || !self.index.positions(*slot).is_empty())
+    }
+}
 
 /// Returns the records in the log of a slot, and then the newer records in the journal. The caller must stop at the
 /// first fault. `buffer` gets the content of the slot log.

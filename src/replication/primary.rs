@@ -33,7 +33,7 @@ pub enum SyncMethod {
 }
 
 impl SyncMethod {
-    /// Selects the method for a replica. `can_write_file` returns true if the data directory is writable.
+    /// Selects the method for a replica. `can_write_file` returns true if the data directory can hold an RDB file.
     pub fn select(options: &ReplicaOptions, config: &Config, can_write_file: impl FnOnce() -> bool) -> SyncMethod {
         if options.copy_slots.is_some() {
             SyncMethod::SlotCopy
@@ -41,7 +41,8 @@ impl SyncMethod {
             SyncMethod::RdbFileWithLength
         } else if config.repl_diskless_sync && options.accepts_slot_copy() {
             SyncMethod::SlotCopy
-        } else if !can_write_file() {
+        } else if options.rdb_only || !can_write_file() {
+            // A backup starts at once and shares nothing, so a file has no advantage for it.
             SyncMethod::RdbPipe
         } else if config.repl_diskless_sync {
             SyncMethod::RdbFileWithDelimiter
@@ -357,7 +358,8 @@ mod tests {
             (cairn, true, false, SyncMethod::SlotCopy, 0),
             (cairn, false, true, SyncMethod::RdbFileWithLength, 0),
             (rewinding, false, true, SyncMethod::SlotCopy, 0),
-            (rdb_only, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
+            (rdb_only, true, true, SyncMethod::RdbPipe, 0),
+            (rdb_only, false, true, SyncMethod::RdbPipe, 0),
             (redis, true, true, SyncMethod::RdbFileWithDelimiter, 5000),
             (redis, true, false, SyncMethod::RdbPipe, 0),
             (redis, false, false, SyncMethod::RdbPipe, 0),

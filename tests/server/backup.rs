@@ -1,5 +1,7 @@
 //! `cairn backup` and `cairn restore --server`, with single servers and clusters.
 
+mod strict_servers;
+
 use std::fs;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +23,11 @@ fn address(server: &Server) -> String {
     format!("127.0.0.1:{}", server.port())
 }
 
-fn backup(directory: &str, server: &Server, more: &[&str]) -> ToolOutput {
+pub fn backup(directory: &str, server: &Server, more: &[&str]) -> ToolOutput {
     cairn(&[&["backup", directory, "--server", &address(server), "--verify"], more].concat())
 }
 
-fn restore(source: &str, server: &Server, more: &[&str]) -> ToolOutput {
+pub fn restore(source: &str, server: &Server, more: &[&str]) -> ToolOutput {
     cairn(&[&["restore", source, "--server", &address(server)], more].concat())
 }
 
@@ -53,7 +55,7 @@ fn strings<'s>(servers: impl IntoIterator<Item = &'s Server>) -> Dataset {
 }
 
 /// Returns a time after all earlier writes and before all later ones.
-fn moment() -> String {
+pub fn moment() -> String {
     thread::sleep(Duration::from_millis(20));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     thread::sleep(Duration::from_millis(20));

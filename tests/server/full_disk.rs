@@ -10,11 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::atomic_moves::{RANGE, last_move, wait_for_end};
+use crate::backup::{backup, moment, restore};
 use crate::replication::wait_for_link;
 use crate::support::{
     Client, DataDirectory, Random, Reply, Server, check, encode_command, extra_workers, free_port, start_cluster,
     wait_until,
 };
+use crate::tool::Directory;
 
 const IMAGE_BYTES: u64 = 96 << 20;
 /// For a server with default settings.
@@ -502,4 +504,56 @@ fn a_target_with_little_disk_space_refuses_a_move() {
     disk.empty();
     assert_eq!((source.run(&start), wait_for_end(&source).as_str()), (Reply::ok(), "success"));
     check(&mut target.client(), "GET bar => \"1\"");
+}
+
+#[test]
+fn a_backup_and_a_redis_replica_need_no_disk_space_on_the_primary() {
+    let name = "a_backup_and_a_redis_replica_need_no_disk_space_on_the_primary";
+    let Some(disk) = small_disk(name, IMAGE_BYTES) else { return };
+    // Without a log, the writes of this test need no space. Without compression, the RDB file is as large as the data.
+    let path = disk.path("");
+    let options = ["--dir", path.to_str().expect("UTF-8"), "--appendonly", "no", "--rdbcompression", "no"];
+    let (primary, directory) = (Server::start_with(&options), Directory::new());
+    let mut client = primary.client();
+    check(&mut client, "DEBUG POPULATE 300 key 100000 => +OK");
+    disk.fill_up_to(2 << 20);
+    backup(&directory.text("backup"), &primary, &[]).expect(0, "is intact: 300 keys");
+
+    // The old values of changed keys have no space on the disk, either.
+    let mut stalled = primary.client();
+    check(&mut stalled, "REPLCONF capa eof rdb-only 1 => +OK");
+    stalled.send_line("SYNC");
+    wait_until("the copy has begun", || client.run("INFO replication").text().contains("send_bulk"));
+    check(&mut client, "EVAL \"for i = 0, 299 do redis.call('SETRANGE', 'key:' .. i, 0, 'changed') end\" 0");
+    assert!(stalled.read_until_closed().len() > 30_000_000, "{}", primary.log());
+
+    let redis = Server::start_redis(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
+    wait_for_link(&mut redis.client());
+    check(&mut redis.client(), "DBSIZE => :300\nGETRANGE key:299 0 6 => \"changed\"");
+    assert_eq!(client.info("stats", "sync_full"), "3");
+}
+
+#[test]
+fn a_mistake_can_be_undone_although_the_disk_was_full() {
+    let Some(disk) = small_disk("a_mistake_can_be_undone_although_the_disk_was_full", IMAGE_BYTES) else { return };
+    let path = disk.path("");
+    let options = ["--dir", path.to_str().expect("UTF-8"), "--log-retention", "3600"];
+    let (server, directory) = (Server::start_with(&options), Directory::new());
+    let (mut client, path) = (server.client(), directory.text("backup"));
+    check(&mut client, "DEBUG POPULATE 500 key => +OK\nRPUSH list a b c => :3");
+    let (digest, before) = (client.run("DEBUG DIGEST"), moment());
+    check(&mut client, "FLUSHALL => +OK");
+    disk.fill_up_to(0);
+    let count = write_until_refused(&mut client, 0, 0, &AtomicBool::new(false));
+    backup(&path, &server, &["--at", &before]).expect(0, "is intact: 501 keys");
+
+    let refusals = |client: &mut Client| client.info("errorstats", "errorstat_MISCONF");
+    let refusals_before = refusals(&mut client);
+    std::thread::scope(|scope| {
+        let tool = scope.spawn(|| restore(&path, &server, &["--replace"]));
+        wait_until("the restore is refused", || refusals(&mut client) != refusals_before || tool.is_finished());
+        disk.empty();
+        tool.join().expect("the tool has run").expect(0, "Restored 501 keys");
+    });
+    assert_eq!(client.run("DEBUG DIGEST"), digest, "after {count} writes");
 }

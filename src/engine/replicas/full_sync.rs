@@ -7,6 +7,7 @@
 //! Threads of `persistence/` write the bytes. The connections of the replicas read the bytes that are already there.
 //! A full sync with a file is written once, for all replicas that joined it. A full sync without a file has one replica,
 //! and is written as fast as this replica reads. So a slow replica delays neither other replicas nor clients.
+//! A backup gets a full sync without the stream, so later writes do not count for its output buffer limit.
 
 use std::fs::File;
 use std::io;
@@ -25,6 +26,8 @@ use crate::base::{clock, directory, random};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientHandle;
+use crate::log::disk::Disk;
+use crate::log::storage::Storage;
 use crate::replication::primary::{FullSyncProgress, SyncMethod, SyncSchedule, timeout_ms};
 use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 
@@ -32,12 +35,16 @@ use crate::replication::replica_options::{ReplicaOptions, SyncContent};
 const CANCEL_POLL: Duration = Duration::from_millis(50);
 /// Interval at which [`FullSyncs::wait_for_due`] checks if the delay of a full sync is over.
 const DELAY_POLL: Duration = Duration::from_millis(100);
+/// After a file could not be written, full syncs avoid files for this time. The free space does not show a quota.
+const FILE_PAUSE_MS: u64 = 600_000;
+/// Disk space that temporary files leave for the log.
+const LOG_SPACE_BYTES: u64 = 64 << 20;
 
 struct SyncStart {
     /// `None` if the bytes go through the pipe.
     file: Option<File>,
-    /// Keeps the part of the replication stream after `offset` for the replicas.
-    cursor: ReplicationCursor,
+    /// Keeps the part of the replication stream after `offset` for the replicas. `None` if no stream follows.
+    cursor: Option<ReplicationCursor>,
     offset: u64,
 }
 
@@ -45,6 +52,8 @@ pub struct FullSync {
     pub content: SyncContent,
     /// The replica that asks for this full sync must not join one that has begun instead.
     needs_new_start: bool,
+    /// False if the clients want only the data set.
+    has_stream: bool,
     pub method: SyncMethod,
     /// The slots of a slot copy, in ascending order.
     pub slots: Vec<SlotId>,
@@ -75,6 +84,12 @@ pub fn unlinked_file(path: &Path) -> std::io::Result<File> {
     Ok(file)
 }
 
+/// Returns true if temporary files in the data directory can grow by `bytes`, and still leave space for the log.
+pub fn has_temporary_space(bytes: u64) -> bool {
+    let free_bytes = Disk::read_only(Path::new(".")).and_then(|disk| disk.free_bytes());
+    free_bytes.is_ok_and(|free_bytes| free_bytes >= bytes + LOG_SPACE_BYTES)
+}
+
 const RUNNING: usize = 0;
 const COMPLETE: usize = 1;
 const FAILED: usize = 2;
@@ -84,6 +99,7 @@ impl FullSync {
         FullSync {
             content,
             needs_new_start: false,
+            has_stream: true,
             method,
             slots: SlotId::all().collect(),
             pipe: SyncPipe::default(),
@@ -114,7 +130,7 @@ impl FullSync {
         // and nobody needs this full sync.
         let Some(offset) = cursor.offset() else { return };
         // `set` cannot fail, because there is only one writer.
-        let _ = self.sync_start.set(SyncStart { file, cursor, offset });
+        let _ = self.sync_start.set(SyncStart { file, cursor: self.has_stream.then_some(cursor), offset });
         self.wake_clients();
     }
 
@@ -198,9 +214,10 @@ impl FullSync {
         file.read_exact_at(&mut to[start..], from)
     }
 
-    /// Returns a cursor for the replication stream after the file, or `None` if the full sync has not begun.
+    /// Returns a cursor for the replication stream after the file, or `None` if the full sync has not begun, or
+    /// if no stream follows.
     pub fn cursor(&self, client: &Arc<ClientHandle>) -> Option<ReplicationCursor> {
-        self.sync_start.get().and_then(|cut| cut.cursor.clone_for(client))
+        self.sync_start.get().and_then(|cut| cut.cursor.as_ref()?.clone_for(client))
     }
 }
 
@@ -211,6 +228,8 @@ pub struct FullSyncs {
     schedule: Mutex<SyncSchedule>,
     /// Wakes the thread in [`FullSyncs::wait_for_due`], which waits with the mutex `open`.
     changed: Condvar,
+    /// Value of `clock::steady_ms` until which full syncs avoid files.
+    no_file_until_ms: AtomicU64,
 }
 
 impl FullSyncs {
@@ -220,14 +239,19 @@ impl FullSyncs {
         self.open.lock().iter().for_each(|copy| copy.timeout_ms.store(timeout_ms(config), Ordering::Relaxed));
     }
 
+    /// Records that the file of a full sync could not be written. Then the next attempt of its replicas needs no file.
+    pub fn on_file_error(&self) {
+        self.no_file_until_ms.store(clock::steady_ms() + FILE_PAUSE_MS, Ordering::Relaxed);
+    }
+
     /// Adds the client to a full sync with the right content and format. If there is none, adds it to `wanted`.
     fn join(&self, client: &Arc<ClientHandle>, options: &ReplicaOptions, wanted: FullSync) -> Arc<FullSync> {
         let mut open = self.open.lock();
         let fits = |copy: &FullSync| {
-            // A backup must not get a data set from before its request.
-            let is_too_old = (options.rdb_only || wanted.needs_new_start) && copy.is_started.load(Ordering::Relaxed);
+            let is_too_old = wanted.needs_new_start && copy.is_started.load(Ordering::Relaxed);
             !is_too_old
                 && copy.content == options.rdb_content
+                && copy.has_stream == wanted.has_stream
                 && wanted.method.can_join(copy.method, options.supports_eof)
         };
         let fitting = open.iter().find(|copy| fits(copy)).cloned();
@@ -236,7 +260,6 @@ impl FullSyncs {
             open[open.len() - 1].clone()
         });
         copy.add_client(client);
-        copy.is_urgent.fetch_or(options.rdb_only, Ordering::Relaxed);
         self.changed.notify_all();
         copy
     }
@@ -310,15 +333,22 @@ impl Engine {
         knows_backlog: bool,
         now_ms: u64,
     ) -> Arc<FullSync> {
-        let config = self.config.load();
-        let method = SyncMethod::select(options, &config, || directory::is_writable(Path::new(".")));
+        let (config, full_syncs) = (self.config.load(), &self.replication.replicas.full_syncs);
+        // An RDB file is smaller than the memory of its keys. The old values of changed keys can need as much again.
+        let can_write_file = || {
+            now_ms >= full_syncs.no_file_until_ms.load(Ordering::Relaxed)
+                && directory::is_writable(Path::new("."))
+                && has_temporary_space(2 * self.memory.used_bytes.load(Ordering::Relaxed))
+        };
+        let method = SyncMethod::select(options, &config, can_write_file);
         let mut wanted = FullSync::new(options.rdb_content, method, &config, now_ms);
         if let Some(slots) = &options.copy_slots {
             wanted.slots = slots.iter().collect();
         }
-        let full_syncs = &self.replication.replicas.full_syncs;
         full_syncs.apply_config(&config);
-        wanted.needs_new_start = !knows_backlog;
+        // A backup must not get a data set from before its request.
+        wanted.needs_new_start = options.rdb_only || !knows_backlog;
+        wanted.has_stream = !options.rdb_only;
         full_syncs.join(client, options, wanted)
     }
 }
@@ -368,6 +398,19 @@ mod tests {
         assert!(other.content == functions, "it has something else");
         let [first, second] = [0, 1].map(|at| copies.join(&clients[at], &with_eof, new(whole, SyncMethod::SlotCopy)));
         assert!(!Arc::ptr_eq(&first, &second), "a pipe is not shared");
+    }
+
+    #[test]
+    fn a_backup_keeps_no_stream_and_shares_no_copy_with_a_replica() {
+        let (copies, client) = (FullSyncs::default(), Arc::new(ClientHandle::placeholder()));
+        let new = || FullSync::new(SyncContent::default(), SyncMethod::RdbFileWithLength, &Config::default(), 0);
+        let of_replica = copies.join(&client, &ReplicaOptions::default(), new());
+        let of_backup = copies.join(&client, &ReplicaOptions::default(), FullSync { has_stream: false, ..new() });
+        assert!(!Arc::ptr_eq(&of_replica, &of_backup));
+        let stream = Arc::new(ReplicationStream::default());
+        of_backup.begin(None, stream.start_with_cursor(100));
+        assert_eq!(of_backup.progress().offset, Some(0));
+        assert!(of_backup.cursor(&client).is_none() && stream.turn_off(), "no cursor is left");
     }
 
     #[test]

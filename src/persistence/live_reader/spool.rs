@@ -1,8 +1,8 @@
 //! Storage for encoded keys that wait for the thread of a job. The first megabytes are in memory, and the rest is in a
-//! file without a name in the data directory. If the directory is not writable, everything stays in memory.
+//! file without a name in the data directory. If the directory is not writable or has little space, the rest stays in
+//! memory, too. This is at most the data that clients have changed during the job.
 //!
-//! Any thread can add bytes. If this fails, the spool has failed: the job ends with this error, and the command that
-//! added the bytes continues.
+//! Any thread can add bytes. If the spool has failed, the job ends with this error, and commands continue.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,12 +15,14 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::engine::replicas::full_sync::unlinked_file;
+use crate::engine::replicas::full_sync::{has_temporary_space, unlinked_file};
 
 /// Chunks go to the file while the spool has this many bytes in memory.
 const MEMORY_BYTES_MAX: usize = 4 << 20;
 /// Short pieces are joined until a chunk has this size.
 const CHUNK_BYTES: usize = 32 << 10;
+/// The free space is checked whenever the file has grown by this many bytes.
+const GROWTH_BYTES: u64 = 1 << 20;
 
 /// Number of the next file. Several jobs can run at the same time.
 static NEXT_FILE: AtomicU64 = AtomicU64::new(0);
@@ -48,6 +50,8 @@ struct SpoolFile {
     /// `None` until the first chunk needs the file.
     file: Option<Arc<File>>,
     end: u64,
+    /// Length up to which the file may grow before the next check of the free space.
+    allowed_bytes: u64,
     /// Number of chunks in the file. If there are none, its space is used again.
     chunks: usize,
 }
@@ -108,23 +112,27 @@ impl Spool {
         if self.memory_bytes.load(Ordering::Relaxed) <= self.memory_bytes_max.load(Ordering::Relaxed) {
             return bytes.shrink_to_fit();
         }
-        let written = self.write(bytes);
-        let is_read_only =
-            |error: &io::Error| matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem);
-        if written.as_ref().is_err_and(is_read_only) {
-            self.memory_bytes_max.store(usize::MAX, Ordering::Relaxed);
-            return bytes.shrink_to_fit();
+        match self.write(bytes) {
+            Ok(place) => {
+                self.memory_bytes.fetch_sub(bytes.len(), Ordering::Relaxed);
+                chunk.place = place;
+            }
+            Err(_) => {
+                self.memory_bytes_max.store(usize::MAX, Ordering::Relaxed);
+                bytes.shrink_to_fit();
+            }
         }
-        self.memory_bytes.fetch_sub(bytes.len(), Ordering::Relaxed);
-        chunk.place = written.unwrap_or_else(|error| {
-            self.fail(io::Error::new(error.kind(), format!("a temporary file cannot be written: {error}")));
-            Place::Memory(Vec::new())
-        });
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<Place> {
-        self.check()?;
-        let SpoolFile { file, end, chunks } = &mut *self.file.lock();
+        let SpoolFile { file, end, allowed_bytes, chunks } = &mut *self.file.lock();
+        let new_end = *end + bytes.len() as u64;
+        if new_end > *allowed_bytes {
+            if !has_temporary_space(new_end + GROWTH_BYTES - *allowed_bytes) {
+                return Err(ErrorKind::StorageFull.into());
+            }
+            *allowed_bytes = new_end + GROWTH_BYTES;
+        }
         let file = match file {
             Some(file) => file,
             None => {
@@ -135,7 +143,7 @@ impl Spool {
         };
         let offset = *end;
         file.write_all_at(bytes, offset)?;
-        *end += bytes.len() as u64;
+        *end = new_end;
         *chunks += 1;
         Ok(Place::File { offset, bytes: bytes.len() })
     }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use super::{PersistenceService, run_job};
 use crate::engine::replicas::full_sync::FullSync;
+use crate::log::checkpoint::Pacer;
 use crate::persistence::full_sync::{run_earlier_full_sync, run_full_sync};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
+use crate::persistence::slot_history::LogHistory;
 
 /// CPU share of a full sync with an RDB file, in percent. It is higher than that of a snapshot, because replicas wait
 /// for the full sync, and because the old values of changed keys fill a temporary file meanwhile.
@@ -26,15 +28,21 @@ impl PersistenceService {
         }
     }
 
+    /// Returns the log with the changes of all commands that began before this call.
+    fn read_history(&self, pacer: &mut dyn Pacer) -> io::Result<LogHistory> {
+        // During a rewind, the log has changes that may be undone.
+        let _data_set = self.data_set_lock.lock_shared();
+        let log = self.log.lock().clone().ok_or_else(|| io::Error::other("the log is off"))?;
+        self.engine.global_lock.wait_for_batches();
+        Ok(LogHistory::of(&log, pacer))
+    }
+
     fn write_full_sync(&self, full_sync: &Arc<FullSync>) {
         let mut pacer = CpuSharePacer::new(CpuShare::new(FULL_SYNC_PERCENT));
         let work = || {
             if let Some(moment_ms) = full_sync.content.moment_ms {
-                let read_logs = || {
-                    let log = self.log.lock().clone().ok_or_else(|| io::Error::other("the log is off"))?;
-                    self.checkpointed_version(&log).map_err(io::Error::other)
-                };
-                run_earlier_full_sync(&self.engine, full_sync, moment_ms, read_logs, &mut pacer);
+                let read_log = |pacer: &mut dyn Pacer| self.read_history(pacer);
+                run_earlier_full_sync(&self.engine, full_sync, moment_ms, read_log, &mut pacer);
             } else {
                 let _data_set = self.data_set_lock.lock_shared();
                 run_full_sync(&self.engine, full_sync, &mut pacer);
