@@ -96,6 +96,7 @@ impl ClusterState {
         self.abandon_moves();
         self.key_moves.open_on_primary.clear();
         self.node_mut(self.myself).shard_id = NodeId::random(&mut self.rng);
+        self.note_new_shard();
         self.changes.commitment = true;
     }
 
@@ -129,6 +130,7 @@ impl ClusterState {
 
     /// CLUSTER ADDSLOTS. All slots must be free.
     pub fn add_slots(&mut self, slots: &SlotSet) {
+        self.note_use();
         self.changes.commitment = true;
         for slot in slots.iter() {
             self.key_moves.end_import(slot);

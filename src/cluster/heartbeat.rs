@@ -319,7 +319,7 @@ impl ClusterState {
             node.shard_id = shard_id;
             // This node may have become a replica before it knew the shard id of its primary.
             if self.my_primary() == Some(sender) {
-                self.node_mut(self.myself).shard_id = shard_id;
+                self.enter_shard(shard_id);
             }
             changed = true;
         }

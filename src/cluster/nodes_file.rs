@@ -5,8 +5,8 @@
 //! vars currentEpoch 5 lastVoteEpoch 4
 //! ```
 //! On a replica, the last line can also have `primaryOpenSlots`, with the list that `moves/by_key/failover.rs` describes.
-//! On any node, it has `slotMove` for each record of `moves/records.rs`, and the times `primarySince` and `shardRemovedAt`
-//! of `slot_history.rs` unless they are 0.
+//! On any node, it has `slotMove` for each record of `moves/records.rs`, and the times of `slot_history.rs`:
+//! `primarySince`, `shardRemovedAt`, `inShardSince` and `shardCreatedAt`, unless they are 0.
 //!
 //! `slots` are ranges (`0-100`) and single slots (`7`). The line of this node also has the slots that are moving:
 //! `[7->-id]` to another node, `[7-<-id]` from another node. The keys after the hostname are only in the file.
@@ -86,6 +86,8 @@ impl ClusterState {
         let times = [
             ("primarySince", self.slot_history.primary_since_ms),
             ("shardRemovedAt", self.slot_history.shard_removed_ms),
+            ("inShardSince", self.slot_history.in_shard_since_ms),
+            ("shardCreatedAt", self.slot_history.shard_created_ms),
         ];
         let _ = times.iter().filter(|(_, ms)| *ms > 0).try_for_each(|(name, ms)| write!(text, " {name} {ms}"));
         text += if self.must_store_doubt() { " lacksWrites 1\n" } else { "\n" };
@@ -268,6 +270,8 @@ impl ClusterState {
                 "slotMove" => self.load_move_record(MoveRecord::parse(value)?),
                 "primarySince" => self.slot_history.primary_since_ms = value.parse().ok()?,
                 "shardRemovedAt" => self.slot_history.shard_removed_ms = value.parse().ok()?,
+                "inShardSince" => self.slot_history.in_shard_since_ms = value.parse().ok()?,
+                "shardCreatedAt" => self.slot_history.shard_created_ms = value.parse().ok()?,
                 "lacksWrites" => self.own_data = OwnData::Doubtful,
                 _ => {}
             }

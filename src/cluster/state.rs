@@ -291,6 +291,7 @@ impl ClusterState {
     }
 
     pub(super) fn add_node(&mut self, node: Node) -> NodeKey {
+        self.note_use();
         let key = NodeKey(self.next_key);
         self.next_key += 1;
         self.keys_by_id.insert(node.id, key);
@@ -410,7 +411,11 @@ impl ClusterState {
         if let Some(primary) = primary {
             let shard_id = self.node(primary).shard_id;
             self.node_mut(primary).set(flag::MIGRATE_TO, true);
-            self.node_mut(key).shard_id = shard_id;
+            if key == self.myself {
+                self.enter_shard(shard_id);
+            } else {
+                self.node_mut(key).shard_id = shard_id;
+            }
         }
         self.on_replica_left(key, before);
         self.changes.add(Changes::visible());
@@ -423,7 +428,7 @@ impl ClusterState {
         }
         let is_other = key != self.myself;
         if !is_other {
-            self.slot_history.primary_since_ms = self.environment.now_ms;
+            self.slot_history.primary_since_ms = self.environment.unix_ms;
         }
         let node = self.node_mut(key);
         node.set(flag::REPLICA, false);

@@ -25,6 +25,8 @@ pub struct LinkId {
 pub struct Environment {
     /// Unix time in milliseconds. It must never decrease.
     pub now_ms: u64,
+    /// The system clock, which also gives the records of the log their times. It can jump.
+    pub unix_ms: u64,
     /// The history to which `offset` belongs.
     pub replication_id: Option<ReplicationId>,
     /// Replication offset: how much of the stream this server has written or received.

@@ -248,6 +248,7 @@ impl Engine {
         };
         Environment {
             now_ms: clock::steady_ms(),
+            unix_ms: clock::unix_ms(),
             replication_id,
             offset,
             replication_age_ms,

@@ -283,6 +283,50 @@ fn a_moment_before_a_shard_was_forgotten_is_refused() {
 }
 
 #[test]
+fn a_node_that_had_another_job_adds_no_keys_to_an_earlier_moment() {
+    let (nodes, mut others) = (start_cluster_with("cc", 1, &RETENTION), start_cluster_with("c", 1, &RETENTION));
+    let directory = Directory::new();
+    fill([&nodes[0].server], "a");
+    check(&mut others[0].server.client(), "SET foreign 1 => +OK");
+    nodes[1].server.client().wait_for("DBSIZE", &nodes[0].run("DBSIZE"));
+    let (expected, before, first) = (strings([&nodes[0].server]), moment(), nodes[0].address());
+    let add_shard = |node: &Node, slots: &str| {
+        cairn(&["cluster", "add", &node.address(), &first]).expect(0, "is part of the cluster");
+        wait_until("the node serves clients", || node.is_ok());
+        cairn(&["cluster", "reshard", &first, "--slots", slots, "--to", &node.id()]).expect(0, "moved");
+    };
+
+    // One node comes from another cluster, without CLUSTER RESET. The other one was a replica.
+    check(&mut others[0].server.client(), "FLUSHALL => +OK\nCLUSTER FLUSHSLOTS => +OK");
+    add_shard(&others[0], "0-99");
+    cairn(&["cluster", "remove", &nodes[1].id(), &first]).expect(0, "no longer part");
+    add_shard(&nodes[1], "100-199");
+    let (with_shards, history) = (moment(), others[0].server.client().run("CLUSTER INFO"));
+    let created = history.text().lines().find(|line| line.starts_with("cluster_my_shard_created_ms:")).unwrap();
+    for (name, time) in [("before", &before), ("with-shards", &with_shards)] {
+        let (path, target) = (directory.text(name), Server::start());
+        backup(&path, &nodes[0].server, &["--at", time]).expect(0, "is intact: 600 keys");
+        restore(&path, &target, &[]).expect(0, "Restored 600 keys");
+        assert_same(name, &expected, &strings([&target]));
+    }
+    others[0].server.kill();
+    others[0].restart();
+    wait_until("the node has loaded its data", || !others[0].run("CLUSTER INFO").is_error());
+    assert!(others[0].run("CLUSTER INFO").text().contains(created));
+}
+
+#[test]
+fn a_moment_before_a_reset_of_the_whole_cluster_gives_a_warning() {
+    let (nodes, directory) = (start_cluster_with("c", 1, &RETENTION), Directory::new());
+    fill([&nodes[0].server], "a");
+    let before = moment();
+    check(&mut nodes[0].server.client(), "FLUSHALL\nCLUSTER RESET => +OK\nCLUSTER ADDSLOTSRANGE 0 16383 => +OK");
+    let output = backup(&directory.text("backup"), &nodes[0].server, &["--at", &before]);
+    output.expect(1, "The cluster was created after this time");
+    output.expect(1, "is intact: 600 keys");
+}
+
+#[test]
 fn a_moment_that_the_log_lacks_is_refused() {
     let (server, directory) = (Server::start(), Directory::new());
     fill([&server], "a");

@@ -265,6 +265,7 @@ impl World {
         let is_unusable = obstacle.is_some_and(|obstacle| obstacle.forbids(Takeover::Handover));
         Environment {
             now_ms: self.clock_ms(id),
+            unix_ms: self.clock_ms(id),
             replication_id: ReplicationId::parse(data.ids.current().as_bytes()),
             offset: data.offset,
             replication_age_ms: data.received_ms.map_or(u64::MAX, |received_ms| self.now_ms - received_ms),

@@ -138,6 +138,8 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         let times = [
             ("cluster_my_primary_since_ms", history.primary_since_ms),
             ("cluster_shard_removed_ms", history.shard_removed_ms),
+            ("cluster_my_in_shard_since_ms", history.in_shard_since_ms),
+            ("cluster_my_shard_created_ms", history.shard_created_ms),
         ];
         times.iter().filter(|(_, time_ms)| *time_ms > 0).for_each(|(name, time_ms)| field(name, time_ms));
         let counts = state.message_counts();

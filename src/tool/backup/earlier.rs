@@ -3,6 +3,9 @@
 //! Slots may have moved since that moment. So each shard sends all keys that it had then. A slot belongs to the file that has
 //! its keys, or else to the file of its current owner. All shards of that time must still exist, and no slot must have been
 //! moving.
+//!
+//! A log can be older than the job of its node. So a shard that was created later sends nothing, and a node that entered its
+//! shard later is not asked.
 
 use super::download::{Downloader, Failure};
 use super::manifest::{Part, part_name};
@@ -11,13 +14,20 @@ use crate::base::slot_set::SlotSet;
 use crate::base::timestamp;
 use crate::cluster::slot_history::SlotHistory;
 use crate::tool::ToolStatus;
+use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::{Client, in_parallel};
 use crate::tool::cluster::view::{self, NodeView};
 
 struct Shard {
-    /// The addresses of its nodes. The primary is first.
-    nodes: Vec<String>,
+    /// The addresses of its nodes, with their histories. The primary is first.
+    nodes: Vec<(String, Result<SlotHistory, String>)>,
     slots: SlotSet,
+}
+
+impl Shard {
+    fn histories(&self) -> impl Iterator<Item = &SlotHistory> {
+        self.nodes.iter().flat_map(|(_, history)| history)
+    }
 }
 
 struct ShardCopy {
@@ -31,22 +41,27 @@ struct ShardCopy {
 struct Request<'a> {
     downloader: &'a Downloader<'a>,
     moment_ms: u64,
-    is_cluster: bool,
+    /// False if the whole cluster is newer than the moment. Then its nodes send the keys that they had before.
+    had_cluster: bool,
 }
 
-/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica at that moment.
+/// The status is [`ToolStatus::Incomplete`] if a part comes from a node that was a replica or in no cluster at that moment.
 pub(super) fn copy(
     server: &str,
     downloader: &Downloader<'_>,
     moment_ms: u64,
 ) -> Result<(Vec<Part>, ToolStatus), String> {
-    let nodes = view::read_if_cluster(&mut Client::connect(server, downloader.credentials)?)?;
-    let request = Request { downloader, moment_ms, is_cluster: nodes.is_some() };
-    let shards = nodes
-        .map_or_else(|| vec![Shard { nodes: vec![server.into()], slots: SlotSet::all() }], |nodes| shards_of(&nodes));
+    let shards = read_shards(server, downloader.credentials)?;
     if let Some(slot) = SlotId::all().find(|slot| shards.iter().all(|shard| !shard.slots.contains(*slot))) {
         return Err(format!("the slot {} has no owner", slot.number()));
     }
+    let removed_ms = shards.iter().flat_map(Shard::histories).map(|history| history.shard_removed_ms).max();
+    if let Some(time) = removed_ms.filter(|removed_ms| *removed_ms > moment_ms).map(timestamp::format) {
+        return Err(format!("A shard has lost its last slot at {time}. The cluster lacks its history before that."));
+    }
+    let is_newer = |shard: &Shard| shard.histories().any(|history| history.shard_created_ms > moment_ms);
+    let request = Request { downloader, moment_ms, had_cluster: !shards.iter().all(is_newer) };
+    let shards: Vec<&Shard> = shards.iter().filter(|shard| !request.had_cluster || !is_newer(shard)).collect();
     let copies: Vec<ShardCopy> =
         in_parallel(&shards, |shard| request.copy_shard(shard)).into_iter().collect::<Result<_, _>>()?;
     let mut all_used = SlotSet::default();
@@ -60,6 +75,10 @@ pub(super) fn copy(
         all_used.extend(copy.used.iter());
     }
     let (mut parts, mut status) = (Vec::new(), ToolStatus::Intact);
+    if !request.had_cluster {
+        println!("The cluster was created after this time. The backup has the keys that its nodes had then.");
+        status = ToolStatus::Incomplete;
+    }
     for (shard, ShardCopy { mut part, used, was_primary }) in shards.iter().zip(copies) {
         if !was_primary {
             println!(
@@ -71,36 +90,56 @@ pub(super) fn copy(
         part.slots = shard.slots.without(&all_used).iter().chain(used.iter()).collect();
         parts.push(part);
     }
+    // The slots of newer shards that had no keys must be in a file, too.
+    let covered: SlotSet = parts.iter().flat_map(|part| part.slots.iter()).collect();
+    parts[0].slots.extend(SlotSet::all().without(&covered).iter());
     Ok((parts, status))
 }
 
-fn shards_of(nodes: &[NodeView]) -> Vec<Shard> {
-    let shard = |primary: &NodeView| {
-        let replicas = nodes.iter().filter(|node| node.primary.as_ref() == Some(&primary.id));
-        let addresses = [primary].into_iter().chain(replicas).map(|node| node.address.clone());
-        Shard { nodes: addresses.collect(), slots: primary.slot_set() }
+fn read_shards(server: &str, credentials: &Credentials) -> Result<Vec<Shard>, String> {
+    let Some(nodes) = view::read_if_cluster(&mut Client::connect(server, credentials)?)? else {
+        let node = (server.to_owned(), read_history(server, credentials, false));
+        return Ok(vec![Shard { nodes: vec![node], slots: SlotSet::all() }]);
     };
-    nodes.iter().filter(|node| node.slot_count() > 0).map(shard).collect()
+    let primaries: Vec<&NodeView> = nodes.iter().filter(|node| node.slot_count() > 0).collect();
+    Ok(in_parallel(&primaries, |primary| {
+        let replicas = nodes.iter().filter(|node| node.primary.as_ref() == Some(&primary.id));
+        let read = |node: &NodeView| (node.address.clone(), read_history(&node.address, credentials, true));
+        Shard { nodes: [*primary].into_iter().chain(replicas).map(read).collect(), slots: primary.slot_set() }
+    }))
+}
+
+/// For a replica, `primary_since_ms` is the highest time. Outside a cluster, a server records no times.
+fn read_history(address: &str, credentials: &Credentials, is_cluster: bool) -> Result<SlotHistory, String> {
+    let mut client = Client::connect(address, credentials)?;
+    let is_primary = Client::field(&client.text(&["INFO", "replication"])?, "role") == "master";
+    let info = if is_cluster { client.text(&["CLUSTER", "INFO"])? } else { String::new() };
+    let time_ms = |name| Client::field(&info, name).parse().unwrap_or(0);
+    Ok(SlotHistory {
+        primary_since_ms: if is_primary { time_ms("cluster_my_primary_since_ms") } else { u64::MAX },
+        shard_removed_ms: time_ms("cluster_shard_removed_ms"),
+        in_shard_since_ms: time_ms("cluster_my_in_shard_since_ms"),
+        shard_created_ms: time_ms("cluster_my_shard_created_ms"),
+    })
 }
 
 impl Request<'_> {
     /// Uses the first node that has the history. A full sync erases the history of a node.
     fn copy_shard(&self, shard: &Shard) -> Result<ShardCopy, String> {
         let (name, mut reasons) = (part_name(shard.slots.iter().next().expect("a shard has slots")), Vec::new());
-        for address in &shard.nodes {
-            let history = match self.read_history(address) {
+        for (address, history) in &shard.nodes {
+            let history = match history {
+                Ok(history) if self.had_cluster && history.in_shard_since_ms > self.moment_ms => {
+                    let time = timestamp::format(history.in_shard_since_ms);
+                    reasons.push(format!("{address} has been in its shard only since {time}"));
+                    continue;
+                }
                 Ok(history) => history,
                 Err(reason) => {
-                    reasons.push(reason);
+                    reasons.push(reason.clone());
                     continue;
                 }
             };
-            if history.shard_removed_ms > self.moment_ms {
-                let time = timestamp::format(history.shard_removed_ms);
-                return Err(format!(
-                    "A shard has lost its last slot at {time}. The cluster lacks its history before that."
-                ));
-            }
             let was_primary = history.primary_since_ms <= self.moment_ms;
             let download = self.downloader.begin(address, Some(self.moment_ms));
             match download.and_then(|download| download.store(name.clone(), SlotSet::all())) {
@@ -109,17 +148,5 @@ impl Request<'_> {
             }
         }
         Err(reasons.join("\n"))
-    }
-
-    /// For a replica, `primary_since_ms` is the highest time. Outside a cluster, a server records neither time.
-    fn read_history(&self, address: &str) -> Result<SlotHistory, String> {
-        let mut client = Client::connect(address, self.downloader.credentials)?;
-        let is_primary = Client::field(&client.text(&["INFO", "replication"])?, "role") == "master";
-        let info = if self.is_cluster { client.text(&["CLUSTER", "INFO"])? } else { String::new() };
-        let time_ms = |name| Client::field(&info, name).parse().unwrap_or(0);
-        Ok(SlotHistory {
-            primary_since_ms: if is_primary { time_ms("cluster_my_primary_since_ms") } else { u64::MAX },
-            shard_removed_ms: time_ms("cluster_shard_removed_ms"),
-        })
     }
 }
