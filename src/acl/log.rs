@@ -20,6 +20,8 @@ pub enum DenialReason {
     Channel,
     Database,
     Auth,
+    /// The certificate of a client names no enabled user.
+    Certificate,
 }
 
 impl DenialReason {
@@ -30,6 +32,7 @@ impl DenialReason {
             DenialReason::Channel => "channel",
             DenialReason::Database => "database",
             DenialReason::Auth => "auth",
+            DenialReason::Certificate => "tls-cert",
         }
     }
 }

@@ -63,8 +63,8 @@ pub(super) fn write_newer_stats(cx: &Cx<'_>, text: &mut InfoText) {
         "io_threaded_poll_processed",
         "total_net_cluster_slot_import_bytes",
         "total_net_cluster_slot_export_bytes",
-        "acl_access_denied_tls_cert",
     ]);
+    text.field("acl_access_denied_tls_cert", statistics.totals.acl_denied_certificates.get());
 }
 
 pub(super) fn threads(cx: &mut Cx<'_>, text: &mut InfoText) {

@@ -16,9 +16,11 @@ use crate::acl::log::{AclDenial, DenialContext, DenialReason};
 use crate::acl::selector::{KeyAccess, READ, WRITE};
 use crate::acl::user::SetUserError;
 use crate::acl::{CommandCatalogue, RuleContext, Selector, User, Users, file};
+use crate::base::clock;
 use crate::base::quoting::escape;
 use crate::config::choices::AclPubsubDefault;
 use crate::config::{Config, replace_file};
+use crate::engine::clients::ClientHandle;
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
@@ -66,7 +68,9 @@ impl Denial {
             DenialReason::Command => self.full_text(user, command, &[]),
             DenialReason::Channel => b"No permissions to access a channel".to_vec(),
             DenialReason::Database => b"No permissions to access database".to_vec(),
-            DenialReason::Key | DenialReason::Auth => b"No permissions to access a key".to_vec(),
+            DenialReason::Key | DenialReason::Auth | DenialReason::Certificate => {
+                b"No permissions to access a key".to_vec()
+            }
         }
     }
 
@@ -76,7 +80,7 @@ impl Denial {
             DenialReason::Command => ("run the '", "' command"),
             DenialReason::Channel => ("access the '", "' channel"),
             DenialReason::Database => ("access database ", ""),
-            DenialReason::Key | DenialReason::Auth => ("access the '", "' key"),
+            DenialReason::Key | DenialReason::Auth | DenialReason::Certificate => ("access the '", "' key"),
         };
         let object = self.object(command, args);
         [b"User ", &user.name[..], b" has no permissions to ", before.as_bytes(), object, after.as_bytes()].concat()
@@ -93,7 +97,9 @@ impl Denial {
             DenialReason::Command => "no permission to execute the command or subcommand",
             DenialReason::Channel => "no permission to access one of the channels used as arguments to the command",
             DenialReason::Database => "no permission to access the database",
-            DenialReason::Key | DenialReason::Auth => "no permission to touch the specified keys",
+            DenialReason::Key | DenialReason::Auth | DenialReason::Certificate => {
+                "no permission to touch the specified keys"
+            }
         };
         let text = "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This \
                     command is no longer allowed for the following reason:";
@@ -162,7 +168,7 @@ pub fn check(user: &User, command: &Command, args: &[&[u8]], db: DbIndex) -> Res
         let reason = match denial.reason {
             DenialReason::Command => 0,
             DenialReason::Database => 1,
-            DenialReason::Key | DenialReason::Auth => 2,
+            DenialReason::Key | DenialReason::Auth | DenialReason::Certificate => 2,
             DenialReason::Channel => 3,
         };
         (reason, denial.argument_index)
@@ -191,6 +197,16 @@ pub fn may_read_all_keys(session: &Session, command: &Command, args: &[&[u8]]) -
 
 /// Counts a denial and writes it to ACL LOG.
 pub fn record_denial(engine: &Engine, session: &Session, denied: DeniedCall<'_>, context: DenialContext, now_ms: u64) {
+    record(engine, &session.handle, denied, context, now_ms);
+}
+
+/// Like [`record_denial`], for a new client whose certificate has `name`, but names no enabled user.
+pub fn record_unknown_certificate(engine: &Engine, handle: &ClientHandle, name: &str) {
+    let denied = DeniedCall { reason: DenialReason::Certificate, object: b"", username: name.as_bytes(), args: &[] };
+    record(engine, handle, denied, DenialContext::TopLevel, clock::unix_ms());
+}
+
+fn record(engine: &Engine, handle: &ClientHandle, denied: DeniedCall<'_>, context: DenialContext, now_ms: u64) {
     let stats = &engine.statistics.totals;
     let counter = match denied.reason {
         DenialReason::Command => &stats.acl_denied_commands,
@@ -198,10 +214,11 @@ pub fn record_denial(engine: &Engine, session: &Session, denied: DeniedCall<'_>,
         DenialReason::Channel => &stats.acl_denied_channels,
         DenialReason::Database => &stats.acl_denied_databases,
         DenialReason::Auth => &stats.acl_denied_auth,
+        DenialReason::Certificate => &stats.acl_denied_certificates,
     };
     counter.add(1);
     let mut client = String::new();
-    write_client_info(&session.handle, denied.args, &session.handle, &mut client);
+    write_client_info(handle, denied.args, handle, &mut client);
     let record = AclDenial {
         reason: denied.reason,
         context,

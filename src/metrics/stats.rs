@@ -151,6 +151,7 @@ pub struct SharedStats {
     pub acl_denied_keys: SharedCounter,
     pub acl_denied_channels: SharedCounter,
     pub acl_denied_databases: SharedCounter,
+    pub acl_denied_certificates: SharedCounter,
 }
 
 impl SharedStats {
@@ -182,6 +183,7 @@ impl SharedStats {
             &self.acl_denied_keys,
             &self.acl_denied_channels,
             &self.acl_denied_databases,
+            &self.acl_denied_certificates,
         ] {
             counter.reset();
         }

@@ -23,6 +23,7 @@ use crate::cluster::ClusterState;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::{ClientHandle, ClientKind, Peer, flag};
+use crate::execution::acl_check;
 use crate::tls::{BlockingStream, Stream};
 
 /// Pause after an error of `accept`, for example because the process has no free file descriptors.
@@ -294,13 +295,14 @@ impl Acceptor {
         if let Err(reason) = self.check_client(socket.file_descriptor(), &peer) {
             return reject(socket, reason);
         }
-        let user = match &socket {
-            AcceptedSocket::Tcp(stream) => {
-                self.certificate_user(&stream.peer_names(self.engine.config.load().tls_auth_clients_user))
-            }
-            AcceptedSocket::Unix(_) => None,
+        let names = match &socket {
+            AcceptedSocket::Tcp(stream) => stream.peer_names(self.engine.config.load().tls_auth_clients_user),
+            AcceptedSocket::Unix(_) => Vec::new(),
         };
-        let handle = self.new_client_handle(&socket, peer);
+        let (user, handle) = (self.certificate_user(&names), self.new_client_handle(&socket, peer));
+        if let (None, Some(name)) = (&user, names.first()) {
+            acl_check::record_unknown_certificate(&self.engine, &handle, name);
+        }
         self.assign_worker(NewConnection { socket, handle, kind: ConnectionKind::Client { user } });
     }
 

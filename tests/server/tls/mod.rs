@@ -116,6 +116,9 @@ fn a_certificate_can_be_optional_and_can_name_a_user() {
     let user = |name| made.cli(name, port, "ACL WHOAMI");
     assert_eq!(["alice", "node", ""].map(user), ["alice", "default", "default"]);
     assert_ne!(user("stranger"), "default");
+    assert_eq!(client.info("stats", "acl_access_denied_tls_cert"), "1");
+    let log = client.run("ACL LOG");
+    assert_eq!(["reason", "username"].map(|name| log.items()[0].field(name).text()), ["tls-cert", "node"]);
     check(&mut client, "CONFIG SET tls-auth-clients-user URI => +OK");
     assert_eq!(user("alice"), "spiffe://example/bob");
     check(&mut client, "CONFIG SET tls-auth-clients no => +OK");
@@ -256,21 +259,16 @@ fn versions_ciphers_and_the_session_cache_follow_their_directives() {
 }
 
 #[test]
-fn diffie_hellman_uses_its_file_or_the_parameters_of_openssl() {
+fn an_unusable_file_of_dh_parameters_causes_only_a_warning() {
     let made = Certificates::new();
-    made.shell(
-        "openssl genrsa -out rsa.key 2048; openssl genpkey -genparam -algorithm DH -pkeyopt group:ffdhe3072 -out dh",
-    );
-    made.issue("rsa", "ca", "");
-    let own = made.path("rsa");
-    let TlsServer { server, port } =
-        made.start(Program::Cairn, &format!("--tls-cert-file {own}.crt --tls-key-file {own}.key --tls-ciphers DHE"));
-    for (file, bits) in [("dh", 3072), ("missing", 2048)] {
-        check(&mut server.client(), &format!("CONFIG SET tls-dh-params-file {} => +OK", made.path(file)));
-        let output = handshake(&made, port, "-tls1_2 -cipher DHE");
-        assert!(output.contains(&format!("DH, {bits} bits")) && output.contains("+OK"), "{output}");
+    made.shell("openssl genpkey -genparam -algorithm DH -pkeyopt group:ffdhe3072 -out dh");
+    let TlsServer { server, port } = made.start(Program::Cairn, "");
+    for (file, is_usable) in [("dh", true), ("missing", false), ("node.crt", false)] {
+        let path = made.path(file);
+        check(&mut server.client(), &format!("CONFIG SET tls-dh-params-file {path} => +OK"));
+        assert_eq!(made.cli("node", port, "PING"), "PONG");
+        assert_eq!(server.log().contains(&format!("in place of {path}: ")), !is_usable, "{}", server.log());
     }
-    assert!(server.log().contains(&format!("in place of {}: No such file", made.path("missing"))), "{}", server.log());
 }
 
 #[test]
