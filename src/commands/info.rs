@@ -581,6 +581,9 @@ fn replication(cx: &mut Cx<'_>, text: &mut InfoText) {
         text.field(&format!("slave{number}"), line);
     }
     text.zeros(&["replicas_waiting_psync"]);
+    if let Some(obstacle) = engine.obstacle_to_choice() {
+        text.field("takeover_obstacle", obstacle.name());
+    }
     text.field("master_failover_state", engine.replication.failover.state_name());
     let ids = engine.replication.ids.lock().clone();
     let previous = ids.previous();
@@ -628,7 +631,7 @@ fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
     if let Some(LinkFault::Stopped(reason) | LinkFault::Retrying(reason)) = fault {
         text.field("master_link_error", reason);
     }
-    text.field("slave_priority", config.replica_priority);
+    text.field("slave_priority", cx.engine().announced_priority());
     text.field("slave_read_only", u8::from(config.replica_read_only));
     text.field("replica_announced", u8::from(config.replica_announced));
 }

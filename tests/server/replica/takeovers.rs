@@ -2,6 +2,8 @@
 //! older directory removes no confirmed write from its replicas.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use crate::replication::{wait_for_link, wait_until_in_sync};
 use crate::support::{DataDirectory, Program, Server, check, free_port, wait_until};
@@ -43,6 +45,15 @@ impl Machine {
 
     fn check(&self, lines: &str) {
         check(&mut self.server.client(), lines);
+    }
+
+    /// Returns the response of `/readyz`.
+    fn readiness(&self) -> String {
+        let port = self.server.client().run("CONFIG GET metrics-port").field("metrics-port").text().to_owned();
+        let (mut socket, mut response) = (TcpStream::connect(format!("127.0.0.1:{port}")).unwrap(), String::new());
+        socket.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").unwrap();
+        socket.read_to_string(&mut response).unwrap();
+        response
     }
 
     fn wait_for_priority(&self, priority: &str) {
@@ -102,7 +113,8 @@ fn with_replica_acks_only_the_primary_can_confirm_a_stored_position() {
 
 /// Returns a primary with an older directory, and its replica, which has the confirmed key `new`.
 fn after_restore(keeps_position: bool) -> (Machine, Machine) {
-    let mut primary = Machine::start("--replica-acks 1 --replica-acks-timeout 0");
+    let mut primary =
+        Machine::start(&format!("--replica-acks 1 --replica-acks-timeout 0 --metrics-port {}", free_port()));
     let replica = primary.start_replica("--replica-acks 1");
     primary.check("SET old 1 => +OK");
     primary.server.kill();
@@ -123,6 +135,8 @@ fn after_restore(keeps_position: bool) -> (Machine, Machine) {
 fn a_restored_primary_gets_its_writes_back_from_the_promoted_replica() {
     let (primary, replica) = after_restore(true);
     assert_eq!(primary.field("takeover_obstacle"), "behind-replica");
+    let response = primary.readiness();
+    assert!(response.contains(" 503 ") && response.contains("older data"), "{response}");
     assert!(primary.server.client().run("SYNC").error().starts_with("NOMASTERLINK"));
     assert_eq!(replica.field("slave_priority"), "100");
     replica.check("REPLICAOF NO ONE");
@@ -136,5 +150,6 @@ fn a_restored_primary_gets_its_writes_back_from_the_promoted_replica() {
 fn an_operator_can_keep_the_data_of_a_restored_primary() {
     let (primary, replica) = after_restore(false);
     primary.check("REPLICAOF NO ONE => +OK\nSET later 1 => +OK");
+    assert!(primary.readiness().contains(" 200 "));
     replica.check("EXISTS old later => :2\nEXISTS new => :0");
 }
