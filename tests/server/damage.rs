@@ -202,7 +202,7 @@ fn a_damaged_slot_log_affects_only_its_slot() {
     assert_eq!(client.run("SAVE").error(), reason);
     check(&mut client, "SET key:1 other => +OK");
     let mut complete = complete;
-    complete.extend(read_dataset(&mut client, [0]));
+    complete.insert((0, b"key:1".to_vec()), StoredString { value: b"other".to_vec(), expires_at_ms: None });
     server.signal("TERM");
     assert_eq!(server.wait_exit(), Some(0), "{}", server.log());
     repair(&damaged);

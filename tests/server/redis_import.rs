@@ -503,7 +503,7 @@ fn an_empty_volume_as_the_log_takes_an_import_and_a_full_sync() {
     server.client().run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     crate::replication::wait_for_link(&mut server.client());
     server.kill();
-    cairn(&["check", volume.path("").to_str().unwrap()]).expect(0, "1 slots, ");
+    cairn(&["check", volume.path("").to_str().unwrap()]).expect(0, " 1 records (");
     check(&mut start().client(), "GET key => \"synced\"");
 }
 
