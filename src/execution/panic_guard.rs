@@ -169,7 +169,8 @@ mod tests {
             let second = server.run("GET second");
             if refused {
                 assert!(second.starts_with("-MISCONF Slot ") && second.contains(REFUSAL_REASON), "{second}");
-                assert_eq!(server.run("DBSIZE"), ":1\r\n");
+                assert_eq!(server.run("DBSIZE"), second);
+                assert!(server.run("INFO keyspace").contains("db0:keys=1,"));
             } else {
                 assert_eq!(second, "$3\r\nold\r\n");
             }
