@@ -5,8 +5,11 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use openssl::asn1::Asn1TimeRef;
 use openssl::error::ErrorStack;
-use openssl::pkey::{PKey, Private};
+use openssl::pkey::{Id, PKey, Private};
 use openssl::ssl::{SslContextBuilder, SslMode};
 use openssl::x509::{X509, X509Ref};
 
@@ -21,6 +24,7 @@ pub(super) fn in_file(path: &Path, reason: impl Display) -> String {
     format!("{}: {reason}", path.display())
 }
 
+/// Returns the text of a PEM file, without the indentation and the joined lines that OpenSSL refuses.
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     // Opening a pipe could block for ever.
     let metadata = fs::metadata(path).map_err(|error| in_file(path, error))?;
@@ -31,7 +35,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text))
         .map_err(|error| in_file(path, error))?;
-    Ok(text)
+    // `cat` joins two lines if the first file has no final line end.
+    let text = String::from_utf8_lossy(&text).replace("----------BEGIN ", "-----\n-----BEGIN ");
+    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes())
 }
 
 /// Returns at least one certificate.
@@ -47,7 +53,7 @@ pub(super) fn require_current(path: &Path, certificate: &X509Ref) -> Result<(), 
     if certificate::is_current(certificate) {
         return Ok(());
     }
-    let time = |time: &openssl::asn1::Asn1TimeRef| {
+    let time = |time: &Asn1TimeRef| {
         // A damaged time cannot be formatted.
         let mut text = String::new();
         std::fmt::write(&mut text, format_args!("{time}")).map_or_else(|_| "an invalid time".into(), |()| text)
@@ -57,7 +63,8 @@ pub(super) fn require_current(path: &Path, certificate: &X509Ref) -> Result<(), 
 }
 
 fn read_key(path: &Path, passphrase: &[u8]) -> Result<PKey<Private>, String> {
-    library::parse_key(&read(path)?, passphrase).map_err(|error| {
+    let text = read(path)?;
+    library::parse_key(&text, passphrase).or_else(|error| ed25519_of_version_2(&text).ok_or(error)).map_err(|error| {
         let reason = match error {
             KeyError::Unreadable => "it has no private key in PEM format, or the key is damaged",
             KeyError::Encrypted if passphrase.is_empty() => "the key is encrypted, and its passphrase is not set",
@@ -67,6 +74,15 @@ fn read_key(path: &Path, passphrase: &[u8]) -> Result<PKey<Private>, String> {
         };
         in_file(path, reason)
     })
+}
+
+/// Returns an Ed25519 key in version 2 of PKCS #8, which also has the public key. OpenSSL 3.0 reads only version 1.
+fn ed25519_of_version_2(text: &[u8]) -> Option<PKey<Private>> {
+    /// The bytes between the length of the structure and the key: the version, the algorithm and the length of the key.
+    const BEFORE_KEY: &[u8] = b"\x02\x01\x01\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+    let (digits, _) = str::from_utf8(text).ok()?.split_once("-----BEGIN PRIVATE KEY-----")?.1.split_once('-')?;
+    let bytes = STANDARD.decode(digits.replace('\n', "")).ok()?;
+    PKey::private_key_from_raw_bytes(bytes.get(2..)?.strip_prefix(BEFORE_KEY)?.get(..32)?, Id::ED25519).ok()
 }
 
 /// The certificate that this process shows, and its key.

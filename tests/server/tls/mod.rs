@@ -168,6 +168,22 @@ fn the_usual_forms_of_keys_are_read() {
 }
 
 #[test]
+fn indented_and_joined_files_and_version_2_of_a_key_are_read() {
+    let made = Certificates::new();
+    made.shell("openssl genpkey -algorithm ed25519 -out ed.key");
+    made.issue("ed", "ca", "");
+    made.shell(
+        r"{ printf '\060\121\002\001\001'; openssl pkey -in ed.key -outform der | tail -c +6
+            printf '\201\041\000'; openssl pkey -in ed.key -pubout -outform der | tail -c 32; } > key.der
+          { head -c -1 ed.crt; head -n 1 ed.key; base64 key.der; tail -n 1 ed.key; } | sed 's/^/  /; s/$/\r/' > both",
+    );
+    let both = made.path("both");
+    let TlsServer { server: _server, port } =
+        made.start(Program::Cairn, &format!("--tls-cert-file {both} --tls-key-file {both}"));
+    assert_eq!(made.cli("node", port, "PING"), "PONG");
+}
+
+#[test]
 fn a_bad_file_is_named_and_changes_nothing() {
     let made = Certificates::new();
     made.issue_with("old", "ca", "", "-days -1");
