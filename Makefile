@@ -6,6 +6,7 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
 QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
+TEST_SERVER := $(TARGET_DIR)/debug/cairn-server
 PORT ?= 6379
 # As for the nodes of `cairn cluster up`, the page is off (0) if its port is too high or taken. In /proc/net/tcp, 0A means LISTEN.
 METRICS_PORT ?= $(shell port=$$(( $(PORT) + 21000 )); [ $$port -le 65535 ] \
@@ -21,6 +22,17 @@ CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
+# The long targets, in parts that take under an hour each. PARTS selects some parts.
+LONG_unit := slow-tests fuzz
+LONG_sim := sim
+LONG_suites := tls-suite replication-suite cluster-suite
+LONG_peers := replication-peers tls-clients web-tests
+LONG_cluster := cluster-acks cluster-moves cluster-clients
+LONG_soak := soak
+LONG_packages := package-tests
+ALL_PARTS := unit sim suites peers cluster soak packages
+PARTS ?= $(ALL_PARTS)
+long_targets = $(foreach part,$(1),$(or $(LONG_$(part)),$(error There is no part "$(part)". The parts are: $(ALL_PARTS))))
 
 STAGE = @printf '\n== %s\n'
 STARTED := $(shell date +%s)
@@ -29,7 +41,7 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak
+    dist deb web-tests package-tests soak test-long slow-tests test-build
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -60,9 +72,12 @@ check: lint ## Run the lint and the quick tests: the unit tests without the simu
 	$(STAGE) 'Quick tests'
 	cargo test --locked --quiet --lib --test config_files -- --skip simulation:: --skip simulator::
 
-test: setup-test lint rust-tests compat clients fuzz ## Run everything that CI runs
+test: setup-test lint rust-tests compat clients ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
 	@tests/rust.sh report
+
+test-long: ## Run all long targets and print one table, which takes hours (PARTS="unit sim suites peers cluster soak packages")
+	@tests/long "$(call long_targets,$(ALL_PARTS))" "$(call long_targets,$(PARTS))"
 
 lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, scripts, the page, and licences
 	$(STAGE) 'Lint'
@@ -81,9 +96,14 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 	tests/rust.sh run
 	@tests/rust.sh report
 
-compat: quick setup-test ## Run the test suite of Redis with cairn-server in place of redis-server
+# The filters leave out the tests of replication-peers, cluster-acks and cluster-moves.
+slow-tests: setup-test ## Run the Rust tests that are too slow for make test
+	$(STAGE) 'Slow Rust tests'
+	cargo test --locked --no-fail-fast --lib --test server -- --ignored --skip peers:: --skip cluster_acks --skip atomic_moves
+
+compat: test-build ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
-	redis-tests/run --server $(QUICK_SERVER) --page
+	redis-tests/run --server $(TEST_SERVER) --page
 
 cluster-suite: quick setup-test ## Run the cluster tests of Redis's suite, which take 20 minutes
 	$(STAGE) "The cluster tests of Redis's suite"
@@ -94,9 +114,9 @@ tls-suite: quick setup-test ## Run the test suite of Redis with TLS on all conne
 	$(STAGE) 'The test suite of Redis with TLS'
 	redis-tests/run --server $(QUICK_SERVER) --tls
 
-clients: quick setup-test ## Run scripts with real client libraries
+clients: test-build ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'
-	tests/clients/run $(QUICK_SERVER)
+	tests/clients/run $(TEST_SERVER)
 
 cluster-clients: quick setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
 	$(STAGE) 'Real clients of a cluster with failures'
@@ -179,3 +199,7 @@ setup-build:
 
 setup-test:
 	@tests/setup.sh test
+
+# Builds the server of the Rust tests. `cargo build` would compile it again, with other features of some dependencies.
+test-build: setup-test
+	cargo test --locked --quiet --no-run --test server
