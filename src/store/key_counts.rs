@@ -51,16 +51,16 @@ impl DbCounts {
         }
     }
 
-    /// Returns true if eviction must weigh the slot again after a change from these counts to `after`. In a hash table,
-    /// this is rare: the weight depends on its buckets, unless few keys have an expiry. A list changes its size with
-    /// each key.
+    /// Returns true if eviction must weigh the slot again after database `index` has changed from these counts to
+    /// `after`. For a hash table, this is rare: its weight depends only on its buckets, unless few keys have an expiry.
     #[inline]
-    pub(super) fn is_resized(self, after: DbCounts) -> bool {
+    pub(super) fn is_resized(self, after: DbCounts, index: DbIndex) -> bool {
         let (fewest_expiries, most_keys) = (self.expiring_keys.min(after.expiring_keys), self.keys.max(after.keys));
-        self.table_bytes != after.table_bytes
+        let may_be_listed = index != 0 && self.keys.min(after.keys) <= ListedKeys::DB_KEYS_MAX as u64;
+        may_be_listed
+            || self.table_bytes != after.table_bytes
             || self.visible_keys.min(after.visible_keys) == 0
-            || self.expiring_keys.max(after.expiring_keys) > 0
-                && (has_few_expiries(most_keys, fewest_expiries) || most_keys <= ListedKeys::DB_KEYS_MAX as u64)
+            || self.expiring_keys.max(after.expiring_keys) > 0 && has_few_expiries(most_keys, fewest_expiries)
     }
 
     #[inline]

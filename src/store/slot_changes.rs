@@ -60,7 +60,7 @@ impl<'k> SlotGuard<'k> {
         }
         keyspace.slots_of(index).record(id, before, after);
         if before != after {
-            if before.is_resized(after) {
+            if before.is_resized(after, index) {
                 keyspace.resized.insert(id);
             }
             keyspace.counts.record(&mut self.open_change, index, before, after);
