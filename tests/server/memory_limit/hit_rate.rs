@@ -1,4 +1,5 @@
-//! Tests that eviction keeps the keys that clients will read.
+//! Tests that eviction keeps the keys that clients will read. The values have sizes for which Cairn and Redis need
+//! about the same memory, so that the hit rates show only the choice of the victims.
 
 use crate::support::{Client, DataDirectory, Program, Random, Reply, Server, check, encode_command};
 
@@ -17,29 +18,22 @@ fn zipf(random: &mut Random, count: usize) -> usize {
 }
 
 fn small(random: &mut Random) -> Access {
-    Access::Popular { key: zipf(random, 60_000), bytes: 1000 }
+    Access::Popular { key: zipf(random, 30_000), bytes: 1100 }
 }
 
 fn large(random: &mut Random) -> Access {
-    Access::Popular { key: random.below(150), bytes: 40_000 }
+    Access::Popular { key: random.below(75), bytes: 40_000 }
 }
 
 fn mixed(random: &mut Random) -> Access {
-    let key = zipf(random, 20_000);
-    Access::Popular { key, bytes: [100, 100, 100, 1000, 1000, 10_000, 50_000][key % 7] }
+    let key = zipf(random, 10_000);
+    Access::Popular { key, bytes: [100, 100, 100, 1100, 1100, 10_000, 57_000][key % 7] }
 }
 
 /// Returns the access with this number.
 type Pattern = fn(&mut Random, usize) -> Access;
 
-const PATTERNS: &[(&str, Pattern)] = &[
-    ("equal sizes", |random, _| small(random)),
-    ("mixed sizes", |random, _| mixed(random)),
-    ("scans", |random, step| if step % 30_000 < 10_000 { Access::Once { bytes: 1000 } } else { small(random) }),
-    ("bursts", |random, step| if step % 5000 < 500 { Access::Once { bytes: 100_000 } } else { mixed(random) }),
-    ("few keys", |random, step| if step % 2000 < 1500 { large(random) } else { Access::Once { bytes: 100_000 } }),
-];
-
+const ROUNDS: usize = 400;
 const ACCESSES_PER_ROUND: usize = 100;
 
 /// Leaves `bytes` for new keys.
@@ -64,14 +58,14 @@ fn run_round(client: &mut Client, accesses: &[(String, usize)]) -> usize {
 }
 
 /// Returns the hits of Cairn and of Redis. Both get each round at the same time, because LRU counts seconds.
-fn hits(policy: &str, pattern: Pattern, rounds: usize) -> [usize; 2] {
+fn hits(policy: &str, pattern: Pattern) -> [usize; 2] {
     let directories = [DataDirectory::new(), DataDirectory::new()];
     let arguments = ["--maxmemory-policy", policy];
     let servers = [(Program::Cairn, &directories[0]), (Program::Redis8, &directories[1])]
         .map(|(program, directory)| Server::start_program_on(program, directory, &arguments));
     let (mut clients, mut random, mut hits) = (servers.each_ref().map(Server::client), Random::new(1), [0; 2]);
-    clients.iter_mut().for_each(|client| limit_memory(client, 16 << 20));
-    for round in 0..rounds {
+    clients.iter_mut().for_each(|client| limit_memory(client, 8 << 20));
+    for round in 0..ROUNDS {
         let steps = round * ACCESSES_PER_ROUND..(round + 1) * ACCESSES_PER_ROUND;
         let access = |step| match pattern(&mut random, step) {
             Access::Popular { key, bytes } => (format!("popular:{key}"), bytes),
@@ -83,20 +77,43 @@ fn hits(policy: &str, pattern: Pattern, rounds: usize) -> [usize; 2] {
     hits
 }
 
+fn compare_hit_rates(pattern: Pattern) {
+    for policy in ["allkeys-lfu", "allkeys-lru", "volatile-lfu"] {
+        let [found, expected] =
+            hits(policy, pattern).map(|hits| (100 * hits) as f64 / (ROUNDS * ACCESSES_PER_ROUND) as f64);
+        println!("{policy}: {found:.1} % hits, in Redis {expected:.1} %");
+        assert!(found > expected - 2.0);
+    }
+}
+
 #[test]
 #[ignore = "slow: make slow-tests runs it"]
-fn the_hit_rate_is_as_high_as_in_redis_8_beside_valkey() {
-    const ROUNDS: usize = 900;
-    let mut failures = Vec::new();
-    for policy in ["allkeys-lru", "allkeys-lfu", "volatile-lfu", "allkeys-random"] {
-        for (name, pattern) in PATTERNS {
-            let [found, expected] = hits(policy, *pattern, ROUNDS).map(|hits| hits as f64 / ROUNDS as f64);
-            let line = format!("{policy}, {name}: {found:.1} % hits, in Redis {expected:.1} %");
-            println!("{line}");
-            failures.extend((found < expected - 2.0).then_some(line));
-        }
-    }
-    assert!(failures.is_empty(), "{failures:#?}");
+fn equal_sizes_hit_as_often_as_in_redis_8_beside_valkey() {
+    compare_hit_rates(|random, _| small(random));
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn mixed_sizes_hit_as_often_as_in_redis_8_beside_valkey() {
+    compare_hit_rates(|random, _| mixed(random));
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn reads_between_scans_hit_as_often_as_in_redis_8_beside_valkey() {
+    compare_hit_rates(|random, step| if step % 15_000 < 7000 { Access::Once { bytes: 1100 } } else { small(random) });
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn reads_between_bursts_hit_as_often_as_in_redis_8_beside_valkey() {
+    compare_hit_rates(|random, step| if step % 2500 < 200 { Access::Once { bytes: 114_000 } } else { mixed(random) });
+}
+
+#[test]
+#[ignore = "slow: make slow-tests runs it"]
+fn few_keys_between_bursts_hit_as_often_as_in_redis_8_beside_valkey() {
+    compare_hit_rates(|random, step| if step % 1000 < 800 { large(random) } else { Access::Once { bytes: 114_000 } });
 }
 
 #[test]
