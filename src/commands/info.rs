@@ -333,6 +333,7 @@ fn memory(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("mem_clients_normal", stats.clients_bytes);
     text.field("mem_cluster_links", cx.engine().cluster.unsent_bytes.lock().values().sum::<usize>());
     text.zeros(&["mem_aof_buffer"]);
+    text.field("mem_clients_normal_shared", stats.shared_reply_bytes);
     text.zeros(info_extras::UNMEASURED_MEMORY);
     // Memory that background jobs own. `used_memory` excludes this memory, as Redis excludes the
     // memory of a forked child.

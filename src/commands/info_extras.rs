@@ -19,7 +19,6 @@ use crate::store::{DbIndex, EntryRef, ValueType};
 /// Kinds of memory that Cairn does not have, or does not count apart from others.
 pub(super) const UNMEASURED_MEMORY: &[&str] = &[
     "allocator_muzzy",
-    "mem_clients_normal_shared",
     "mem_clients_normal_unshared",
     "mem_cluster_slot_export",
     "mem_cluster_slot_import",

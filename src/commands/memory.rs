@@ -32,6 +32,8 @@ pub struct MemoryStats {
     pub startup_bytes: u64,
     /// Buffers of all clients except replicas.
     pub clients_bytes: u64,
+    /// Unsent strings that replies share with keys. A string counts for each reply, and is not in `clients_bytes`.
+    pub shared_reply_bytes: u64,
     /// Buffers of replicas, and the blocks of the replication stream that only replicas need.
     pub replicas_bytes: u64,
     /// Size of the buffered replication stream, including the backlog.
@@ -49,12 +51,12 @@ impl MemoryStats {
         let allocator = memory::allocator_stats();
         engine.set_used_memory(used_bytes);
         let stream = engine.feeds.replication_stream.backlog_info().unwrap_or_default();
-        let (mut clients_bytes, mut replicas_bytes) = (0, stream.cursor_bytes);
+        let (mut clients_bytes, mut shared_reply_bytes, mut replicas_bytes) = (0, 0, stream.cursor_bytes);
         engine.clients.for_each(|client| {
             let of_class = if client.kind() == ClientKind::Replica { &mut replicas_bytes } else { &mut clients_bytes };
-            // A shared string is memory of the data set.
-            *of_class +=
-                client.memory_bytes().saturating_sub(client.output_shared_bytes.load(Ordering::Relaxed)) as u64;
+            let shared_bytes = client.output_shared_bytes.load(Ordering::Relaxed);
+            *of_class += client.memory_bytes().saturating_sub(shared_bytes) as u64;
+            shared_reply_bytes += shared_bytes as u64;
         });
         let resident = process::resident_memory();
         let dbs = counts.iter().copied().enumerate().filter(|(_, counts)| counts.keys > 0).collect();
@@ -66,6 +68,7 @@ impl MemoryStats {
             peak_bytes: engine.statistics.totals.used_memory_peak_bytes.get(),
             startup_bytes: engine.memory.startup_bytes.load(Ordering::Relaxed),
             clients_bytes,
+            shared_reply_bytes,
             replicas_bytes,
             stream_bytes: stream.bytes,
             backlog_bytes: stream.bytes - stream.cursor_bytes,
@@ -372,6 +375,7 @@ mod tests {
             peak_bytes: 101 * mib,
             startup_bytes: mib,
             clients_bytes: 0,
+            shared_reply_bytes: 0,
             replicas_bytes: 0,
             stream_bytes: 0,
             backlog_bytes: 0,

@@ -50,6 +50,7 @@ fn slow_readers_need_no_copy_of_a_large_string() {
         let mut readers: Vec<_> = (0..READERS).map(|_| start_reader(&server, &mut control, lines)).collect();
         let clients_bytes: u64 = control.info("memory", "mem_clients_normal").parse().unwrap();
         assert!(clients_bytes < 2 << 20, "{}: {clients_bytes}", lines[0]);
+        assert_ne!(control.info("memory", "mem_clients_normal_shared"), "0", "{}", lines[0]);
         assert!(expected.iter().all(|reply| readers[0].reply() == *reply), "{}", lines[0]);
         assert_eq!(control.info("stats", "evicted_keys"), "0", "{}", lines[0]);
     }
