@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::arguments::ArgumentReader;
+use super::arguments::{ArgumentReader, parse_count};
 use crate::base::clock;
 use crate::engine::persistence_state::{AlreadyRunning, JobKind};
 use crate::engine::session::{BlockedOn, SAVE_STARTED};
@@ -74,10 +74,10 @@ pub fn waitaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             false
         }
     };
-    let replicas = reader.next_i64();
-    if replicas < 0 {
-        reader.fail(ReplyError::new("ERR value is out of range, must be positive"));
-    }
+    let replicas = parse_count(reader.next_bytes()).unwrap_or_else(|error| {
+        reader.fail(error);
+        0
+    });
     let timeout = reader.next_bytes();
     reader.finish()?;
     let deadline_ms = deadline_from_ms(clock::steady_ms(), timeout)?;
@@ -91,10 +91,10 @@ pub fn waitaof(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if locally {
             return Err(ReplyError::new("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
         }
-        return block_on_fsync(cx, 0, false, replicas as usize, deadline_ms);
+        return block_on_fsync(cx, 0, false, replicas, deadline_ms);
     };
     let ticket = sink.ticket();
-    block_on_fsync(cx, ticket, locally, replicas as usize, deadline_ms)
+    block_on_fsync(cx, ticket, locally, replicas, deadline_ms)
 }
 
 /// WAIT numreplicas timeout. Waits for all writes so far, including the writes of other clients.

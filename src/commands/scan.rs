@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn scan_arguments() {
         let mut server = server_with_keys(1);
-        for cursor in ["0", "", "-0", "+0", "00"] {
+        for cursor in ["0", " 0", "-0", "+0", "00"] {
             assert_eq!(parse_scan_reply(&server.run(&format!("SCAN '{cursor}'"))).1.len(), 1, "{cursor}");
         }
         for cursor in ["+18446744073709551615", "18446744073709551615"] {

@@ -162,12 +162,12 @@ impl CheckedCall<'_> {
 
 /// Checks if a user may make this call in the database `db`. One selector that allows the call is enough. Each selector
 /// checks the command, the databases, the keys and the channels, in this order. If all selectors deny the call, returns
-/// the denial of the selector that passed the most checks.
+/// the most relevant denial: as in Valkey, that of a channel, a key, the command or a database, in this order.
 pub fn check(user: &User, command: &Command, args: &[&[u8]], db: DbIndex) -> Result<(), Denial> {
     let rank = |denial: &Denial| {
         let reason = match denial.reason {
-            DenialReason::Command => 0,
-            DenialReason::Database => 1,
+            DenialReason::Database => 0,
+            DenialReason::Command => 1,
             DenialReason::Key | DenialReason::Auth | DenialReason::Certificate => 2,
             DenialReason::Channel => 3,
         };

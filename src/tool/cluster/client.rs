@@ -298,7 +298,11 @@ impl Client {
     pub fn text(&mut self, command: &[&str]) -> Result<String, String> {
         match self.run(command)? {
             OwnedFrame::BulkString(bytes) | OwnedFrame::SimpleString(bytes) => {
-                Ok(String::from_utf8_lossy(&bytes).into_owned())
+                // Invalid UTF-8 is escaped, so that different names in INFO stay different.
+                Ok(bytes
+                    .utf8_chunks()
+                    .map(|part| format!("{}{}", part.valid(), part.invalid().escape_ascii()))
+                    .collect())
             }
             other => Err(format!("{}: unexpected reply {other:?}", self.address)),
         }

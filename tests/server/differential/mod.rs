@@ -108,7 +108,8 @@ struct Servers {
 impl Servers {
     /// `program` is the oracle.
     fn start(program: Program) -> Servers {
-        let (directory, options) = (DataDirectory::new(), [SHARED_OPTIONS, &["--appendonly", "no"]].concat());
+        let (directory, options) =
+            (DataDirectory::new(), [SHARED_OPTIONS, &["--appendonly", "no", "--save", ""]].concat());
         let oracle = Server::start_program_on(program, &directory, &options);
         Servers { tested: Server::start_with(SHARED_OPTIONS), oracle, program, _directory: directory }
     }
