@@ -26,6 +26,7 @@ const PAUSE_POLL: Duration = Duration::from_millis(5);
 pub enum ForeignSlots {
     /// Another node has taken them without a move. Only this removal continues while writes are paused.
     Lost,
+    /// A move has taken them away or has failed, or their keys are stray.
     Moved,
     /// An atomic import of these slots has not received keys yet.
     BeforeImport,
@@ -61,7 +62,8 @@ impl Engine {
         }
     }
 
-    /// Removes the keys of a slot in all databases, as long as it is one of `foreign`. Returns their number.
+    /// Removes the keys of a slot in all databases, as long as it is one of `foreign`. Returns their number. Without
+    /// cluster mode, each slot counts as foreign.
     pub fn remove_foreign_keys(&self, id: SlotId, foreign: ForeignSlots) -> usize {
         let (mut count, mut cursor, mut events) = (0, 0, BackgroundEvents::new(self, &self.config.load()));
         loop {
@@ -73,7 +75,7 @@ impl Engine {
                 continue;
             }
             let mut slot = self.keyspace.lock(id);
-            let is_foreign = self.cluster.topology().is_some_and(|topology| foreign.contains(&topology, id));
+            let is_foreign = self.cluster.topology().is_none_or(|topology| foreign.contains(&topology, id));
             let Some((index, _)) = slot.dbs().find(|(_, db)| is_foreign && !db.is_empty()) else { return count };
             let keys = self.remove_some_keys(id, &mut slot, index, &mut cursor);
             // Keys that have moved still exist. So they cause invalidations, but no keyspace events.

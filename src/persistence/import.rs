@@ -4,6 +4,7 @@
 //! unknown or a command fails, the import fails and reports the file and the position. With `aof-load-skip-errors`, it
 //! logs and counts such commands, and continues.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
@@ -28,6 +29,7 @@ use crate::config::choices::VersionCheck;
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::expiry::ExpiryCycle;
 use crate::engine::feeds::Propagator;
+use crate::engine::foreign_keys::ForeignSlots;
 use crate::engine::rdb_convert::from_rdb_value;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::rebuild_commands::emit_rebuild_commands;
@@ -315,6 +317,7 @@ pub fn read_data_set(source: ImportSource, engine: &Arc<Engine>) -> Result<Impor
         ImportSource::Snapshot(path) => importer.read_file(&path),
         ImportSource::AppendOnly(files) => importer.read_commands(*files),
     }?;
+    importer.remove_unfinished_imports();
     importer.stats.keys = key_count(engine);
     let loading = &engine.persistence.load_progress;
     loading.loaded_keys.store(importer.stats.keys, Ordering::Relaxed);
@@ -381,10 +384,8 @@ struct Importer<'e> {
     selected_db: DbIndex,
     /// The value of [`CLUSTER_SLOT_STATES`].
     open_slots: Vec<u8>,
-    /// The atomic imports that were running when the snapshot was written.
+    /// What the files say about atomic imports of slots, in their order.
     imports: Vec<ImportNotice>,
-    /// True if the keys of these imports are left out, because nothing else would complete or remove them.
-    skips_imports: bool,
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
@@ -476,7 +477,6 @@ impl<'e> Importer<'e> {
             selected_db: 0,
             open_slots: Vec::new(),
             imports: Vec::new(),
-            skips_imports: false,
             now_ms: clock::unix_ms(),
             keep_expired: engine.config.load().import_mode,
             library_codes: None,
@@ -485,7 +485,6 @@ impl<'e> Importer<'e> {
     }
 
     fn read_file(&mut self, path: &Path) -> Result<(), String> {
-        self.skips_imports = !self.engine.cluster.is_enabled();
         let file = File::open(path).map_err(|error| error.to_string());
         let read = file.and_then(|file| self.read_snapshot(BufReader::with_capacity(1 << 20, file)));
         read.map_err(|error| format!("{}: {error}", path.display()))
@@ -569,15 +568,8 @@ impl<'e> Importer<'e> {
                 self.db = database_index(number, &self.config)?;
                 Ok(())
             }
-            RdbEvent::Key(saved) if self.skips_imports && self.is_being_imported(saved.key) => Ok(()),
             RdbEvent::Key(saved) => self.insert_key(saved),
             RdbEvent::SlotImport { name, slots } => {
-                if self.skips_imports {
-                    tracing::warn!(
-                        "The keys of {} slots are left out, because their move was unfinished.",
-                        slots.len()
-                    );
-                }
                 self.imports.extend(MoveName::parse(name).map(|name| ImportNotice::Running(name, slots.into())));
                 Ok(())
             }
@@ -626,9 +618,20 @@ impl<'e> Importer<'e> {
         }
     }
 
-    fn is_being_imported(&self, key: &[u8]) -> bool {
-        let has_key = |notice: &ImportNotice| matches!(notice, ImportNotice::Running(_, slots) if slots.contains(SlotId::of_key(key)));
-        self.imports.iter().any(has_key)
+    /// Removes the keys of atomic imports that have not ended in the files. A replica leaves this to its primary.
+    fn remove_unfinished_imports(&self) {
+        let mut running = BTreeMap::new();
+        for notice in self.imports.iter().filter(|_| !self.engine.is_replica()) {
+            match notice {
+                ImportNotice::Running(name, slots) => running.insert(name, slots),
+                ImportNotice::Ended(name) => running.remove(name),
+            };
+        }
+        let slots = running.values().flat_map(|slots| slots.iter());
+        let count: usize = slots.map(|id| self.engine.remove_foreign_keys(id, ForeignSlots::Moved)).sum();
+        if count > 0 {
+            tracing::warn!("{count} keys are left out, because the move of their slots to this server was unfinished.");
+        }
     }
 
     fn insert_key(&mut self, mut saved: SavedKey<'_>) -> Result<(), String> {
@@ -675,6 +678,14 @@ impl<'e> Importer<'e> {
 
     /// Runs a command of an append-only file. Returns its failures. EXEC and scripts can have several.
     fn run_command(&mut self, arguments: &[&[u8]]) -> Vec<CommandFailure> {
+        // Valkey notes its imports in its append-only files. These commands must not begin a move here.
+        if let [command, subcommand, rest @ ..] = arguments
+            && command.eq_ignore_ascii_case(b"cluster")
+            && subcommand.eq_ignore_ascii_case(b"syncslots")
+        {
+            self.imports.extend(ImportNotice::parse(rest));
+            return Vec::new();
+        }
         let mut reply = Vec::new();
         let batch = RequestBatch { arguments, request_ends: &[arguments.len()], raw: None };
         // Nobody would retry the command later. So it waits here for the locks that it needs.

@@ -2,12 +2,14 @@
 //!
 //! The first of two primaries owns the slot 5061 of the tag {bar}, and the second the slot 12182 of {foo}.
 
-use crate::atomic_moves::{RANGE, move_slots, send_all, stored_keys};
+use std::process::Command;
+
+use crate::atomic_moves::{RANGE, begin_move, move_slots, send_all, stored_keys, wait_for_end};
 use crate::cluster::move_key;
 use crate::cluster_tool::{run_in, text};
 use crate::support::{
-    Client, DataDirectory, Node, Reply, SILENT_TIMEOUT, Server, check, start_cluster, start_cluster_with, wait_until,
-    wait_within,
+    Client, DataDirectory, Node, Reply, SILENT_TIMEOUT, Server, check, free_port, start_cluster, start_cluster_with,
+    wait_until, wait_within,
 };
 
 fn has_open_slot(node: &Node) -> bool {
@@ -121,17 +123,23 @@ fn a_replica_of_valkey_hides_and_removes_an_unfinished_import() {
 }
 
 #[test]
-fn a_server_without_cluster_mode_leaves_out_the_unfinished_import_in_a_file_of_valkey() {
-    let nodes = start_cluster("cv", 2);
+fn the_files_of_valkey_are_read_without_their_unfinished_import() {
+    let nodes = start_cluster_with("cv", 2, &["--appendonly", "yes", "--appendfsync", "always"]);
+    assert_eq!(nodes[0].run("SET hello 1"), Reply::ok());
+    assert_eq!(begin_move(&nodes[0], &nodes[1], "866 866"), Reply::ok());
+    assert_eq!(wait_for_end(&nodes[1]), "success");
     let _link = begin_import(&nodes[0], &nodes[1]);
-    let file = nodes[1].server.path("dump.rdb");
-    wait_until("the file has the imported key", || {
-        check(&mut nodes[1].server.client(), "SET foo 1\nSAVE");
-        std::fs::read(&file).unwrap().windows(4).any(|bytes| bytes == b"\x03bar")
+    wait_until("the snapshot has the imported key", || {
+        assert_eq!(nodes[1].run("SAVE"), Reply::ok());
+        std::fs::read(nodes[1].server.path("dump.rdb")).unwrap().windows(4).any(|bytes| bytes == b"\x03bar")
     });
-    let directory = DataDirectory::new();
-    std::fs::copy(file, directory.path("dump.rdb")).unwrap();
-    check(&mut Server::start_on(&directory, &[]).client(), r#"KEYS * => ["foo"]"#);
+    for (name, has_cluster) in [("dump.rdb", "no"), ("dump.rdb", "yes"), ("appendonlydir", "yes")] {
+        let (directory, bus_port) = (DataDirectory::new(), free_port().to_string());
+        let copied = Command::new("cp").arg("-r").args([nodes[1].server.path(name), directory.path(name)]).status();
+        assert!(copied.unwrap().success());
+        let server = Server::start_on(&directory, &["--cluster-enabled", has_cluster, "--cluster-port", &bus_port]);
+        check(&mut server.client(), r#"KEYS * => ["hello"]"#);
+    }
 }
 
 #[test]
