@@ -146,7 +146,7 @@ fn check_moment(cx: &Cx<'_>, moment_ms: u64) -> CommandResult {
     } else if moment_ms < status.restorable_from_ms {
         format!("The history in the log begins at {}", timestamp::format(status.restorable_from_ms))
     } else if now_ms - moment_ms >= retention_ms {
-        // The full sync begins with a checkpoint, which would remove this history.
+        // The next checkpoint removes this history, perhaps before the full sync begins.
         "This time is longer ago than log-retention. Raise this directive now, and try again".into()
     } else {
         return Ok(());

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::atomic_moves::{move_slots, read_all_types, send_all, write_all_types};
+use crate::atomic_moves::{move_slots, read_all_types, send_all, stored_keys, write_all_types};
 use crate::support::{
     DataDirectory, Dataset, Node, Program, Reply, SILENT_TIMEOUT, Server, SetOnDrop, assert_same, check, read_dataset,
     start_cluster, start_cluster_with, wait_until, wait_within,
@@ -301,6 +301,10 @@ fn a_node_that_had_another_job_adds_no_keys_to_an_earlier_moment() {
     add_shard(&others[0], "0-99");
     cairn(&["cluster", "remove", &nodes[1].id(), &first]).expect(0, "no longer part");
     add_shard(&nodes[1], "100-199");
+    wait_until("the source has removed the moved keys", || {
+        let count = |node: &Node| stored_keys(node).split(['=', ',']).nth(1).map_or(0, |keys| keys.parse().unwrap());
+        nodes.iter().chain(&others).map(count).sum::<usize>() == KEYS
+    });
     let (with_shards, history) = (moment(), others[0].server.client().run("CLUSTER INFO"));
     let created = history.text().lines().find(|line| line.starts_with("cluster_my_shard_created_ms:")).unwrap();
     for (name, time) in [("before", &before), ("with-shards", &with_shards)] {

@@ -5,6 +5,7 @@ use std::process::Command;
 use super::certificates::{Certificates, TlsServer};
 use crate::cluster_tool::{new_cluster, run, text};
 use crate::support::{DataDirectory, Program, Reply, SILENT_TIMEOUT, check, free_port, wait_until, wait_within};
+use crate::tool::{Directory, cairn};
 
 const REPLICATION: &str = "--tls-replication yes --repl-diskless-sync-delay 0";
 
@@ -189,4 +190,20 @@ fn the_tool_starts_changes_and_backs_up_a_cluster() {
     assert!(text(&run(&["down", "--dir", &cluster.dir()])).contains("2 nodes were stopped"));
     assert!(cluster.up(&[]).status.success());
     assert_eq!(made.shell(&format!("{cli} GET foo")), "1\n");
+}
+
+#[test]
+fn a_backup_connects_again_after_a_timeout() {
+    let (made, directory) = (Certificates::new(), Directory::new());
+    // The first connection of the tool is idle while Redis delays the full sync.
+    let redis = made.start(Program::Redis, "--timeout 1 --repl-diskless-sync-delay 3");
+    let target = made.start(Program::Cairn, "--timeout 1");
+    check(&mut redis.server.client(), "SET key value => +OK");
+    let (path, options) = (directory.text("backup"), made.client_options("node"));
+    for (command, TlsServer { port, .. }) in [("backup", &redis), ("restore", &target)] {
+        let line = format!("{command} {path} --server 127.0.0.1:{port} {options}");
+        cairn(&line.split(' ').collect::<Vec<_>>()).expect(0, " 1 keys");
+    }
+    check(&mut target.server.client(), "GET key => \"value\"");
+    assert_eq!(redis.server.client().info("stats", "sync_full"), "1");
 }
