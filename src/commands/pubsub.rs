@@ -242,10 +242,10 @@ mod tests {
             (
                 0,
                 "PING",
-                "*2 $4 pong $0  *3 $7 message $1 a $1 x *4 $8 pmessage $2 a* $1 a $1 x *3 $8 smessage $1 s $1 y ",
+                "*3 $7 message $1 a $1 x *4 $8 pmessage $2 a* $1 a $1 x *3 $8 smessage $1 s $1 y *2 $4 pong $0  ",
             ),
             (1, "PUBLISH b z", ":1 "),
-            (0, "PING hi", "*2 $4 pong $2 hi *3 $7 message $1 b $1 z "),
+            (0, "PING hi", "*3 $7 message $1 b $1 z *2 $4 pong $2 hi "),
             (
                 0,
                 "GET k",

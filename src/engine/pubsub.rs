@@ -23,7 +23,7 @@ use dashmap::DashMap;
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
 
-use super::clients::{ClientHandle, flag};
+use super::clients::{ClientHandle, ClientState, flag};
 use super::mailbox::{Message, PendingWakes};
 use crate::base::glob;
 use crate::store::member;
@@ -146,11 +146,11 @@ fn is_mostly_empty(len: usize, capacity: usize) -> bool {
     capacity > 8 * len.max(KEPT_NAMES)
 }
 
-/// Sends a message to all these clients, except the killed ones. Returns their number.
+/// Sends a message to all these clients, except those whose connections end. Returns their number.
 fn send(subscribers: &Subscribers, parts: &[&[u8]], wakes: &mut PendingWakes) -> usize {
     let message = Message::new(parts.len(), |reply| parts.iter().for_each(|part| reply.bulk(part)));
     let mut count = 0;
-    for client in subscribers.values().filter(|client| !client.is_killed()) {
+    for client in subscribers.values().filter(|client| client.state() == ClientState::Open) {
         wakes.send(client, &message);
         count += 1;
     }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::clients::{ClientHandle, Clients, flag};
+use super::clients::{ClientHandle, ClientState, Clients, flag};
 use super::mailbox::{Message, PendingWakes};
 use super::tracked_keys::TrackedKeys;
 use crate::base::slot_set::SlotSet;
@@ -298,7 +298,7 @@ fn send_invalidation(
         }
         return;
     }
-    match clients.get(redirect).filter(|other| !other.is_killed()) {
+    match clients.get(redirect).filter(|other| other.state() == ClientState::Open) {
         Some(other) if other.protocol_version() == Protocol::Resp3 => wakes.send(&other, &invalidation()),
         Some(other) if other.has_flag(flag::PUBSUB) => {
             let message = Message::new(3, |reply| {

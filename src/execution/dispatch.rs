@@ -30,7 +30,7 @@ use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
 use super::statistics::{self, Traffic};
 use super::unacknowledged;
 use crate::base::clock::{self, RawTicks};
-use crate::engine::clients::flag;
+use crate::engine::clients::{ClientState, flag};
 use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
 use crate::engine::feeds::Propagator;
 use crate::engine::global_lock::SharedGuard;
@@ -158,6 +158,10 @@ impl Executor {
         if !matches!(progress.delay_reason, None | Some(DelayReason::SlotsBusy { .. })) {
             // The client now waits for something else, so it must not delay other clients in the queues for slots.
             session.slot_reservation = None;
+        }
+        if session.close_mode == CloseMode::CloseAfterReply {
+            // Other threads must know this before the client has the last reply.
+            session.handle.advance_state(ClientState::Closing);
         }
         resolved.clear();
         self.requests = resolved;

@@ -180,3 +180,17 @@ fn writes_of_clients_are_delayed_but_not_of_a_primary() {
     server.session(1).relay_buffer = Some(Vec::new());
     assert_eq!(server.run_batch(1, &set, &[3]).0, BatchProgress { completed: 1, delay_reason: None });
 }
+
+#[test]
+fn a_client_that_has_sent_quit_gets_no_messages_before_its_connection_closes() {
+    let mut server = TestServer::new();
+    let target = server.session(1).handle.id;
+    server.run_as(1, "SUBSCRIBE __redis__:invalidate news");
+    for line in ["HELLO 3", &format!("CLIENT TRACKING ON REDIRECT {target}"), "GET key"] {
+        server.run(line);
+    }
+    server.run_as(1, "QUIT");
+    assert_eq!(server.run_as(2, "PUBLISH news text"), ":0\r\n");
+    server.run_as(2, "SET key value");
+    assert!(server.messages(0).contains("tracking-redir-broken") && server.messages(1).is_empty());
+}

@@ -23,7 +23,7 @@ pub struct WorkerStats {
     pub commands: Box<[CommandStats]>,
 }
 
-/// The number of pipelines, and the sum of their lengths. A pipeline has the requests that a client runs in one turn.
+/// The number of pipelines, and the sum of their lengths. A pipeline has the requests that one read has completed.
 #[derive(Default)]
 pub struct PipelineCounts {
     pub count: Counter,
@@ -31,9 +31,10 @@ pub struct PipelineCounts {
 }
 
 impl PipelineCounts {
+    /// Counts requests that have run. `is_new` is false if they continue a pipeline.
     #[inline]
-    pub fn add(&self, requests: usize) {
-        self.count.add(u64::from(requests > 0));
+    pub fn add(&self, requests: usize, is_new: bool) {
+        self.count.add(u64::from(is_new));
         self.requests.add(requests as u64);
     }
 }

@@ -79,6 +79,8 @@ pub struct Connection {
     partial_request: PartialRequest,
     /// True if `input` has new requests, which the next poll runs.
     has_deferred_requests: bool,
+    /// True if no request has run since the last read.
+    is_new_pipeline: bool,
     /// Replies that the next poll sends. If there are any, `unsent` is empty.
     deferred: Option<DeferredReplies>,
     unsent: OutputBuffer,
@@ -168,6 +170,7 @@ impl Connection {
             argument_at: 0,
             partial_request: PartialRequest::default(),
             has_deferred_requests: false,
+            is_new_pipeline: true,
             deferred: None,
             unsent: OutputBuffer::default(),
             held: None,

@@ -82,7 +82,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn count_input(&self, worker: &Worker, count: usize) {
+    pub(super) fn count_input(&mut self, worker: &Worker, count: usize) {
+        self.is_new_pipeline = true;
         let stats = &worker.stats;
         stats.net_input_bytes.add(count as u64);
         stats.reads_processed.add(1);

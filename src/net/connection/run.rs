@@ -224,8 +224,9 @@ impl Connection {
                 }
             }
         };
-        self.handle.pipelines.add(request_count);
-        executor.worker.stats.pipelines.add(request_count);
+        let is_new = request_count > 0 && std::mem::take(&mut self.is_new_pipeline);
+        self.handle.pipelines.add(request_count, is_new);
+        executor.worker.stats.pipelines.add(request_count, is_new);
         if result.consumed == data.len() && result.delay_reason.is_none() {
             self.send_or_defer(cx, output, executor);
         } else {
