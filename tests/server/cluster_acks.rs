@@ -51,12 +51,15 @@ fn only_a_replica_with_all_acknowledged_writes_is_elected() {
 }
 
 /// Returns a shard of two nodes whose processes have ended. The directory of `restored` lacks the last write.
-fn after_restore(restored: usize) -> Vec<Node> {
+/// `meanwhile` runs between the copy of the directory and this write.
+fn after_restore(restored: usize, meanwhile: impl FnOnce(&[Node])) -> Vec<Node> {
     let mut nodes = start_cluster_with("cc", 1, &ARGUMENTS);
     wait_for_reply(&nodes, "SET key 1", &Reply::ok());
     nodes[restored].server.kill();
     let older = nodes[restored].directory.copy();
     nodes[restored].restart();
+    wait_for_reply(&nodes, "SET other 1", &Reply::ok());
+    meanwhile(&nodes);
     wait_for_reply(&nodes, "SET key 2", &Reply::ok());
     nodes.iter_mut().for_each(|node| node.server.kill());
     nodes[restored].directory = older;
@@ -65,7 +68,7 @@ fn after_restore(restored: usize) -> Vec<Node> {
 
 #[test]
 fn a_restored_primary_hands_over() {
-    let mut nodes = after_restore(0);
+    let mut nodes = after_restore(0, |_| ());
     nodes[0].restart();
     assert!(nodes[0].run("SYNC").error().starts_with("NOMASTERLINK"));
     nodes[1].restart();
@@ -74,8 +77,19 @@ fn a_restored_primary_hands_over() {
 }
 
 #[test]
+fn a_primary_with_a_directory_from_its_time_as_a_replica_hands_over() {
+    let mut nodes = after_restore(1, |nodes| {
+        nodes[1].server.client().wait_for("CLUSTER FAILOVER", &Reply::ok());
+        wait_until("the replica has taken over", || has_in_sync_replicas(&nodes[1], 1));
+    });
+    nodes.iter_mut().for_each(Node::restart);
+    wait_for_reply(&nodes, "GET key", &Reply::bulk("2"));
+    assert!(nodes[0].is_primary());
+}
+
+#[test]
 fn a_shard_with_a_restored_replica_comes_back() {
-    let mut nodes = after_restore(1);
+    let mut nodes = after_restore(1, |_| ());
     nodes[1].restart();
     assert_eq!(nodes[1].server.client().info("replication", "takeover_obstacle"), "stored-position");
     nodes[0].restart();
