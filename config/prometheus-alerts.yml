@@ -8,7 +8,7 @@ groups:
         labels: { severity: critical }
         annotations: { summary: "The server does not answer, or refuses the user of Prometheus." }
       - alert: CairnWritesRefused
-        expr: cairn_writes_refused{reason!~"READONLY|LOADING|CLUSTERDOWN"} == 1
+        expr: cairn_writes_refused{reason!~"READONLY|LOADING|CLUSTERDOWN"} == 1 or (redis_aof_last_write_status == 0 unless on (instance) cairn_writes_accepted)
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "Writes fail or wait. write_error in INFO has the reason." }

@@ -27,6 +27,7 @@ use super::offline_log::{check_replaceable, contains_log};
 use crate::base::directory;
 use crate::log::directory_lock::{self, DirectoryLock, LockError};
 use crate::log::disk::Disk;
+use crate::log::manifest;
 use crate::log::storage::Storage;
 
 /// Older versions of Cairn wrote imports directly to the log. This file marks such a log as incomplete.
@@ -196,7 +197,9 @@ impl LogDirectory {
             _ => {}
         }
         if let Some(outer) = &self.outer {
-            remove_log_files(outer).map_err(|error| with_path(outer, error))?;
+            // An older version stops at this invalid manifest. Otherwise it would start without data.
+            let note = || fs::write(outer.join(manifest::FILE_NAME), format!("The log is in {INNER_NAME}.\n"));
+            remove_log_files(outer).and_then(|()| note()).map_err(|error| with_path(outer, error))?;
         }
         directory::rename(&self.complete_path(), &self.path).map_err(|error| with_path(&self.path, error))
     }
@@ -426,8 +429,18 @@ mod tests {
         assert!(directory().lock().err().unwrap().contains("in use"));
         new.activate().unwrap();
         assert_eq!((text(&directory()), names(&data)), ("second".to_owned(), vec!["cairn-log".to_owned()]));
-        assert_eq!(names(&outer), ["inner-log", "journal-notes", "lost+found", "text"]);
+        assert_eq!(names(&outer), ["inner-log", "journal-notes", "lost+found", "manifest", "text"]);
+        assert!(fs::read_to_string(outer.join("manifest")).unwrap().contains("inner-log"));
         fs::remove_dir_all(&data).unwrap();
+    }
+
+    #[test]
+    fn each_file_of_the_disk_format_counts_as_a_file_of_the_log() {
+        let section = include_str!("../../docs/disk-format.md").split_once("\n## Files\n\n").unwrap().1;
+        let cells = section.lines().map_while(|row| row.split('|').nth(1));
+        let names = Vec::from_iter(cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)));
+        assert!(names.len() > 10, "{names:?}");
+        names.iter().for_each(|name| assert!(is_log_file(&name.replace("<number>", "00a0")), "{name}"));
     }
 
     #[test]

@@ -67,7 +67,8 @@ pub fn main(arguments: &[OsString]) -> i32 {
     match started {
         Ok(code) => code,
         Err(reason) => {
-            eprintln!("{reason}");
+            // The parent of a daemon may have stopped reading.
+            let _ = writeln!(std::io::stderr(), "{reason}");
             1
         }
     }

@@ -5,6 +5,8 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, PipeReader, Write};
+use std::sync::mpsc;
+use std::time::Duration;
 
 use rustix::process::{Pid, WaitOptions, waitpid};
 use rustix::stdio;
@@ -13,6 +15,9 @@ use crate::base::process;
 
 /// No message contains this byte.
 const READY: u8 = 0;
+/// A service manager kills a server whose start takes too long: systemd does so after 90 seconds. So the parent does not
+/// wait for the end of a longer load.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A daemon whose parent process still waits.
 pub struct StartingDaemon {
@@ -26,7 +31,7 @@ impl StartingDaemon {
         let (reader, writer) = io::pipe()?;
         if let Some(child) = process::fork()? {
             drop(writer);
-            std::process::exit(wait_for_start(child, reader));
+            std::process::exit(wait_for_start(child, reader, START_TIMEOUT));
         }
         stdio::dup2_stderr(&writer)?;
         rustix::process::setsid()?;
@@ -47,9 +52,17 @@ impl StartingDaemon {
 }
 
 /// Prints the messages of the daemon until it is ready or has ended. Returns the exit code of the parent process.
-fn wait_for_start(daemon: Pid, messages: PipeReader) -> i32 {
-    let mut text = Vec::new();
-    let _ = BufReader::new(messages).read_until(READY, &mut text);
+fn wait_for_start(daemon: Pid, messages: PipeReader, timeout: Duration) -> i32 {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || {
+        let mut text = Vec::new();
+        let _ = BufReader::new(messages).read_until(READY, &mut text);
+        let _ = sender.send(text);
+    });
+    let Ok(mut text) = receiver.recv_timeout(timeout) else {
+        eprintln!("The server is still starting. Its log will have the result.");
+        return 0;
+    };
     let is_ready = text.pop_if(|last| *last == READY).is_some();
     let _ = io::stderr().write_all(&text);
     if is_ready {
@@ -62,4 +75,15 @@ fn wait_for_start(daemon: Pid, messages: PipeReader) -> i32 {
         None => {}
     }
     1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_start_is_no_failure() {
+        let (reader, _writer) = io::pipe().unwrap();
+        assert_eq!(wait_for_start(rustix::process::getpid(), reader, Duration::from_millis(1)), 0);
+    }
 }

@@ -120,6 +120,17 @@ fn assert_read(version: &str, conversation: &str) {
 }
 
 #[test]
+fn an_inner_log_is_read_instead_of_the_directory_around_it() {
+    let directory = Directory::new();
+    copy("data-v1/cairn-log", &directory);
+    fs::rename(directory.path("data/cairn-log"), directory.path("inner")).unwrap();
+    copy("data-v2/cairn-log", &directory);
+    fs::rename(directory.path("inner"), directory.path("data/cairn-log/inner-log")).unwrap();
+    fs::write(directory.path("data/cairn-log/manifest"), "The log is in inner-log.\n").unwrap();
+    check_replies(&mut directory.serve("data", &[]).client(), VERSION_1);
+}
+
+#[test]
 fn a_backup_of_format_1_is_restored() {
     let (server, backup) = (Server::start(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup-v1"));
     cairn(&["restore", backup, "--server", &format!("127.0.0.1:{}", server.port())]).expect(0, "Restored 2 keys");
