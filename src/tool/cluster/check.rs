@@ -84,7 +84,7 @@ fn find_stray_keys(nodes: &[NodeView], arguments: &NodeArguments) -> Vec<Problem
     let primaries: Vec<&NodeView> = nodes.iter().filter(|node| node.has("master") && !node.is_silent()).collect();
     // A node that does not answer is reported as another problem.
     let find = |node: &&NodeView| {
-        let client = Client::connect(&node.address, &arguments.credentials);
+        let client = Client::connect_within(&node.address, &arguments.credentials, view::REPORT_TIMEOUT);
         let count = StrayKeys::read(&mut client.ok()?).ok()?.count;
         (count > 0).then(|| Problem {
             what: format!("{} has {count} keys in the slots of other shards. No client can use them.", node.address),
@@ -249,7 +249,7 @@ fn find_problems(nodes: &[NodeView], reports: &[Result<NodeReport, String>], any
             ),
             Ok(own) if own.is_link_down() && !has_silent_primary => report(
                 format!("{name} does not receive the writes of its primary."),
-                act(refusal.as_deref().filter(|_| !own.info.contains("cairn_version:")).unwrap_or(LINK_DOWN_ADVICE)),
+                act(refusal.as_deref().filter(|_| !view::is_cairn(&own.info)).unwrap_or(LINK_DOWN_ADVICE)),
             ),
             Ok(_) => {}
         }

@@ -166,11 +166,6 @@ impl<'c> KeyMover<'c> {
     }
 }
 
-/// `info` is the reply of a server to INFO.
-fn is_cairn(info: &str) -> bool {
-    !Client::field(info, "cairn_version").is_empty()
-}
-
 /// Returns the client ports of the node `id`, without and with TLS. Servers before Redis 7 name none.
 fn read_ports(client: &mut Client, id: &str) -> [Option<i64>; 2] {
     let shards = client.run(&["CLUSTER", "SHARDS"]).unwrap_or(OwnedFrame::Null);
@@ -205,7 +200,7 @@ impl<'c> Primary<'c> {
         let info = self.client.text(&["INFO", "server"])?;
         let version = Client::field(&info, "redis_version");
         let is_old = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt(REDIS_WITHOUT_GUESSED_IMPORTS);
-        Ok(is_old && !is_cairn(&info) && !view::is_valkey(&info))
+        Ok(is_old && !view::is_cairn(&info) && !view::is_valkey(&info))
     }
 
     /// Returns the id of the node to which (`->-`) or from which (`-<-`) the slot moves.

@@ -8,7 +8,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::replication::features::Feature;
 
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
@@ -126,7 +126,12 @@ pub fn is_cluster_up(client: &mut Client) -> Result<bool, String> {
 
 /// `info` is the reply of a server to INFO. Cairn has the field `valkey_version`, too.
 pub fn is_valkey(info: &str) -> bool {
-    !Client::field(info, "valkey_version").is_empty() && Client::field(info, "cairn_version").is_empty()
+    !Client::field(info, "valkey_version").is_empty() && !is_cairn(info)
+}
+
+/// `info` is the reply of a server to INFO.
+pub fn is_cairn(info: &str) -> bool {
+    !Client::field(info, "cairn_version").is_empty()
 }
 
 /// Returns the number of keys in all databases, from the reply to INFO.

@@ -21,7 +21,7 @@ impl StrayKeys {
     /// user may not count keys.
     pub fn read(client: &mut Client) -> Result<StrayKeys, String> {
         let info = client.text(&["INFO"])?;
-        if super::is_cairn(&info) || view::key_count(&info) == 0 || Client::field(&info, "role") != "master" {
+        if view::is_cairn(&info) || view::key_count(&info) == 0 || Client::field(&info, "role") != "master" {
             return Ok(StrayKeys::default());
         }
         let counts = SlotId::all().map(|slot| format!("CLUSTER COUNTKEYSINSLOT {}", slot.number()));
