@@ -163,8 +163,8 @@ impl ClusterState {
                 None => outdated.extend(slots.iter()),
             }
         }
-        // A primary that was replaced must not write. It gets the data of its successor.
-        if !outdated.is_empty() && self.speaks_for_shard() {
+        // A primary that was replaced or may have old data must not write. It gets the data of its successor.
+        if !outdated.is_empty() && self.speaks_for_shard() && !self.may_lack_writes_of_replicas() {
             let saved = Box::new(outdated.without(&self.moves.strays.from_snapshot));
             self.run_stray_task(StrayTask::Remove { slots: Box::new(outdated), saved });
         }
