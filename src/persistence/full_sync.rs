@@ -16,6 +16,7 @@ use super::slot_history::LogHistory;
 use super::snapshot::{self, SnapshotStats, SnapshotWriter};
 use super::{live_snapshot, log_snapshot, restore, slot_copy_writer};
 use crate::base::clock;
+use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::feeds::FullSyncStart;
@@ -110,8 +111,16 @@ fn write_live_rdb(
     config: &Config,
     pacer: &mut dyn Pacer,
 ) -> io::Result<SnapshotStats> {
-    let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect);
-    let FullSyncStart { observer, cursor, libraries, selected_db } = engine.begin_full_sync(reader.clone());
+    // A replica needs the keys of an unfinished import, because the stream continues it. A backup must not have them.
+    let unsaved_slots = || if full_sync.has_stream { SlotSet::default() } else { engine.unsaved_slots() };
+    let (reader, FullSyncStart { observer, cursor, libraries, selected_db }) = loop {
+        let left_out = unsaved_slots();
+        let reader = live_snapshot::new_reader(engine, config, full_sync.content.dialect, &left_out);
+        let start = engine.begin_full_sync(reader.clone());
+        if unsaved_slots() == left_out {
+            break (reader, start);
+        }
+    };
     check_libraries(engine, full_sync, &libraries)?;
     write_rdb(engine, full_sync, config, (cursor, &libraries, selected_db), |keys| {
         let _observer = observer;

@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use super::live_reader::{KeyEncoder, LiveReader, ReaderGroup};
 use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
 use super::snapshot_threads;
-use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::base::key_slot::SlotId;
+use crate::base::slot_set::SlotSet;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::rdb_convert::to_rdb_value;
@@ -51,9 +52,10 @@ impl KeyEncoder for RdbWriteOptions {
     }
 }
 
-/// Returns a reader of all slots in the RDB format. The caller must add it as an observer.
-pub(super) fn new_reader(engine: &Engine, config: &Config, dialect: RdbDialect) -> Arc<LiveReader> {
-    Arc::new(LiveReader::new(&engine.keyspace, 0..SLOT_COUNT, Box::new(write_options(config, dialect))))
+/// Returns a reader in the RDB format, for all slots except `left_out`. The caller must add it as an observer.
+pub(super) fn new_reader(engine: &Engine, config: &Config, dialect: RdbDialect, left_out: &SlotSet) -> Arc<LiveReader> {
+    let slots = SlotId::all().filter(|slot| !left_out.contains(*slot));
+    Arc::new(LiveReader::of_slots(&engine.keyspace, slots, Box::new(write_options(config, dialect)), 1))
 }
 
 /// Writes all keys of `reader`. Calls `check` for each key and between the parts of a large key, and stops at its error.

@@ -5,6 +5,7 @@
 use std::process::Command;
 
 use crate::atomic_moves::{RANGE, begin_move, move_slots, send_all, stored_keys, wait_for_end};
+use crate::backup::restore;
 use crate::cluster::move_key;
 use crate::cluster_tool::{run_in, text};
 use crate::support::{
@@ -140,6 +141,9 @@ fn the_files_of_valkey_are_read_without_their_unfinished_import() {
         let server = Server::start_on(&directory, &["--cluster-enabled", has_cluster, "--cluster-port", &bus_port]);
         check(&mut server.client(), r#"KEYS * => ["hello"]"#);
     }
+    let target = Server::start();
+    restore(nodes[1].server.path("dump.rdb").to_str().unwrap(), &target, &[]).expect(1, "1 keys are left out");
+    check(&mut target.client(), r#"KEYS * => ["hello"]"#);
 }
 
 #[test]
@@ -167,6 +171,10 @@ fn a_snapshot_leaves_out_an_unfinished_import() {
         let has_key = |key: &[u8; 4]| bytes.windows(4).any(|part| part == key);
         assert_eq!([b"\x03foo", b"\x03bar"].map(has_key), [true, false], "{command}");
     }
+    check(&mut target, "REPLCONF capa eof rdb-only 1 => +OK");
+    target.send_line("SYNC");
+    let bytes = target.read_until_closed();
+    assert_eq!([b"\x03foo", b"\x03bar"].map(|key| bytes.windows(4).any(|part| part == key)), [true, false]);
 }
 
 /// The second node is no Cairn, and has a stray key.

@@ -53,7 +53,7 @@ pub struct FullSync {
     /// The replica that asks for this full sync must not join one that has begun instead.
     needs_new_start: bool,
     /// False if the clients want only the data set.
-    has_stream: bool,
+    pub has_stream: bool,
     pub method: SyncMethod,
     /// The slots of a slot copy, in ascending order.
     pub slots: Vec<SlotId>,

@@ -12,8 +12,9 @@ use super::manifest::{self, HashedFile, Manifest, Part};
 use super::with_path;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
+use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
-use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
+use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
 use crate::replication::features::Feature;
 use crate::tool::ToolStatus;
 
@@ -34,6 +35,8 @@ pub(super) struct Source {
     pub key_count: u64,
     /// Number of the keys outside the slots of their file. Only redis-cli writes such keys, if slots move meanwhile.
     foreign_key_count: u64,
+    /// Number of the keys that are left out, because their node was still importing them.
+    unfinished_key_count: u64,
     /// The slots that have keys.
     pub used_slots: SlotSet,
     pub highest_db: u64,
@@ -58,7 +61,7 @@ impl Source {
     fn check(&mut self, file: &SourceFile) -> Result<(), String> {
         let mut input = HashedFile::new(File::open(&file.path).map_err(|error| error.to_string())?);
         let (keys_before, foreign_before, mut empty_count) = (self.key_count, self.foreign_key_count, 0);
-        read_events(&mut input, |db, event| match event {
+        let left_out_count = read_events(&mut input, file, |db, event| match event {
             RdbEvent::Key(saved) => {
                 let slot = SlotId::of_key(saved.key);
                 self.key_count += 1;
@@ -78,6 +81,7 @@ impl Source {
             RdbEvent::Library(code) => self.add_library(code),
             _ => Ok(()),
         })?;
+        self.unfinished_key_count += left_out_count;
         let Some(part) = &file.part else { return Ok(()) };
         io::copy(&mut input, &mut io::sink()).map_err(|error| error.to_string())?;
         if input.finish() != (part.bytes, part.sha256.clone()) {
@@ -113,7 +117,13 @@ impl Source {
                 self.foreign_key_count
             );
         }
-        if self.conflicts.is_empty() && self.foreign_key_count == 0 {
+        if self.unfinished_key_count > 0 {
+            println!(
+                "{} keys are left out, because the atomic move of their slots to their node was unfinished.",
+                self.unfinished_key_count
+            );
+        }
+        if self.conflicts.is_empty() && self.foreign_key_count == 0 && self.unfinished_key_count == 0 {
             ToolStatus::Intact
         } else {
             ToolStatus::Incomplete
@@ -131,7 +141,7 @@ impl Source {
         for &wants_own in passes {
             for file in &self.files {
                 let input = File::open(&file.path).map_err(|error| with_path(&file.path, error))?;
-                read_events(input, |db, event| match event {
+                read_events(input, file, |db, event| match event {
                     RdbEvent::Key(saved) if file.slots.contains(SlotId::of_key(saved.key)) == wants_own => {
                         visit(db, saved)
                     }
@@ -148,14 +158,28 @@ fn needed_feature(saved: SavedKey<'_>) -> Option<Feature> {
     Feature::of_entry(collection.into_entry(saved.key, None, 0).view())
 }
 
-/// Calls `visit` with each event of an RDB file, and the selected database.
-fn read_events(input: impl Read, mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), String>) -> Result<(), String> {
+/// Calls `visit` with each event of an RDB file, and the selected database. Leaves out the keys of unfinished atomic
+/// imports, and returns their number. `cairn backup` has removed such keys already.
+fn read_events(
+    input: impl Read,
+    file: &SourceFile,
+    mut visit: impl FnMut(u64, RdbEvent<'_>) -> Result<(), String>,
+) -> Result<u64, String> {
     let mut reader =
         RdbReader::new(input, RdbReadOptions::without_length_limit()).map_err(|error| error.to_string())?;
-    let mut db = 0;
+    let (mut db, mut importing, mut left_out_count) = (0, SlotSet::default(), 0);
     loop {
         match reader.next().map_err(|error| error.to_string())? {
-            RdbEvent::End => return Ok(()),
+            RdbEvent::End => return Ok(left_out_count),
+            RdbEvent::SlotImport { slots, .. } => importing.extend(slots.iter()),
+            RdbEvent::Aux { name, value } if name == CLUSTER_ASM_TASK => {
+                if let Some(ImportNotice::Running(_, slots)) = ImportNotice::parse_task(value) {
+                    importing.extend(slots.iter());
+                }
+            }
+            RdbEvent::Key(saved) if file.part.is_none() && importing.contains(SlotId::of_key(saved.key)) => {
+                left_out_count += 1;
+            }
             RdbEvent::SelectDb(number) => db = number,
             event => visit(db, event)?,
         }
