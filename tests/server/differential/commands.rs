@@ -284,8 +284,15 @@ const PAYLOAD_VALUES: &[&[u8]] = &[
 /// - No number is out of range. It would set `errno`, and a later SORT would fail.
 /// - All sorted sets are in the encoding for large ones, because SORT converts them.
 /// - The size of list nodes is the default, because STORE ignores the directive.
+///
+/// SINTERSTORE and similar commands are also only in these sequences, where no set is a listpack. Otherwise the encoding
+/// of their result would depend on the order of a hash table.
 pub fn random_command(random: &mut Random, sorting: bool) -> Vec<Vec<u8>> {
-    let unwanted: &[&str] = if sorting { &["zset-max-listpack-entries", "list-max-listpack-size"] } else { &["SORT"] };
+    let unwanted: &[&str] = if sorting {
+        &["set-max-listpack-entries", "list-max-listpack-size"]
+    } else {
+        &["SORT", "SINTERSTORE", "SDIFFSTORE"]
+    };
     let mut template = templates::pick(random);
     while unwanted.iter().any(|word| template.contains(word)) {
         template = templates::pick(random);

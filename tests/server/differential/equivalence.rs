@@ -124,7 +124,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (b"HGETALL", _, _) => sorted(tested, 2) == sorted(oracle, 2),
         (b"SSCAN", Reply::Array(ours), Reply::Array(theirs)) => are_equivalent_pages(ours, theirs, 1),
-        (b"HSCAN", Reply::Array(ours), Reply::Array(theirs)) => are_equivalent_pages(ours, theirs, 2),
+        (b"HSCAN", Reply::Array(ours), Reply::Array(theirs)) => {
+            let has_values = !command[3..].iter().any(|word| word.eq_ignore_ascii_case(b"NOVALUES"));
+            are_equivalent_pages(ours, theirs, if has_values { 2 } else { 1 })
+        }
         (b"ZSCAN", Reply::Array(ours), Reply::Array(theirs)) => {
             are_equivalent_pages(&with_plain_scores(ours), &with_plain_scores(theirs), 2)
         }

@@ -48,11 +48,13 @@ fn sorted_events(client: &mut Client) -> Vec<String> {
 #[test]
 fn random_commands_send_the_same_events_needs_valkey() {
     compare_sequences(Program::Redis8, seconds(60) / 15, |random| {
-        let first = Step { connection: 0, command: words("CONFIG SET notify-keyspace-events EAn") };
+        let first =
+            Step { connection: 0, command: words("CONFIG SET notify-keyspace-events EAn set-max-listpack-entries 0") };
         let next = if random.chance(70) { any_command } else { redis_command };
         let steps = (0..SEQUENCE).map(|_| Step { connection: random.below(CONNECTIONS), command: next(random) });
-        // SORT needs the precautions of `random_command`.
-        let steps = steps.filter(|step| !step.command[0].to_ascii_uppercase().starts_with(b"SORT"));
+        // SORT and changed limits of encodings need the precautions of `random_command`.
+        let is_left_out = |name: &[u8]| name.starts_with(b"SORT") || name == b"CONFIG";
+        let steps = steps.filter(|step| !is_left_out(&step.command[0].to_ascii_uppercase()));
         ([first].into_iter().chain(steps).collect(), false)
     });
 }

@@ -68,7 +68,7 @@ const RESET: &[&str] = &[
     "CONFIG SET set-max-listpack-entries 128 maxmemory-policy noeviction notify-keyspace-events E",
 ];
 /// One more command at the start of sequences with SORT.
-const RESET_SORTING: &str = "CONFIG SET zset-max-listpack-entries 0";
+const RESET_SORTING: &str = "CONFIG SET zset-max-listpack-entries 0 set-max-listpack-entries 0";
 
 /// Returns the duration of the test.
 fn seconds(default: u64) -> Duration {

@@ -151,7 +151,9 @@ const SETS: &[&str] = &[
     "SCARD|SMEMBERS <set>",
     "SRANDMEMBER <set> [<few>]",
     "SINTER|SUNION|SDIFF <set> {<set>}",
-    "SINTERSTORE|SUNIONSTORE|SDIFFSTORE <set> <set> {<set>}",
+    "SINTERSTORE|SUNIONSTORE <set> <set> {<set>}",
+    // With more sources, the result of the oracle can keep the encoding of the first one.
+    "SDIFFSTORE <set> <set> [<set>]",
     "SINTERCARD <numkeys> <set> [<set>] {LIMIT <count>}",
     "SPOP <set> 1000|1000|1000|0|-1|x|",
     "SADD <lone> only",
@@ -175,7 +177,8 @@ const SETS: &[&str] = &[
     "COPY <set> <set> REPLACE",
     "EXPIRE <set> <time>",
     "DUMP <set>",
-    "CONFIG SET set-max-intset-entries|set-max-listpack-entries 0|3|12|512",
+    "CONFIG SET set-max-intset-entries 3|12|512",
+    "CONFIG SET set-max-listpack-entries 0|3|128",
 ];
 
 const SORTED_SETS: &[&str] = &[
