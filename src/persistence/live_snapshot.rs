@@ -81,13 +81,19 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
     let used_memory_bytes = engine.memory.used_bytes.load(Ordering::Relaxed);
     let (keyspace, dialect) = (&engine.keyspace, dialect_for(path, config));
     let thread_count = snapshot_threads::count_for(used_memory_bytes).min(THREADS_MAX);
-    let unsaved = engine.unsaved_slots();
-    let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
-    let readers =
-        Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
-    // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
-    let (observer, libraries) =
-        engine.change_feeds(|feeds| (feeds.add_observer(readers.clone()), engine.scripting.libraries.current()));
+    let (readers, observer, libraries) = loop {
+        let unsaved = engine.unsaved_slots();
+        let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
+        let readers =
+            Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
+        // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
+        let (observer, libraries) =
+            engine.change_feeds(|feeds| (feeds.add_observer(readers.clone()), engine.scripting.libraries.current()));
+        // A move may have begun or ended meanwhile.
+        if engine.unsaved_slots() == unsaved {
+            break (readers, observer, libraries);
+        }
+    };
     engine.persistence.fix_save_content();
     let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes()).map_err(failed)?;
     let (first_error, pacer, to) = (OnceLock::new(), new_pacer(), file.writer());

@@ -25,8 +25,8 @@ use crate::cluster::{Action, ClusterState, Settings};
 
 /// Time between two questions to an owner that has given no answer.
 const QUESTION_PERIOD_MS: u64 = 1000;
-/// Time until the next attempt if the keys could not be saved.
-const SAVE_PERIOD_MS: u64 = 30_000;
+/// Time until the next attempt if an answer could not be read, or the keys could not be saved.
+const RETRY_PERIOD_MS: u64 = 30_000;
 /// Time for which the keys of a slot are not stray after an operator has changed its owner by hand.
 const REPAIR_MS: u64 = 60_000;
 
@@ -152,15 +152,21 @@ impl ClusterState {
         for Finding { slots, slots_with_keys, reply } in findings {
             self.forget_strays(&slots.without(&slots_with_keys));
             let slots = slots_with_keys.common(&self.moves.strays.slots);
-            // The reply has the format of nodes.conf.
-            let view = match reply {
-                OwnerReply::Nodes(text) => ClusterState::from_config_text(&text, Settings::default(), 0).ok(),
-                OwnerReply::Refusal => None,
-                OwnerReply::Silence => continue,
-            };
-            match view {
-                Some(view) => outdated.extend(self.read_view_of_owner(&view, &slots).iter()),
-                None => outdated.extend(slots.iter()),
+            match reply {
+                // The reply has the format of nodes.conf.
+                OwnerReply::Nodes(text) => match ClusterState::from_config_text(&text, Settings::default(), 0) {
+                    Ok(view) => outdated.extend(self.read_view_of_owner(&view, &slots).iter()),
+                    Err(reason) => {
+                        tracing::warn!("Keys of another node stay hidden. Its CLUSTER NODES is invalid: {reason}");
+                        self.moves.strays.next_task_ms = self.environment.now_ms + RETRY_PERIOD_MS;
+                    }
+                },
+                OwnerReply::Refusal => {
+                    // A move may be open, and the next snapshot would not have these keys.
+                    self.moves.strays.from_snapshot = self.moves.strays.from_snapshot.without(&slots);
+                    outdated.extend(slots.iter());
+                }
+                OwnerReply::Silence => {}
             }
         }
         // A primary that was replaced or may have old data must not write. It gets the data of its successor.
@@ -190,7 +196,7 @@ impl ClusterState {
         self.moves.strays.is_task_running = false;
         match removed {
             Some(slots) => self.forget_strays(slots),
-            None => self.moves.strays.next_task_ms = self.environment.now_ms + SAVE_PERIOD_MS,
+            None => self.moves.strays.next_task_ms = self.environment.now_ms + RETRY_PERIOD_MS,
         }
     }
 }

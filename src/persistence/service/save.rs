@@ -52,8 +52,10 @@ impl PersistenceService {
             Some(log) => match self.checkpointed_version(&log) {
                 Err(error) => return self.finish_save(Err(error), changes),
                 Ok(version) => Box::new(move || {
-                    // The replay of a large slot would need much memory.
-                    if log.has_large_slot(&version, &mut SnapshotPacer::new(&service, SNAPSHOT_PERCENT)) {
+                    // The replay of a large slot would need much memory. A move may have begun during the checkpoint.
+                    if !service.engine.unsaved_slots().is_empty()
+                        || log.has_large_slot(&version, &mut SnapshotPacer::new(&service, SNAPSHOT_PERCENT))
+                    {
                         drop((log, version));
                         return service.write_background_snapshot();
                     }

@@ -8,6 +8,10 @@ use crate::base::slot_set::SlotSet;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view::{self, NodeView};
 
+/// Number of slots in one request. With more, the replies could exceed a low `client-output-buffer-limit`.
+const SLOTS_PER_REQUEST: usize = 256;
+const ACTIVE_TASKS: &str = "cluster_slot_migration_active_tasks";
+
 #[derive(Default)]
 pub struct StrayKeys {
     /// Number of the keys in database 0.
@@ -17,36 +21,41 @@ pub struct StrayKeys {
 }
 
 impl StrayKeys {
-    /// Finds nothing on Cairn, on a replica, while Redis adds or removes the keys of an atomic move, and if the
-    /// user may not count keys.
+    /// Finds nothing on Cairn, on a replica, during an atomic move, and if the user may not count keys.
     pub fn read(client: &mut Client) -> Result<StrayKeys, String> {
         let info = client.text(&["INFO"])?;
         if view::is_cairn(&info) || view::key_count(&info) == 0 || Client::field(&info, "role") != "master" {
             return Ok(StrayKeys::default());
         }
-        let counts = SlotId::all().map(|slot| format!("CLUSTER COUNTKEYSINSLOT {}", slot.number()));
-        let before = read_slots(client)?;
-        let first = ["SELECT 0", "CLUSTER INFO", "DBSIZE"].map(String::from);
-        let Some(replies) = run_transaction(client, first.into_iter().chain(counts))? else {
-            return Ok(StrayKeys::default());
-        };
-        let unexpected = || format!("{}: unexpected replies about its slots", client.address());
-        let [_, state, OwnedFrame::Integer(total), counts @ ..] = &replies[..] else { return Err(unexpected()) };
-        let state = state.as_str().ok_or_else(unexpected)?;
-        let is_running = |name| !matches!(Client::field(state, name).as_str(), "" | "0");
-        if is_running("cluster_slot_migration_active_tasks") || is_running("cluster_slot_migration_active_trim_running")
-        {
-            return Ok(StrayKeys::default());
+        let used = read_slots(client)?;
+        client.run(&["SELECT", "0"])?;
+        if !Client::field(&client.text(&["CLUSTER", "INFO"])?, ACTIVE_TASKS).is_empty() {
+            // A low buffer limit can end this request. A move key by key still finds the keys of its slot.
+            return Ok(StrayKeys::read_difference(client, &used).unwrap_or_default());
         }
-        let mut found = StrayKeys { count: *total, slots: SlotSet::default() };
-        for (slot, count) in SlotId::all().zip(counts) {
-            match Client::integer(count).ok_or_else(unexpected)? {
-                0 => {}
-                count if before.contains(slot) => found.count -= count,
-                _ => found.slots.extend([slot]),
+        let (foreign, mut found) = (SlotSet::all().without(&used).iter().collect::<Vec<_>>(), StrayKeys::default());
+        for slots in foreign.chunks(SLOTS_PER_REQUEST) {
+            let counts = run_transaction(client, slots.iter().copied().map(count_command))?.unwrap_or_default();
+            for (slot, count) in slots.iter().zip(counts.iter().map(Client::integer)) {
+                found.count += count.unwrap_or(0);
+                found.slots.extend((count > Some(0)).then_some(*slot));
             }
         }
-        Ok(if read_slots(client)? == before { found } else { StrayKeys::default() })
+        let is_certain = !has_running_move(client) && read_slots(client)? == used;
+        Ok(if is_certain { found } else { StrayKeys::default() })
+    }
+
+    /// Asks Redis 8 how many of its keys are outside the slots `used`.
+    fn read_difference(client: &mut Client, used: &SlotSet) -> Option<StrayKeys> {
+        let first = ["CLUSTER INFO", "DBSIZE"].map(String::from);
+        let replies = run_transaction(client, first.into_iter().chain(used.iter().map(count_command))).ok()??;
+        let [state, total, counts @ ..] = &replies[..] else { return None };
+        let count = Client::integer(total)? - counts.iter().map(Client::integer).sum::<Option<i64>>()?;
+        let state = state.as_str()?;
+        let is_idle = [ACTIVE_TASKS, "cluster_slot_migration_active_trim_running"]
+            .iter()
+            .all(|name| Client::field(state, name) == "0");
+        (is_idle && read_slots(client).ok()? == *used).then(|| StrayKeys { count, slots: SlotSet::default() })
     }
 
     /// Returns those of the slots of `owner` that have the keys. These slots must be closed on the node of `client`.
@@ -55,20 +64,31 @@ impl StrayKeys {
             return Ok(self.slots.common(&owner.slot_set()));
         }
         // No client sees that the slots are open for a moment.
-        let count_while_open = |slot| {
-            let set = |state: &str| format!("CLUSTER SETSLOT {slot} {state}");
-            [set(&format!("IMPORTING {}", owner.id)), format!("CLUSTER COUNTKEYSINSLOT {slot}"), set("STABLE")]
+        let count_while_open = |slot: &SlotId| {
+            let set = |state: &str| format!("CLUSTER SETSLOT {} {state}", slot.number());
+            [set(&format!("IMPORTING {}", owner.id)), count_command(*slot), set("STABLE")]
         };
-        let replies = run_transaction(client, owner.slots().flat_map(count_while_open))?;
-        let replies = replies.ok_or_else(|| format!("{} refuses CLUSTER SETSLOT", client.address()))?;
-        let has_keys = |(_, replies): &(u16, &[OwnedFrame])| Client::integer(&replies[1]) > Some(0);
-        Ok(owner
-            .slots()
-            .zip(replies.chunks_exact(3))
-            .filter(has_keys)
-            .filter_map(|(slot, _)| SlotId::new(slot))
-            .collect())
+        let (all, mut found) = (owner.slot_set().iter().collect::<Vec<_>>(), SlotSet::default());
+        for slots in all.chunks(SLOTS_PER_REQUEST) {
+            let replies = run_transaction(client, slots.iter().flat_map(count_while_open))?;
+            let replies = replies.ok_or_else(|| format!("{} refuses CLUSTER SETSLOT", client.address()))?;
+            for (slot, replies) in slots.iter().zip(replies.chunks_exact(3)) {
+                found.extend((Client::integer(&replies[1]) > Some(0)).then_some(*slot));
+            }
+        }
+        Ok(found)
     }
+}
+
+fn count_command(slot: SlotId) -> String {
+    format!("CLUSTER COUNTKEYSINSLOT {}", slot.number())
+}
+
+/// Returns true if Valkey takes part in an atomic move. Redis does not know the command.
+fn has_running_move(client: &mut Client) -> bool {
+    let is_running =
+        |one: &OwnedFrame| !matches!(Client::entry_text(one, "state").as_str(), "success" | "failed" | "cancelled");
+    client.run(&["CLUSTER", "GETSLOTMIGRATIONS"]).is_ok_and(|moves| Client::items(&moves).iter().any(is_running))
 }
 
 /// Returns the slots that a node owns or has open.
