@@ -53,7 +53,10 @@ fn run_round(client: &mut Client, accesses: &[(String, usize)]) -> usize {
     client.send(&accesses.iter().flat_map(|(key, _)| encode_command(&["STRLEN", key])).collect::<Vec<_>>());
     let misses: Vec<_> = accesses.iter().filter(|_| client.reply() == Reply::Integer(0)).collect();
     client.send(&misses.iter().flat_map(|(key, bytes)| store(key, *bytes)).collect::<Vec<_>>());
-    misses.iter().for_each(|_| assert_eq!(client.reply(), Reply::Null));
+    for _ in &misses {
+        let reply = client.reply();
+        assert!(reply == Reply::Null || reply.error().starts_with("OOM"), "{reply:?}");
+    }
     accesses.len() - misses.len()
 }
 
@@ -74,6 +77,8 @@ fn hits(policy: &str, pattern: Pattern) -> [usize; 2] {
         let accesses: Vec<_> = steps.map(access).collect();
         clients.iter_mut().zip(&mut hits).for_each(|(client, hits)| *hits += run_round(client, &accesses));
     }
+    // Redis refuses a few writes, if a sample finds no key in its table. Cairn must refuse none.
+    assert_eq!(clients[0].info("stats", "total_error_replies"), "0");
     hits
 }
 
@@ -129,4 +134,5 @@ fn a_burst_of_large_values_evicts_no_frequent_keys() {
     run_round(&mut client, &keys("once", 1500));
     let left = run_round(&mut client, &frequent);
     assert!(left >= 145, "{left}");
+    assert_eq!(client.info("stats", "total_error_replies"), "0");
 }
