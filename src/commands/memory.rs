@@ -179,7 +179,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
     number("replica.fullsync.buffer", 0);
     number("clients.slaves", stats.replicas_bytes);
     number("clients.normal", stats.clients_bytes);
-    number("clients.normal.shared", 0);
+    number("clients.normal.shared", stats.shared_reply_bytes);
     number("clients.normal.unshared", 0);
     number("cluster.links", links_bytes as u64);
     number("aof.buffer", 0);
