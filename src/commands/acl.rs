@@ -133,13 +133,16 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply.bulk_text("passwords");
     reply.array(user.passwords().len());
     user.passwords().iter().for_each(|hash| reply.bulk_text(hash));
-    write_selector(reply, user.root_selector());
+    // Some clients, such as node-redis, find the fields of Redis by their position. So that of Valkey comes last.
+    let [of_redis @ .., databases] = selector_fields(user.root_selector());
+    write_fields(reply, &of_redis);
     reply.bulk_text("selectors");
     reply.array(user.extra_selectors().len());
     for selector in user.extra_selectors() {
         reply.map(SELECTOR_FIELD_COUNT);
-        write_selector(reply, selector);
+        write_fields(reply, &selector_fields(selector));
     }
+    write_fields(reply, &[databases]);
     Ok(())
 }
 
@@ -152,10 +155,10 @@ fn selector_fields(selector: &Selector) -> [(&'static str, Vec<u8>); SELECTOR_FI
     ]
 }
 
-fn write_selector(reply: &mut ReplyWriter<'_>, selector: &Selector) {
-    for (name, value) in selector_fields(selector) {
+fn write_fields(reply: &mut ReplyWriter<'_>, fields: &[(&str, Vec<u8>)]) {
+    for (name, value) in fields {
         reply.bulk_text(name);
-        reply.bulk(&value);
+        reply.bulk(value);
     }
 }
 
@@ -365,6 +368,7 @@ mod tests {
         ]);
         let shown = server.run("ACL GETUSER bob");
         assert!(shown.contains("-@all +get +client|id") && shown.contains("~k*") && shown.contains("~s*"), "{shown}");
+        assert!(shown.ends_with("alldbs\r\n$9\r\ndatabases\r\n$6\r\nalldbs\r\n"), "{shown}");
         assert_eq!(shown.matches("databases\r\n$6\r\nalldbs\r\n").count(), 2, "{shown}");
         assert!(server.run("ACL LIST").contains("user default on nopass sanitize-payload ~* &* +@all\r\n"));
         assert_eq!(server.run("ACL GENPASS 5").len(), "$2\r\nab\r\n".len());

@@ -275,3 +275,16 @@ fn order_is_kept_with_several_lists() {
     assert_eq!(server.blocked_reply(1).unwrap(), "$1\r\n1\r\n");
     assert_eq!((server.blocked_reply(2), server.blocked_reply(3)), (None, None));
 }
+
+#[test]
+fn a_replay_accepts_arguments_that_only_earlier_releases_accepted() {
+    let mut server = TestServer::new();
+    server.run("RPUSH key a b a");
+    for line in ["LREM key -9223372036854775808 a", "XADD {key}s LIMIT 0 1-0 f v"] {
+        assert!(server.run(line).starts_with("-ERR "), "{line}");
+        let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let mut replayer = crate::execution::replay::Replayer::new(server.engine.clone());
+        replayer.replay_command(crate::base::key_slot::SlotId::of_key(b"key"), 0, 0, &args).unwrap();
+    }
+    server.expect(&[("LLEN key", ":1\r\n"), ("XLEN {key}s", ":1\r\n")]);
+}

@@ -25,8 +25,8 @@ impl ErrorCounts {
             self.counts.insert(code.to_vec(), 1);
         } else {
             tracing::warn!(
-                "Errorstats stopped adding new errors, because there are more than {CODES_MAX} codes. Probably a script \
-                 begins its errors with a changing word. CONFIG RESETSTAT starts the counting again."
+                "Errorstats stopped adding new errors, because there are more than {CODES_MAX} codes. The counts are \
+                 dropped. Probably a script begins its errors with a changing word. CONFIG RESETSTAT starts the counting again."
             );
             *self = ErrorCounts { counts: BTreeMap::from([(DISABLED.to_vec(), 1)]), is_disabled: true };
         }

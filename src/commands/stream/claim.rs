@@ -174,11 +174,7 @@ impl XclaimOptions {
 /// [JUSTID] [LASTID last-id]
 pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let consumer_ref = ConsumerRef { key: args[1], group: args[2], consumer: args[3] };
-    check_group(
-        cx.keyspace.read_collection(consumer_ref.key, ValueType::Stream)?,
-        consumer_ref.key,
-        consumer_ref.group,
-    )?;
+    check_group(cx.keyspace.read_collection(args[1], ValueType::Stream)?, args[1], args[2])?;
     let min_idle_ms = parse_min_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
     let (now_ms, is_replay) = (cx.keyspace.wall_ms, parse::is_replay(cx.keyspace.now_ms));
@@ -251,11 +247,7 @@ pub fn xautoclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             _ => return Err(ReplyError::Syntax),
         };
     }
-    check_group(
-        cx.keyspace.read_collection(consumer_ref.key, ValueType::Stream)?,
-        consumer_ref.key,
-        consumer_ref.group,
-    )?;
+    check_group(cx.keyspace.read_collection(args[1], ValueType::Stream)?, args[1], args[2])?;
     let pending = cx.keyspace.collection_for_change(consumer_ref.key, ValueType::Stream)?;
     let pending = pending
         .and_then(|entry| entry.downcast_large::<Stream>().group(consumer_ref.group))
