@@ -134,8 +134,9 @@ impl TlsContext {
             allow_resumption(&mut for_clients, config).map_err(failed)?;
         }
         let dh_file = path(config, &config.tls_dh_params_file);
-        let set_dh_parameters = |context| protocols::set_dh_parameters(context, dh_file.as_deref());
-        if let [Err(reason), _] = [&mut for_clients, &mut for_bus].map(set_dh_parameters) {
+        let of_clients = protocols::set_dh_parameters(&mut for_clients, dh_file.as_deref());
+        let of_bus = protocols::set_dh_parameters(&mut for_bus, dh_file.as_deref());
+        if let Err(reason) = of_clients.and(of_bus) {
             tracing::warn!("The Diffie-Hellman parameters of OpenSSL are used in place of {reason}");
         }
         let (for_clients, for_bus) = (TlsAcceptor(for_clients.build()), TlsAcceptor(for_bus.build()));
