@@ -32,6 +32,7 @@ if [[ $purpose == peers ]]; then
 fi
 if [[ $purpose == dist ]]; then
     need python3 python3
+    perl -MFindBin -MIPC::Cmd -e '' 2>/dev/null || packages+=(perl) # the build of OpenSSL
 fi
 if [[ $purpose == web ]]; then
     need chromium chromium
