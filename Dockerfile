@@ -3,6 +3,7 @@ WORKDIR /source
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY src src
 COPY benches benches
+COPY fuzz fuzz
 COPY packaging/licences ./
 RUN cargo install --locked --path . --root /installed && strip /installed/bin/*
 RUN ./licences "$(rustc --print host-tuple)" > THIRD-PARTY-LICENSES

@@ -85,10 +85,9 @@ lint: setup-test ## Check the formatting, the clippy warnings, the imports betwe
 	tests/page/node_modules/.bin/biome ci --error-on-warnings
 	tests/page/node_modules/.bin/tsc --project tests/page
 	tests/lint/licences
-	cargo fmt --check
-	cargo fmt --check --manifest-path fuzz/Cargo.toml
+	cargo fmt --check --all
 	cargo fmt --check --manifest-path tests/clients/rust/Cargo.toml
-	cargo clippy --locked --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo test --locked --quiet --test architecture
 
 rust-tests: setup-test ## Run the unit tests, and the tests that use the server over TCP

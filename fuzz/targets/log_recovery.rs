@@ -9,6 +9,7 @@
 //!
 //! The target writes valid checksums for most parts, because the fuzzer cannot guess them.
 #![no_main]
+#![allow(clippy::all, reason = "this file is older than the lint of the fuzz targets")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@
 //! - A file that can be read can also be checked without its values.
 //! - A slot copy gives back exactly the bytes of its records, or an error.
 #![no_main]
+#![allow(clippy::all, reason = "this file is older than the lint of the fuzz targets")]
 
 use std::io::Read;
 

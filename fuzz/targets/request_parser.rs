@@ -14,8 +14,8 @@
 use cairn::base::key_slot::SlotId;
 use cairn::log::stream_file::StreamMark;
 use cairn::replication::history::History;
-use cairn::replication::primary_start::ReplicaHistory;
 use cairn::replication::parallel_run::{KeySlots, Plan, Planner, RequestKind, StreamState};
+use cairn::replication::primary_start::ReplicaHistory;
 use cairn::replication::stream_parser::{InvalidStream, StreamParser};
 use cairn::resp::parser::{Parsed, PartialRequest, ProtocolError, RequestLimits, parse, resume_parse};
 use libfuzzer_sys::fuzz_target;

@@ -41,7 +41,7 @@ pub mod slot_filter;
 mod slot_locks;
 pub mod spec;
 pub mod statistics;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
 pub mod transactions;
 mod unacknowledged;

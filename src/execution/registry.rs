@@ -85,7 +85,7 @@ pub fn install(groups: &[&'static [CommandSpec]]) {
 
 /// Returns all commands in the order of their ids. They are sorted by name, and subcommands follow their parent.
 pub fn all() -> &'static [Command] {
-    #[cfg(any(test, fuzzing))]
+    #[cfg(any(test, feature = "fuzzing"))]
     super::testing::install_commands();
     COMMANDS.get().expect("the command table must be installed first")
 }
