@@ -136,11 +136,12 @@ impl Db {
     }
 
     pub(super) fn remove(&mut self, at: EntryPosition, hasher: &KeyHasher) -> Entry {
-        let entry = self.table.remove(at, hasher);
-        self.update_expiry_stats(at, entry.view().expiry_ms(), None);
-        if is_expiring_hash(entry.view()) {
+        // Count first, because the removal of the last key can reset the table with its count.
+        if is_expiring_hash(self.table.entry(at)) {
             self.table.count_expiring_hash(false);
         }
+        let entry = self.table.remove(at, hasher);
+        self.update_expiry_stats(at, entry.view().expiry_ms(), None);
         entry
     }
 }

@@ -126,3 +126,15 @@ fn info_counts_the_hashes_with_expiring_fields() {
         }
     }
 }
+
+#[test]
+fn the_count_of_expiring_hashes_survives_the_emptying_of_a_large_table() {
+    let server = Server::start();
+    let mut client = server.client();
+    let for_all = |call: &str| format!("EVAL \"for n = 1, 4000 do redis.call({call}) end\" 0");
+    check(&mut client, &for_all("'HSETEX', '{h}' .. n, 'EX', 1000, 'FIELDS', 1, 'a', 1"));
+    assert!(client.info("keyspace", "db0").ends_with(",subexpiry=4000"));
+    check(&mut client, &for_all("'DEL', '{h}' .. n"));
+    check(&mut client, "HSETEX {h}1 EX 1000 FIELDS 1 a 1");
+    assert!(client.info("keyspace", "db0").ends_with(",subexpiry=1"));
+}
