@@ -24,7 +24,7 @@ pub fn peer_status(socket: i32) -> PeerStatus {
         && io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
     {}
     match request.revents {
-        events if events & libc::POLLRDHUP != 0 => PeerStatus::Closed,
+        events if events & (libc::POLLRDHUP | libc::POLLERR) != 0 => PeerStatus::Closed,
         events if events & libc::POLLIN != 0 => PeerStatus::HasSent,
         _ => PeerStatus::Silent,
     }

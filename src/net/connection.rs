@@ -274,14 +274,12 @@ impl Connection {
             // No client can see the keys of an import, so the order of its commands does not matter.
             let must_go_on =
                 self.can_run_input() && shared.executor.worker.is_single() && self.session.slot_import.is_none();
-            // The alert that closes TLS may have come with a blocked command. Other threads cannot see it there.
-            let must_read_ahead = matches!(self.session.blocked_on, Some(BlockedOn::Keys(_))) && self.socket.has_tls();
             let is_over = std::mem::take(&mut self.must_yield)
                 || round >= ROUNDS_PER_POLL_MAX
                 // Held replies end each poll after one round. So the other limits would never stop a busy client.
                 || self.held.is_some() && self.socket.poll_input(cx).is_ready()
                 || clock::raw_ticks().nanos_since(began) > CLIENT_TIME_SLICE_NS;
-            if is_over && !must_go_on && !must_read_ahead {
+            if is_over && !must_go_on {
                 break;
             }
         }
@@ -415,7 +413,13 @@ impl Future for ConnectionTask {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.handle.unshare_socket();
-        let engine = self.worker_shared.borrow().executor.worker.engine.clone();
+        let engine = {
+            let worker = &self.worker_shared.borrow().executor.worker;
+            // A panic can interrupt a transaction before it has sent its invalidations.
+            worker.broadcast_invalidations();
+            worker.wakes.borrow_mut().wake_all();
+            worker.engine.clone()
+        };
         if let Some(sender) = self.replica_sender.take() {
             // Free the output before the client leaves the list of replicas. After that, the buffer would count towards
             // `maxmemory` and could cause evictions.

@@ -88,6 +88,11 @@ impl ClientSocket {
         matches!(self, ClientSocket::Tcp(input, _) if input.has_tls())
     }
 
+    /// Returns true if TLS has input, or the end of the input, that the socket does not show.
+    pub fn has_buffered_input(&self) -> bool {
+        matches!(self, ClientSocket::Tcp(input, _) if input.has_buffered_input())
+    }
+
     pub fn is_plain_tcp(&self) -> bool {
         matches!(self, ClientSocket::Tcp(input, _) if !input.has_tls())
     }

@@ -215,7 +215,7 @@ impl Connection {
         end.map(|()| ConnectionEnd::Closed)
     }
 
-    fn set_reading(&self, is_reading: bool) {
+    pub(super) fn set_reading(&self, is_reading: bool) {
         if let Some(BlockedOn::Keys(blocked_client)) = &self.session.blocked_on {
             blocked_client.set_reading(is_reading);
         }

@@ -113,6 +113,8 @@ impl Connection {
             Some(DelayReason::Blocked | DelayReason::Yield) | None => None,
         };
         if self.delay.is_some() || result.delay_reason == Some(DelayReason::Blocked) {
+            // The alert that closes TLS may have come with a blocked command. Other threads cannot see it there.
+            self.set_reading(self.socket.has_buffered_input());
             self.handle.set_flag(flag::BLOCKED, true);
         }
         self.update_client_info(shared);
