@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::io::Write;
 use std::sync::atomic::Ordering;
 
-use super::memory::MemoryStats;
+use super::memory::{MemoryStats, read_used_bytes};
 use super::{info_extras, latency};
 use crate::base::process::{self, CpuTime, CpuTimeScope};
 use crate::base::quoting::{escape, one_line};
@@ -77,7 +77,7 @@ static SECTIONS: &[Section] = &[
 
 /// INFO [section ...]
 pub fn info(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let used_bytes = crate::base::memory::used_bytes();
+    let used_bytes = read_used_bytes(cx);
     let mut text = InfoText { lines: Vec::with_capacity(8 * 1024), db_counts: None, used_bytes };
     for section in SECTIONS.iter().filter(|section| is_requested(section, &args[1..])) {
         if !text.lines.is_empty() {

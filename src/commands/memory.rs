@@ -43,6 +43,13 @@ pub struct MemoryStats {
     pub dbs: Vec<(usize, DbCounts)>,
 }
 
+/// Returns the used memory for [`MemoryStats::collect`]. Waiting writes enter the backlog first. Otherwise the statistics
+/// could show a new block as a buffer of replicas, although the used memory lacks it.
+pub(super) fn read_used_bytes(cx: &Cx<'_>) -> u64 {
+    cx.engine().feeds.replication_stream.merge_writes();
+    memory::used_bytes()
+}
+
 impl MemoryStats {
     /// Collects the statistics. `counts` comes from [`crate::engine::CommandKeyspace::db_counts`]. `used_bytes` is the
     /// used memory before the command allocated its reply.
@@ -160,7 +167,7 @@ pub fn usage(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// MEMORY STATS
 pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let used_bytes = memory::used_bytes();
+    let used_bytes = read_used_bytes(cx);
     let counts = cx.keyspace.db_counts();
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
     let (keys, scripting) = (stats.key_count(), &cx.engine().scripting);
@@ -237,7 +244,7 @@ pub fn stats(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// MEMORY DOCTOR
 pub fn doctor(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    let used_bytes = memory::used_bytes();
+    let used_bytes = read_used_bytes(cx);
     let counts = cx.keyspace.db_counts();
     let stats = MemoryStats::collect(cx, &counts, used_bytes);
     let clients = cx.engine().clients.count() as u64;

@@ -334,6 +334,11 @@ impl ReplicationStream {
         state.written_offset(self.end())
     }
 
+    /// Moves the writes that wait in the queues to the backlog, which may allocate blocks.
+    pub fn merge_writes(&self) {
+        drop(self.lock_merged());
+    }
+
     /// Returns the range of offsets for a partial sync, or `None` if the stream is off.
     pub fn backlog_info(&self) -> Option<BacklogInfo> {
         let state = self.lock_merged();
