@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::arguments::ArgumentReader;
+use super::generic::put_new_key;
 use super::object::is_lfu;
 use crate::base::number::DecimalText;
 use crate::config::choices::SnapshotDialect;
@@ -156,7 +157,7 @@ pub fn restore(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             if let Some(feature) = Feature::of_entry(entry.view()) {
                 cx.engine().begin_newer_write(feature, cx.session)?;
             }
-            lazyfree::free_entry(cx.keyspace.put_with_clock(entry));
+            put_new_key(&mut cx.keyspace, entry, key);
             cx.keyspace.notify(GENERIC, "restore", key);
             let expiry = expiry_ms.filter(|_| !options.absolute_ttl).map(DecimalText::new);
             if let Some(commands) = rebuild_effect {

@@ -97,7 +97,7 @@ pub fn with_database<'a, R>(
 }
 
 /// Stores `entry` as a new key. Replaces the key if it exists.
-fn put_new_key(keyspace: &mut CommandKeyspace<'_>, entry: Entry, key: &[u8]) {
+pub(super) fn put_new_key(keyspace: &mut CommandKeyspace<'_>, entry: Entry, key: &[u8]) {
     if let Some(replaced) = keyspace.put_with_clock(entry) {
         lazyfree::free_entry(replaced);
         keyspace.notify(NEW, "new", key);

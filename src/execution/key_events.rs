@@ -115,6 +115,7 @@ mod tests {
             ("RENAME x c", "new c, rename_from x, rename_to c"),
             ("COPY c b", "new b, copy_to b"),
             ("MOVE b 3", "new b, move_from b, move_to b"),
+            (r#"RESTORE c 0 "\x00\x02 1\n\x00?\xe5y\x1a\xe5\xde\xfb\x1b" REPLACE"#, "new c, restore c"),
             ("EXPIRE c 100", "expire c"),
             ("PERSIST c", "persist c"),
             ("EXPIRE c -1", "del c"),

@@ -2,6 +2,7 @@
 //! some commands, an argument is then removed or changed.
 
 use cairn::base::crc64::crc64;
+use cairn::base::number::parse_i64;
 use cairn::base::sha1;
 use cairn::rdb::{RdbValue, payload};
 
@@ -335,6 +336,13 @@ pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool)
     // Replaces zero bytes in stream commands. The oracle ignores everything after a zero byte in an id; Cairn does not.
     if command[0].first().is_some_and(|first| first.eq_ignore_ascii_case(&b'X')) {
         command.iter_mut().flatten().filter(|byte| **byte == 0).for_each(|byte| *byte = 1);
+    }
+    // Limits the index of LSET. The oracle uses only its low 32 bits, and so can change another element.
+    if command[0].eq_ignore_ascii_case(b"LSET")
+        && let Some(index) = command.get_mut(2)
+        && parse_i64(index).is_some_and(|index| i32::try_from(index).is_err())
+    {
+        *index = i32::MAX.to_string().into_bytes();
     }
     // Limits the COUNT of XAUTOCLAIM. The oracle allocates memory for so many entries, and can run out of memory.
     if command[0].eq_ignore_ascii_case(b"XAUTOCLAIM") {
