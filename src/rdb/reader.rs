@@ -497,7 +497,7 @@ mod tests {
             assert_eq!(read(&file), lines);
         }
         let import = b"VALKEY080\xf3\x04name\x02\x01\x02\x05\x05\x00\x01k\x01v\xff\0\0\0\0\0\0\0\0";
-        assert_eq!(read(import), ["k: v"]);
+        assert_eq!(read(import), ["SlotImport { name: [110, 97, 109, 101], slots: 1-2 5-5 }", "k: v"]);
         // Versions before 5 have no checksum.
         assert_eq!(read(b"REDIS0004\x00\x01k\x01v\xff"), ["k: v"]);
         assert_eq!(read(b"REDIS0005\xff"), ["RDB: the file is incomplete and ends at offset 10"]);

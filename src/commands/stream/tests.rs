@@ -335,7 +335,8 @@ fn large_streams_have_several_effects() {
     run_all(&mut first, &["COPY key0 key1"]);
     let effects = first.captured_effects();
     let names: Vec<&[u8]> = effects.iter().map(|effect| &effect.command[0][..]).collect();
-    assert_eq!((names[1], names[2], names.len()), (&b"RESTORE"[..], &b"XADD"[..], 1 + 1 + 2990 + 1 + 1));
+    assert_eq!((names[1], names[2], names.len()), (&b"RESTORE"[..], &b"XADD"[..], 1 + 1 + 2990 + 2 + 1));
+    assert_eq!(names[2992..2994], [&b"XSETID"[..], &b"PEXPIREAT"[..]]);
     let mut replayer = Replayer::new(second.engine.clone());
     for effect in &effects {
         let args: Vec<&[u8]> = effect.command.iter().map(Vec::as_slice).collect();
