@@ -24,13 +24,14 @@ OLD_SERVER ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts that take under an hour each. PARTS selects some parts.
 LONG_unit := slow-tests fuzz
-LONG_sim := sim
+LONG_sim1 := sim-clusters
+LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
 LONG_peers := replication-peers tls-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
 LONG_soak := soak
 LONG_packages := package-tests
-ALL_PARTS := unit sim suites peers cluster soak packages
+ALL_PARTS := unit sim1 sim2 suites peers cluster soak packages
 PARTS ?= $(ALL_PARTS)
 long_targets = $(foreach part,$(1),$(or $(LONG_$(part)),$(error There is no part "$(part)". The parts are: $(ALL_PARTS))))
 
@@ -41,7 +42,7 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak test-long slow-tests test-build
+    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -76,7 +77,7 @@ test: setup-test lint rust-tests compat clients ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
 	@tests/rust.sh report
 
-test-long: ## Run all long targets and print one table, which takes hours (PARTS="unit sim suites peers cluster soak packages")
+test-long: ## Run all long targets and print one table, which takes hours (PARTS=...)
 	@tests/long "$(call long_targets,$(ALL_PARTS))" "$(call long_targets,$(PARTS))"
 
 lint: setup-test ## Check the formatting, the clippy warnings, the imports between layers, scripts, the page, and licences
@@ -95,10 +96,11 @@ rust-tests: setup-test ## Run the unit tests, and the tests that use the server 
 	tests/rust.sh run
 	@tests/rust.sh report
 
-# The filters leave out the tests of replication-peers, cluster-acks and cluster-moves.
+# The filters leave out the tests of sim, replication-peers, cluster-acks and cluster-moves.
 slow-tests: setup-test ## Run the Rust tests that are too slow for make test
 	$(STAGE) 'Slow Rust tests'
-	cargo test --locked --no-fail-fast --lib --test server -- --ignored --skip peers:: --skip cluster_acks --skip atomic_moves
+	cargo test --locked --no-fail-fast --lib --test server -- --ignored \
+	    --skip simulator:: --skip peers:: --skip cluster_acks --skip atomic_moves
 
 compat: test-build ## Run the test suite of Redis with cairn-server in place of redis-server
 	$(STAGE) 'The test suite of Redis'
@@ -164,13 +166,21 @@ fuzz: setup-test ## Run each fuzz target for 30 seconds, one on each core (FUZZ_
 	$(STAGE) 'Fuzzing'
 	printf '%s\n' $(FUZZ_TARGETS) | xargs -P $$(nproc) -I TARGET fuzz/run TARGET $(FUZZ_SECONDS)
 
-sim: setup-build ## Simulate crashes and disk errors of one node, and of clusters (SIM_SEEDS=... SIM_SECONDS=... CLUSTER_SEEDS=...)
-	$(STAGE) 'Simulation'
-	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --profile quick --locked --lib cluster::simulator -- --nocapture
+sim: sim-clusters sim-large sim-servers ## Run all three long simulations
+
+sim-clusters: setup-build ## Simulate clusters with random failures (CLUSTER_SEEDS=...)
+	$(STAGE) 'Simulation of clusters'
+	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --profile quick --locked --lib cluster::simulator -- --include-ignored --nocapture
+
+sim-large: setup-build ## Simulate failures and moves in large clusters (CLUSTER_NODES=...)
+	$(STAGE) 'Simulation of large clusters'
 	for nodes in $(CLUSTER_NODES); do \
-	    CAIRN_CLUSTER_NODES=$$nodes cargo test --profile quick --locked --lib a_large_cluster -- --nocapture || exit 1; \
+	    CAIRN_CLUSTER_NODES=$$nodes cargo test --profile quick --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
 	done
 	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --profile quick --locked --lib a_large_cluster_moves
+
+sim-servers: setup-build ## Simulate crashes and disk errors of single servers and their replicas (SIM_SEEDS=... SIM_SECONDS=...)
+	$(STAGE) 'Simulation of servers'
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --profile quick --locked --lib simulation:: -- --nocapture
 
 bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=...)

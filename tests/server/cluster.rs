@@ -364,6 +364,7 @@ fn the_successor_of_a_source_removes_keys_whose_deletion_it_has_missed() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_replica_replaces_a_successor_to_which_it_was_never_linked() {
     // The nodes 3 and 6 are the replicas of node 0.
     let mut nodes = start_cluster("ccccccc", 3);

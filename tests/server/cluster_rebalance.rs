@@ -70,6 +70,7 @@ fn a_drained_primary_reports_no_discarded_writes() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn no_slot_moves_to_a_primary_with_a_failed_replica() {
     let mut nodes = start_cluster("cccc", 2);
     let (first, replica) = (nodes[0].address(), nodes[3].id());

@@ -86,11 +86,13 @@ fn digest_in_cairn(node: &Node) -> Reply {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn slots_move_between_cairn_and_redis() {
     reshard_both_ways_and_replace_the_other_kind("crcrc");
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn slots_move_between_cairn_and_valkey() {
     reshard_both_ways_and_replace_the_other_kind("cvcvc");
 }

@@ -241,6 +241,7 @@ fn a_log_does_not_fill_its_own_disk() {
 
 /// Like the test above, but the data needs one fifth of a smaller disk.
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_log_does_not_fill_a_smaller_disk() {
     overwrite_at_full_speed("a_log_does_not_fill_a_smaller_disk", 100 << 20, 4500, 4000, 10);
 }
@@ -287,6 +288,7 @@ fn a_new_server_takes_writes_on_a_small_disk() {
 
 /// The log has all acknowledged writes. So a service manager can stop the server, although its final snapshot fails.
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_server_stops_on_a_full_disk() {
     let Some(disk) = small_disk("a_server_stops_on_a_full_disk", IMAGE_BYTES) else { return };
     let messages = DataDirectory::new();

@@ -524,6 +524,7 @@ fn databases_have_separate_keys() {
 
 /// A transaction reads both databases during SWAPDB. It must never read the same database twice.
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn swapdb_is_atomic() {
     let server = Server::start_with(&["--io-threads", "2"]);
     let mut client = server.client();

@@ -43,6 +43,7 @@ fn longest_wait(command: &(dyn Fn(usize) -> Vec<String> + Sync), server: &Server
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn a_growing_slot_does_not_delay_clients() {
     const ATTEMPTS: usize = 3;
     let mut waits = Vec::new();

@@ -119,6 +119,7 @@ fn number(client: &mut Client, section: &str, field: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn ten_runs_on_the_same_directory() {
     let seed = seed_from_environment("CAIRN_LIFE_SEED");
     println!("CAIRN_LIFE_SEED={seed}");

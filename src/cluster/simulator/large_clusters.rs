@@ -84,6 +84,7 @@ fn cairn_nodes_send_each_other_a_quarter_of_what_redis_nodes_get() {
 
 /// CAIRN_CLUSTER_NODES sets the number of nodes. 1,000 nodes need about 5 GB of memory.
 #[test]
+#[ignore = "slow: make sim runs it"]
 fn a_large_cluster_replaces_a_killed_and_an_isolated_primary() {
     let node_count = number_from("CAIRN_CLUSTER_NODES", NODE_COUNT);
     let mut world = start_cluster(node_count, false, &settings());

@@ -168,6 +168,7 @@ fn follow_redirects(world: &World, mut id: MachineId) -> Option<MachineId> {
 }
 
 #[test]
+#[ignore = "slow: make sim runs it"]
 fn a_move_survives_a_failure_of_either_side_at_any_moment() {
     for seed in 0..600 {
         fail_during_move(seed, small_cluster(seed, &settings(3000)));
@@ -175,6 +176,7 @@ fn a_move_survives_a_failure_of_either_side_at_any_moment() {
 }
 
 #[test]
+#[ignore = "slow: make sim runs it"]
 fn the_first_slot_of_a_shard_survives_a_failure_of_its_primary_at_any_moment() {
     for seed in (1..600).step_by(2) {
         let mut world = World::new(seed, 6, &Settings { allow_replica_migration: false, ..settings(3000) });
@@ -306,6 +308,7 @@ fn a_former_replica_with_its_old_shard_id_can_be_a_target() {
 }
 
 #[test]
+#[ignore = "slow: make sim runs it"]
 fn a_replaced_target_does_not_win_by_an_epoch_collision_with_the_successor_of_the_source() {
     for seed in 0..60 {
         let mut world = cluster_with_open_slot(seed);

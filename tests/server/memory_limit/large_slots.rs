@@ -40,6 +40,7 @@ fn write_during(client: &mut Client, job: &str, mut is_running: impl FnMut(&mut 
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn jobs_need_little_memory_for_large_slots() {
     let directory = DataDirectory::new();
     let server = Server::start_on(&directory, OPTIONS);
