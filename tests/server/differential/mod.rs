@@ -211,7 +211,8 @@ impl Pair {
         // Some commands are not compared in a transaction:
         // - HELLO changes how the rest of the reply to EXEC must be decoded.
         // - CONFIG affects the later commands of the same transaction only in the oracle.
-        if self.queued.is_open() && (name == b"HELLO" || name == b"CONFIG") {
+        // - If AUTH fails, the oracle leaves its error out of the reply to EXEC.
+        if self.queued.is_open() && matches!(name.as_slice(), b"HELLO" | b"CONFIG" | b"AUTH") {
             return None;
         }
         if name == b"HELLO" {
