@@ -240,7 +240,8 @@ const SORTED_SETS: &[&str] = &[
     "COPY <lexical> <lexical>|<zset>",
     "EXPIRE <zset> <time>",
     "DUMP <zset>",
-    "CONFIG SET zset-max-listpack-entries 3|128",
+    // Not below the number of members in one ZADD. The oracle also counts repeated members and those that it does not add.
+    "CONFIG SET zset-max-listpack-entries 5|128",
 ];
 
 const HASHES: &[&str] = &[
@@ -314,7 +315,8 @@ const OTHERS: &[&str] = &[
     "DUMP <list>|<zset>",
     "EXPIRE <list>|<set>|<zset>|<hash> <time>",
     "CONFIG SET list-max-listpack-size 4|-2",
-    "CONFIG SET hash-max-listpack-entries|zset-max-listpack-entries 3|128|512",
+    // See the same directive above.
+    "CONFIG SET hash-max-listpack-entries|zset-max-listpack-entries 5|128|512",
     "CONFIG SET set-max-intset-entries 12|512",
 ];
 
