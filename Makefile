@@ -22,7 +22,7 @@ CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
-# The long targets, in parts that take under an hour each. PARTS selects some parts.
+# The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
 LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers

@@ -4,7 +4,7 @@
 //! The kernel may read a lent page until the receiver has its bytes, and does not report when it has finished. So a lent
 //! page must never change again. Before the allocator gets such a buffer back, its pages are removed from the process.
 //! The kernel keeps them while it needs them, and the next use of these addresses gets new pages. Some emulators and sandboxes
-//! only pretend to remove pages. So this is tested once, before the first loan.
+//! only pretend to remove pages. So this is tested once, before any page is lent.
 //!
 //! `MSG_ZEROCOPY` would report the end, but it copies for a receiver on the same host.
 //! The process must ignore SIGPIPE, because `splice` cannot suppress this signal.

@@ -29,7 +29,7 @@ const BETTER_REPLICA_TIMEOUTS: u64 = 3;
 /// What a node tells its shard about its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataClaim {
-    /// The node will know it soon.
+    /// The node does not know the state of its data yet.
     Pending,
     NoPosition,
     /// The node has a stored position, but knows that it may lack writes.

@@ -38,7 +38,7 @@ impl ClusterState {
     }
 
     /// Call this before this node gets a slot or learns of another node. If it has neither yet, it now creates or joins a
-    /// cluster. It may have had another job until now, even without CLUSTER RESET.
+    /// cluster. It may have held other data until now, even without CLUSTER RESET.
     pub(super) fn note_use(&mut self) {
         if self.nodes.len() == 1 && self.myself().slot_count == 0 {
             self.note_new_shard();

@@ -133,7 +133,7 @@ pub fn getuser(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     reply.bulk_text("passwords");
     reply.array(user.passwords().len());
     user.passwords().iter().for_each(|hash| reply.bulk_text(hash));
-    // Some clients, such as node-redis, find the fields of Redis by their position. So that of Valkey comes last.
+    // Some clients, such as node-redis, find the fields of Redis by their position. So the field of Valkey comes last.
     let [of_redis @ .., databases] = selector_fields(user.root_selector());
     write_fields(reply, &of_redis);
     reply.bulk_text("selectors");

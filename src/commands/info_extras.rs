@@ -16,7 +16,7 @@ use crate::store::set::SetRef;
 use crate::store::zset::ZsetRef;
 use crate::store::{DbIndex, EntryRef, ValueType};
 
-/// Kinds of memory that Cairn does not have, or does not count apart from others.
+/// Kinds of memory that Cairn does not have, or does not count separately.
 pub(super) const UNMEASURED_MEMORY: &[&str] = &[
     "allocator_muzzy",
     "mem_clients_normal_unshared",

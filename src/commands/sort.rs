@@ -46,7 +46,7 @@ impl<'a> SortPattern<'a> {
         }
     }
 
-    /// Returns true if all keys that the pattern can find are in this slot. They need a hash tag before the item.
+    /// Returns true if all keys that the pattern can find are in this slot. This requires a hash tag before the `*`.
     fn stays_in(&self, slot: SlotId) -> bool {
         let SortPattern::Key { before, .. } = self else { return true };
         hashed_part(before).len() < before.len() && SlotId::of_key(before) == slot

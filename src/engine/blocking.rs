@@ -126,7 +126,7 @@ pub struct BlockedClient {
 const NEVER: u64 = u64::MAX;
 /// Time after which a due retry is requested again. Each run of the command replaces this time.
 const RETRY_AGAIN_MS: u64 = 1000;
-/// Time for the connection of a client to read its input, before the client is served.
+/// Time that a connection gets to read its input before its client is served.
 const READ_INPUT_MS: u64 = 1;
 
 impl BlockedClient {

@@ -120,7 +120,7 @@ impl Pause {
         if self.active.load(Ordering::SeqCst) { self.update_and_read() } else { None }
     }
 
-    /// Returns the strongest pause: its cause, its kind, and the milliseconds until its end. The last is 0 for a shutdown.
+    /// Returns the strongest pause: its cause, its kind, and the milliseconds until its end (0 for a shutdown).
     pub fn describe(&self) -> Option<(PauseCause, PauseKind, u64)> {
         let (kind, _) = self.current()?;
         let state = self.state.lock();

@@ -83,7 +83,7 @@ fn count_call(worker: &Worker, session: &Session, command: &Command, nanos: u64,
 }
 
 /// Records the end of a command that was blocked on keys. `nanos` is the time of its last run, or 0 after a timeout.
-/// The request has counted when the wait began.
+/// The request was counted when the wait began.
 pub fn record_unblocked(worker: &Worker, session: &Session, blocked: &BlockedClient, nanos: u64, reply_bytes: usize) {
     let (call, config) = (&blocked.call, worker.config());
     let (command, total_ns) = (registry::by_id(CommandId(call.command)), blocked.add_run_time(nanos));
@@ -157,7 +157,7 @@ pub fn record_traffic(
     nanos: u64,
     traffic: Traffic,
 ) {
-    // The commands of the transaction have counted.
+    // The commands of the transaction were already counted.
     if command.has(RUNS_QUEUE) {
         return;
     }

@@ -139,7 +139,7 @@ impl Data {
             ids.learn(&history);
             return Some(ids);
         }
-        // The replica has an id of its own, but no bytes under this id. So its rewind changes only the ids.
+        // The replica has its own id, but has written no bytes with this id. So its rewind changes only the ids.
         let end = StreamPoint { id: history.end.id.clone(), offset: self.offset };
         history.covers(&self.history()).then(|| ReplicationIds::of_history(&history.up_to(end)))
     }

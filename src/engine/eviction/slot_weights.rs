@@ -42,7 +42,7 @@ impl SharedSlotWeights {
         keyspace.resized.iter().next().is_none() && self.weight(0, is_volatile) == 0
     }
 
-    /// Updates the weights of the slots that have changed. Leaves locked slots to a later call.
+    /// Updates the weights of the slots that have changed. A later call updates the locked slots.
     pub(super) fn update(&self, keyspace: &Keyspace) {
         for id in keyspace.resized.iter() {
             let Some(slot) = keyspace.slot(id).try_lock_while(|| false) else { continue };

@@ -10,7 +10,7 @@ use crate::store::shared_string::SharedString;
 /// Sizes of a chunk. The allocator does not round these sizes up, so the counted memory is the memory in use.
 const CHUNK_BYTES_MIN: usize = 16 * 1024;
 const CHUNK_BYTES_MAX: usize = 64 * 1024;
-/// A large output moves to the chunks in steps of this size. No more bytes than these exist twice.
+/// A large output moves to the chunks in steps of this size. So at most this many bytes exist twice.
 pub const MOVED_BYTES_PER_STEP: usize = 1 << 20;
 
 enum Chunk {

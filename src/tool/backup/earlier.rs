@@ -4,7 +4,7 @@
 //! its keys, or else to the file of its current owner. All shards of that time must still exist, and no slot must have been
 //! moving.
 //!
-//! A log can be older than the job of its node. So a shard that was created later sends nothing, and a node that entered its
+//! A log can have data from before its node joined its shard. So a shard that was created later sends nothing, and a node that entered its
 //! shard later is not asked.
 
 use super::download::{Downloader, Failure};

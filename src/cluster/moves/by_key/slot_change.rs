@@ -57,7 +57,7 @@ pub struct PendingSlotChange {
 }
 
 impl PendingSlotChange {
-    /// Returns true if this node has not taken the slot yet, and may still fail to.
+    /// Returns true if this node has not taken the slot yet. The change can still fail.
     pub fn may_take_slot(&self) -> bool {
         matches!(self.step, Step::Taking(_) | Step::Clearing(_, SlotChange::OwnedBy(_)))
     }

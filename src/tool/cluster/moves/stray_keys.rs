@@ -16,7 +16,7 @@ const ACTIVE_TASKS: &str = "cluster_slot_migration_active_tasks";
 pub struct StrayKeys {
     /// Number of the keys in database 0.
     pub count: i64,
-    /// The slots for which the server admits keys. Redis 8 counts none in the slots of other shards.
+    /// The slots in which the server reports keys. Redis 8 counts none in the slots of other shards.
     slots: SlotSet,
 }
 
