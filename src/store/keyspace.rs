@@ -20,6 +20,8 @@ pub struct Keyspace {
     pub occupied: Box<OccupiedSlots>,
     /// The slots whose size has changed since eviction has last weighed them.
     pub resized: Box<OccupiedSlots>,
+    /// The slots in `resized` that may have visible keys with an expiry.
+    pub resized_with_expiries: Box<OccupiedSlots>,
     db_slots: Box<[DbSlots]>,
     pub counts: KeyCounts,
     hasher: KeyHasher,
@@ -96,6 +98,7 @@ impl Keyspace {
             slots: (0..SLOT_COUNT).map(|_| Slot::default()).collect(),
             occupied: Box::new(OccupiedSlots::new()),
             resized: Box::new(OccupiedSlots::new()),
+            resized_with_expiries: Box::new(OccupiedSlots::new()),
             db_slots: DbSlots::groups(database_count),
             counts: KeyCounts::new(),
             hasher,

@@ -62,6 +62,9 @@ impl<'k> SlotGuard<'k> {
         if before != after {
             if before.is_resized(after, index) {
                 keyspace.resized.insert(id);
+                if after.expiring_keys > 0 && after.visible_keys > 0 {
+                    keyspace.resized_with_expiries.insert(id);
+                }
             }
             keyspace.counts.record(&mut self.open_change, index, before, after);
         }

@@ -163,20 +163,23 @@ mod tests {
     }
 
     #[test]
-    fn eviction_does_not_fail_while_another_thread_holds_the_slot_of_a_new_key() {
-        let mut server = TestServer::new();
-        server.run("SET key value");
-        let engine = &*server.engine;
-        let slot = engine.keyspace.lock(SlotId::of_key(b"key"));
-        std::thread::scope(|scope| {
-            scope.spawn(|| {
-                let weights = &engine.memory.slot_weights;
-                weights.update(&engine.keyspace);
-                assert!(!weights.is_empty(&engine.keyspace, false));
+    fn a_new_key_in_a_locked_slot_counts_only_if_the_policy_can_evict_it() {
+        for (request, has_expiry) in [("SET key value", false), ("SET key value EX 1000", true)] {
+            let mut server = TestServer::new();
+            server.run(request);
+            let engine = &*server.engine;
+            let slot = engine.keyspace.lock(SlotId::of_key(b"key"));
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    let weights = &engine.memory.slot_weights;
+                    weights.update(&engine.keyspace);
+                    assert!(!weights.is_empty(&engine.keyspace, false));
+                    assert_eq!(weights.is_empty(&engine.keyspace, true), !has_expiry);
+                });
             });
-        });
-        drop(slot);
-        assert_eq!(evict(engine, MaxmemoryPolicy::AllkeysLru, 1), 1);
+            drop(slot);
+            assert_eq!(evict(engine, MaxmemoryPolicy::AllkeysLru, 1), 1);
+        }
     }
 
     #[test]

@@ -38,8 +38,10 @@ impl SharedSlotWeights {
 
     /// Returns true if no slot has a key that the policy can evict.
     pub(super) fn is_empty(&self, keyspace: &Keyspace, is_volatile: bool) -> bool {
+        // With a volatile policy, new keys without an expiry must not allow further writes.
+        let outdated = if is_volatile { &keyspace.resized_with_expiries } else { &keyspace.resized };
         // A slot leaves the set after its update. So the set must be read first.
-        keyspace.resized.iter().next().is_none() && self.weight(0, is_volatile) == 0
+        outdated.iter().next().is_none() && self.weight(0, is_volatile) == 0
     }
 
     /// Updates the weights of the slots that have changed. A later call updates the locked slots.
@@ -53,6 +55,7 @@ impl SharedSlotWeights {
                 node = (node - 1) / CHILDREN;
                 self.0[node].fetch_add(growth, Ordering::Relaxed);
             }
+            keyspace.resized_with_expiries.remove(id);
             keyspace.resized.remove(id);
         }
     }
