@@ -63,8 +63,9 @@ impl Trust {
         let is_anchor = |one: &X509| {
             // OpenSSL reads the settings of a TRUSTED CERTIFICATE only from an anchor.
             library::has_trust_settings(one)
-                || !trusted.iter().any(|other| other != one && has_signed(other, one))
+                // This test comes before the search, because many self-signed certificates can have the same name.
                 || has_signed(one, one)
+                || !trusted.iter().any(|other| other != one && has_signed(other, one))
         };
         let (anchors, intermediates) = trusted.iter().cloned().partition(is_anchor);
         Trust { anchors, intermediates }
