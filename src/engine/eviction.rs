@@ -35,13 +35,16 @@ use crate::store::{DbRef, EntryRef, Keyspace};
 const OUTDATED_CANDIDATES_MAX: u32 = 128;
 /// Number of evictions between two checks of the time limit and of the used memory.
 const EVICTIONS_PER_CHECK: u32 = 16;
+/// If the policy can evict all keys of an atomic move after its handover, they may exceed `maxmemory` by an eighth until
+/// then. So a cache can take all keys of a full cache with the same limit.
+const IMPORT_EXCESS_DIVISOR: u64 = 8;
 
 /// Result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EvictionResult {
     /// The used memory is below the limit.
     UnderLimit,
-    /// The used memory is still above the limit, but the time limit of this run has ended.
+    /// The used memory is still above the limit, but a later run can evict more keys.
     Running,
     /// The used memory is above the limit, and no key can be evicted.
     Failed,
@@ -144,8 +147,14 @@ impl Evictor {
             let propagator = Propagator::for_engine(engine, sink, lane, true);
             self.free_memory(&EvictionRun { engine, config, propagator, now_ms, clock }, excess)
         };
-        if result == EvictionResult::Failed && engine.cluster.imports.give_up_for_memory() {
-            result = EvictionResult::UnderLimit;
+        if result == EvictionResult::Failed && engine.cluster.imports.can_free_keys() {
+            let can_evict_later = !is_forbidden && !is_volatile(config.maxmemory_policy);
+            result = if can_evict_later && excess <= config.maxmemory / IMPORT_EXCESS_DIVISOR {
+                EvictionResult::Running
+            } else {
+                engine.cluster.imports.give_up_for_memory();
+                EvictionResult::UnderLimit
+            };
         }
         if result == EvictionResult::UnderLimit {
             engine.memory.over_limit_timer.stop(engine);

@@ -1,8 +1,8 @@
 //! The connections on which this node receives slots in atomic moves. `cluster::moves` decides what happens.
 //!
 //! A source connects like a client, and a worker runs its commands. [`SlotImport`] limits them to the slots of the move.
-//! Like the writes of clients, they make this node evict keys. Imported keys are never evicted, because later commands
-//! may change them. An import fails if no other key can be evicted, or if disk space becomes short.
+//! Like the writes of clients, they make this node evict keys. Imported keys stay until the handover, because later
+//! commands may change them. An import fails if they do not fit into the memory, or if disk space becomes short.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -110,13 +110,14 @@ impl SlotImports {
         self.all.lock().retain(|other| other.client.id != import.client.id);
     }
 
-    /// Ends the imports, because the memory is full and no key can be evicted. Returns true if this frees memory soon.
-    pub(super) fn give_up_for_memory(&self) -> bool {
-        let can_free_imported_keys = self.can_free_imported_keys.load(Ordering::Relaxed);
-        if can_free_imported_keys {
-            self.all.lock().iter().for_each(|import| import.close(Some(OUT_OF_MEMORY.into())));
-        }
-        can_free_imported_keys
+    /// Returns true if [`SlotImports::give_up_for_memory`] would free memory soon.
+    pub(super) fn can_free_keys(&self) -> bool {
+        self.can_free_imported_keys.load(Ordering::Relaxed)
+    }
+
+    /// Ends the imports, because the memory is full and no key can be evicted.
+    pub(super) fn give_up_for_memory(&self) {
+        self.all.lock().iter().for_each(|import| import.close(Some(OUT_OF_MEMORY.into())));
     }
 }
 

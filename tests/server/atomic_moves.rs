@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use cairn::base::key_slot::SlotId;
+
 use crate::cluster_tool::{run, text};
 use crate::support::{
     Client, Counters, Load, Node, Protocol, Random, Reply, SILENT_TIMEOUT, SetOnDrop, check, encode_command,
@@ -225,6 +227,37 @@ fn a_full_cache_evicts_its_own_keys_for_a_move() {
         check(&mut target, &format!("CLUSTER COUNTKEYSINSLOT {SLOT} => :50"));
         assert!((40..150).contains(&target.info("stats", "evicted_keys").parse::<u32>().unwrap()));
     }
+}
+
+#[test]
+fn a_cache_takes_a_slot_that_is_as_large_as_its_limit() {
+    let nodes = start_cluster("cc", 2);
+    let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+    send_all(&mut source, (0..200).map(|at| format!("SETRANGE {{bar}}{at} 100000 x")));
+    let limit = source.info("memory", "used_memory").parse::<u64>().unwrap() - 1_000_000;
+    check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
+    move_slots(&nodes[0], &nodes[1]);
+    wait_until("the target has evicted the excess", || (150..200).contains(&target.run("DBSIZE").integer()));
+}
+
+#[test]
+fn the_tool_moves_only_as_much_at_a_time_as_a_cache_can_hold() {
+    let nodes = start_cluster("cc", 2);
+    let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+    let keys = (0..).map(|at| format!("key{at}"));
+    let keys = keys.filter(|key| SlotId::of_key(key.as_bytes()).number() < 500).take(100);
+    send_all(&mut source, keys.map(|key| format!("SETRANGE {key} 200000 x")));
+    send_all(&mut target, (0..100).map(|at| format!("SET {{foo}}{at} x")));
+    let limit = target.info("memory", "used_memory").parse::<u64>().unwrap() + 5_000_000;
+    check(&mut source, &format!("SETRANGE {{bar}} {} x", 2 * limit));
+    check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
+    let reshard = |slots| run(&["reshard", &nodes[0].address(), "--slots", slots, "--to", &nodes[1].id()]);
+
+    let refused = reshard("5061");
+    assert!(!refused.status.success() && text(&refused).contains("slot 5061 has about"), "{}", text(&refused));
+    assert_eq!(target.run("DBSIZE"), Reply::Integer(100));
+    let moved = reshard("0-499");
+    assert!(moved.status.success(), "{}", text(&moved));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Moves slots between primaries, in batches. Each batch moves as one piece. If a node has no safe atomic moves, the slots move
 //! key by key instead. An interrupt ends the work after the running batch, or after the running slot.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +11,7 @@ use super::client::{Client, is_loading};
 use super::interrupt::Interrupt;
 use super::moves::stray_keys::StrayKeys;
 use super::view::{NodeReport, NodeView, is_valkey};
-use super::{Credentials, moves};
+use super::{Credentials, moves, rebalance};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
@@ -20,6 +21,8 @@ use crate::tool::progress::progress_bar;
 
 /// A failure undoes at most this many slots. Until they have moved, both nodes have their keys.
 const BATCH_SLOTS_MAX: usize = 1024;
+/// A cache cannot evict the keys of a running batch. So a batch fills at most a quarter of it.
+const BATCHES_PER_CACHE: u64 = 4;
 const POLL: Duration = Duration::from_millis(5);
 
 #[derive(Args, Default)]
@@ -97,12 +100,50 @@ impl Run<'_> {
         }
         moves::discard_stray_keys(target, self.credentials)?;
         let batch_slots = self.pace.max_rate.map_or(BATCH_SLOTS_MAX, |rate| BATCH_SLOTS_MAX.min(usize::from(rate)));
-        for batch in slots.chunks(batch_slots) {
+        for batch in self.batches(source, &mut to, &slots, batch_slots)? {
             require_working_replicas(&mut to, target)?;
             let slots = batch.iter().copied().collect();
             self.run_batch(batch.len(), |interrupt| move_atomically(&mut from, target, &slots, interrupt))?;
         }
         Ok(())
+    }
+
+    /// Divides `slots` into batches of at most `slots_max` slots. Fails if the target is a cache that would evict all its
+    /// keys for one slot, and still could not take it.
+    fn batches(
+        &self,
+        source: &NodeView,
+        target: &mut Client,
+        slots: &[SlotId],
+        slots_max: usize,
+    ) -> Result<Vec<Vec<SlotId>>, String> {
+        let Some(cache_bytes) = read_cache_bytes(target)? else {
+            return Ok(slots.chunks(slots_max).map(<[SlotId]>::to_vec).collect());
+        };
+        // If the user may not read the sizes, only the number of slots limits a batch.
+        let sizes = rebalance::read_metric(source, self.credentials, "memory-bytes").unwrap_or_default();
+        let sizes: HashMap<u16, u64> = sizes.into_iter().collect();
+        let (mut batches, mut batch_bytes) = (Vec::<Vec<SlotId>>::new(), 0);
+        for &slot in slots {
+            let bytes = sizes.get(&slot.number()).copied().unwrap_or(0);
+            // The size is an estimate, and the target allows a small excess.
+            if bytes.saturating_sub(cache_bytes) > cache_bytes / 4 {
+                let (slot, address) = (slot.number(), target.address());
+                return Err(format!(
+                    "slot {slot} has about {bytes} bytes, but {address} has a maxmemory of {cache_bytes}"
+                ));
+            }
+            batch_bytes += bytes;
+            let fits = bytes == 0 || batch_bytes <= cache_bytes / BATCHES_PER_CACHE;
+            match batches.last_mut() {
+                Some(batch) if fits && batch.len() < slots_max => batch.push(slot),
+                _ => {
+                    batches.push(vec![slot]);
+                    batch_bytes = bytes;
+                }
+            }
+        }
+        Ok(batches)
     }
 
     /// Waits until the rate allows more slots, and calls `work`, which moves `count` of them.
@@ -118,6 +159,13 @@ impl Run<'_> {
         self.progress.set_position(self.moved as u64);
         Ok(())
     }
+}
+
+/// Returns the `maxmemory` of a node if it evicts keys at this limit.
+fn read_cache_bytes(client: &mut Client) -> Result<Option<u64>, String> {
+    let info = client.text(&["INFO", "memory"])?;
+    let evicts = Client::field(&info, "maxmemory_policy") != "noeviction";
+    Ok(Client::field(&info, "maxmemory").parse::<u64>().ok().filter(|bytes| evicts && *bytes > 0))
 }
 
 /// A replica that misses a move would lose its keys if it took over. Cairn refuses such an atomic move itself, but
