@@ -221,6 +221,8 @@ impl Connection {
             if self.unsent.len() > 0 {
                 self.send_unsent(cx);
                 self.update_output_info(shared);
+            } else if is_holding || self.handle.output_bytes.load(Ordering::Relaxed) > 0 {
+                self.update_output_info(shared);
             }
             if self.replica_sender.is_some() && self.send_to_replica(cx, shared) {
                 return Poll::Ready(ConnectionEnd::Closed);
@@ -375,8 +377,11 @@ impl Connection {
     /// Updates the values of the output buffer for CLIENT LIST.
     fn update_output_info(&self, shared: &WorkerShared) {
         let (unsent, handle) = (&self.unsent, &self.handle);
-        handle.output_bytes.store(unsent.len(), Ordering::Relaxed);
-        handle.output_shared_bytes.store(unsent.shared_bytes(), Ordering::Relaxed);
+        // Short held replies are left out. Otherwise each replicated write would change a sum that all workers share.
+        let held = self.held.as_ref().filter(|held| held.len() >= write::SEND_BYTES);
+        let (held_bytes, held_shared_bytes) = held.map_or((0, 0), |held| (held.len(), held.shared_bytes()));
+        handle.output_bytes.store(unsent.len() + held_bytes, Ordering::Relaxed);
+        handle.output_shared_bytes.store(unsent.shared_bytes() + held_shared_bytes, Ordering::Relaxed);
         handle.output_free_bytes.store(unsent.free_bytes() + self.socket.memory_bytes(), Ordering::Relaxed);
         self.limit_client_memory(shared);
     }

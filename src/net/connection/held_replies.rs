@@ -40,6 +40,10 @@ impl HeldReplies {
         self.bytes.len() + self.attachments.bytes()
     }
 
+    pub fn shared_bytes(&self) -> usize {
+        self.attachments.bytes()
+    }
+
     /// Adds an output with its attachments. Leaves `output` empty.
     pub fn take_output(&mut self, output: &mut Vec<u8>, attachments: Attachments) {
         self.attachments.append(self.bytes.len(), attachments);

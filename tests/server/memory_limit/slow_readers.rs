@@ -87,3 +87,21 @@ fn an_error_replaces_the_string_of_an_unacknowledged_reply() {
     assert!(replies[1].error().starts_with("NOACKS"));
     assert!(replies[0].bytes() == value && replies[2].bytes() == value);
 }
+
+#[test]
+fn a_reply_that_waits_for_a_replica_counts_as_output() {
+    let server = Server::start();
+    let (mut client, mut control) = (server.client(), server.client());
+    let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
+    check(&mut client, "SETRANGE key 99999 x => :100000");
+    client.wait_for("WAIT 1 100", &Reply::Integer(1));
+    check(&mut client, "CONFIG SET replica-acks 1 replica-acks-timeout 0 => +OK");
+    let list = format!("CLIENT LIST ID {}", client.id());
+    let mut wait_for_field = |field: &str| wait_until(field, || control.run(&list).text().contains(field));
+    replica.signal("STOP");
+    client.send(b"GETSET key new\r\n");
+    wait_for_field(" omem=100011 ");
+    replica.signal("CONT");
+    assert_eq!(client.reply().bytes().len(), 100_000);
+    wait_for_field(" omem=0 ");
+}
