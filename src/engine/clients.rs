@@ -126,7 +126,7 @@ pub struct ClientHandle {
     pub queue_bytes: AtomicUsize,
     pub watched_bytes: AtomicUsize,
     pub output_bytes: AtomicUsize,
-    /// The part of `output_bytes` that the replies share with keys.
+    /// The part of `output_bytes` that is shared with keys or other clients.
     pub output_shared_bytes: AtomicUsize,
     /// Unused bytes of the output buffer, and the memory of TLS.
     pub output_free_bytes: AtomicUsize,

@@ -110,16 +110,39 @@ impl MessageBuffer {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.copied.is_empty()
+        self.len() == 0
     }
 
-    /// Returns the bytes in order, in several parts.
-    pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+    /// Returns each long message with the copied bytes before it, and then the remaining copied bytes.
+    pub fn parts(&self) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> {
         let starts = std::iter::once(0).chain(self.shared.iter().map(|(at, _)| *at));
         let ends = self.shared.iter().map(|(at, _)| *at).chain([self.copied.len()]);
-        let long = self.shared.iter().map(|(_, message)| &message[..]).chain([&[][..]]);
-        let pairs = starts.zip(ends).map(|(start, end)| &self.copied[start..end]).zip(long);
-        pairs.flat_map(|(copied, long)| [copied, long]).filter(|piece| !piece.is_empty())
+        let long = self.shared.iter().map(|(_, message)| Some(message)).chain([None]);
+        starts.zip(ends).map(|(start, end)| &self.copied[start..end]).zip(long)
+    }
+
+    /// Returns the bytes in order, in several slices.
+    pub fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        let pieces = self.parts().flat_map(|(copied, long)| [copied, long.map_or(&[][..], |long| &long[..])]);
+        pieces.filter(|piece| !piece.is_empty())
+    }
+
+    /// Returns the messages without their first `count` bytes. Long messages stay shared.
+    fn without_first(&self, mut count: usize) -> MessageBuffer {
+        let mut rest = MessageBuffer::default();
+        let mut rest_of = |len: usize| {
+            let start = count.min(len);
+            count -= start;
+            start..len
+        };
+        for (copied, long) in self.parts() {
+            rest.copied.extend_from_slice(&copied[rest_of(copied.len())]);
+            if let Some(long) = long.map(|long| long.slice(rest_of(long.len()))).filter(|long| !long.is_empty()) {
+                rest.shared_bytes += long.len();
+                rest.shared.push((rest.copied.len(), long));
+            }
+        }
+        rest
     }
 
     /// Writes as many bytes as the socket accepts now, and removes them. Returns their number.
@@ -134,8 +157,7 @@ impl MessageBuffer {
             }
         }
         if sent < self.len() {
-            let rest = self.chunks().collect::<Vec<_>>().concat().split_off(sent);
-            *self = MessageBuffer { copied: rest, ..MessageBuffer::default() };
+            *self = self.without_first(sent);
         } else {
             self.clear();
         }
@@ -496,6 +518,10 @@ mod tests {
         let mut buffer = MessageBuffer::default();
         assert!(!mailbox.receive(&mut buffer).kill);
         assert_eq!((text(&buffer), buffer.len()), (expected.clone(), expected.len()));
+        for count in 0..=expected.len() {
+            let rest = buffer.without_first(count);
+            assert_eq!((text(&rest).as_str(), rest.len()), (&expected[count..], expected.len() - count));
+        }
         buffer.clear();
         mailbox.send_request(|requests| requests.kill = true);
         mailbox.receive_messages(&mut buffer);

@@ -333,8 +333,13 @@ impl Connection {
     #[inline]
     fn send_messages(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared) {
         if !shared.messages.is_empty() {
-            for chunk in shared.messages.chunks() {
-                self.send_bytes(cx, chunk, &shared.executor);
+            for (copied, long) in shared.messages.parts() {
+                if !copied.is_empty() {
+                    self.send_bytes(cx, copied, &shared.executor);
+                }
+                if let Some(long) = long {
+                    self.send_long_message(cx, long, &shared.executor);
+                }
             }
             shared.messages.clear();
         }

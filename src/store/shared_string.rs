@@ -68,6 +68,12 @@ impl Deref for SharedString {
     }
 }
 
+impl AsRef<[u8]> for SharedString {
+    fn as_ref(&self) -> &[u8] {
+        self
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

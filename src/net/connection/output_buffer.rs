@@ -1,11 +1,12 @@
 //! Replies that the socket has not accepted yet, in chunks. Each chunk is freed when it is sent, and unsent bytes are
-//! never moved. A chunk has copied bytes, or shares a large string with a key.
+//! never moved. A chunk has copied bytes, or shares a large string with a key or with other clients.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use crate::engine::attachments::Attachments;
-use crate::store::shared_string::SharedString;
 
 /// Sizes of a chunk. The allocator does not round these sizes up, so the counted memory is the memory in use.
 const CHUNK_BYTES_MIN: usize = 16 * 1024;
@@ -15,7 +16,7 @@ pub const MOVED_BYTES_PER_STEP: usize = 1 << 20;
 
 enum Chunk {
     Copied(Vec<u8>),
-    Shared(SharedString),
+    Shared(Bytes),
 }
 
 impl Chunk {
@@ -74,7 +75,8 @@ impl OutputBuffer {
         }
     }
 
-    fn push_shared(&mut self, string: SharedString) {
+    /// Adds bytes without a copy. They must not be empty.
+    pub fn push_shared(&mut self, string: Bytes) {
         if let Some(Chunk::Copied(last)) = self.chunks.back_mut() {
             self.capacity -= last.capacity();
             last.shrink_to_fit();
@@ -117,9 +119,7 @@ impl OutputBuffer {
             self.push(&before[unsent_of(before.len())]);
             let unsent = unsent_of(string.len());
             if !unsent.is_empty() {
-                let mut string = string.clone();
-                string.narrow(unsent);
-                self.push_shared(string);
+                self.push_shared(Bytes::from_owner(string.clone()).slice(unsent));
             }
         }
         self.push(&rest[unsent_of(rest.len())]);

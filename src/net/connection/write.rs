@@ -4,13 +4,15 @@ use std::io::{self, IoSlice};
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
+use bytes::Bytes;
+
 use super::output_buffer::MOVED_BYTES_PER_STEP;
 use super::{Connection, HeldReplies, ReplicaSender};
 use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
-use crate::engine::attachments::Attachments;
+use crate::engine::attachments::{ATTACHED_BYTES_MIN, Attachments};
 use crate::engine::clients::ClientState;
 use crate::engine::session::CloseMode;
 use crate::execution::Executor;
@@ -118,6 +120,18 @@ impl Connection {
         }
         self.count_output(output.len(), &executor.worker);
         self.write_or_queue(cx, output);
+    }
+
+    /// Like [`Connection::send_bytes`], but all slow receivers of a large message share its memory.
+    pub(super) fn send_long_message(&mut self, cx: &mut Context<'_>, message: &Bytes, executor: &Executor) {
+        if self.held.is_some() || message.len() < ATTACHED_BYTES_MIN {
+            return self.send_bytes(cx, message, executor);
+        }
+        self.count_output(message.len(), &executor.worker);
+        let sent = self.write(cx, message);
+        if sent < message.len() {
+            self.unsent.push_shared(message.slice(sent..));
+        }
     }
 
     pub(super) fn write_or_queue(&mut self, cx: &mut Context<'_>, output: &[u8]) {

@@ -57,6 +57,28 @@ fn slow_readers_need_no_copy_of_a_large_string() {
 }
 
 #[test]
+fn slow_subscribers_share_a_large_message() {
+    let server = Server::start();
+    let (mut control, value) = (server.client(), pattern(8 << 20));
+    // With few subscribers, the publisher writes to their sockets. With many, their connections do.
+    for count in [READERS, 20] {
+        let mut readers: Vec<_> = (0..count).map(|_| server.client()).collect();
+        let channel = format!("news{count}");
+        readers.iter_mut().for_each(|reader| assert!(!reader.command(&["SUBSCRIBE", &channel]).is_error()));
+        let before = used_bytes(&mut control);
+        assert_eq!(control.command(&[&b"PUBLISH"[..], channel.as_bytes(), &value]), Reply::Integer(count as i64));
+        check(&mut control, &format!("PUBLISH {channel} end"));
+        wait_until("each connection has the message", || {
+            !control.run("CLIENT LIST TYPE pubsub").text().contains(" omem-shared=0 ")
+        });
+        assert!(used_bytes(&mut control) < before + 3 * value.len() as u64);
+        assert!(readers[0].reply().items()[2].bytes() == value);
+        assert_eq!(readers[0].reply().items()[2].text(), "end");
+        check(&mut control, "CLIENT KILL TYPE pubsub");
+    }
+}
+
+#[test]
 fn a_reply_that_is_taken_back_leaves_no_string_behind() {
     let server = Server::start();
     let (mut client, value) = (server.client(), pattern(20_000));
