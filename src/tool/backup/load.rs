@@ -15,6 +15,7 @@ use crate::tool::ToolStatus;
 use crate::tool::cluster::Credentials;
 use crate::tool::cluster::client::Client;
 use crate::tool::cluster::view;
+use crate::tool::cluster::write_error::WriteError;
 use crate::tool::progress::progress_bar;
 
 /// FLUSHALL of a large data set takes long.
@@ -42,6 +43,9 @@ pub fn run(path: &Path, server: &str, credentials: &Credentials, old_data: OldDa
     let source = Source::open(path).map_err(unchanged)?;
     let mut primaries = connect(server, credentials, &source, old_data).map_err(unchanged)?;
     check_commands(&primaries, &source, old_data).map_err(unchanged)?;
+    if old_data == OldData::Replace {
+        primaries.iter_mut().try_for_each(Primary::check_flush).map_err(unchanged)?;
+    }
     let mut status = source.print_warnings();
     let expired_count = write(&source, &mut primaries, old_data)
         .map_err(|reason| format!("{reason}\nThe restore is incomplete. To begin again, add --replace."))?;
@@ -194,10 +198,28 @@ fn write(source: &Source, primaries: &mut [Primary], old_data: OldData) -> Resul
         Ok(())
     })?;
     primaries.iter_mut().try_for_each(|primary| primary.pipeline.finish(&mut primary.client))?;
+    if primaries.iter().any(|primary| primary.pipeline.has_broken_keys()) {
+        source.for_each_key(|db, saved| primaries[owners.of_key(saved.key)].resend_if_broken(db, saved))?;
+    }
     Ok(expired_count)
 }
 
 impl Primary {
+    /// Fails if the server would refuse FLUSHALL, or could not acknowledge it. Changes nothing.
+    fn check_flush(&mut self) -> Result<(), String> {
+        // A server checks permissions, replicas, its disk and its slots before it rejects the unknown option.
+        let refusal = run_patiently(&mut self.client, &[b"FLUSHALL", b"ONLY-A-TEST"]).err();
+        let refusal = refusal.filter(|error| !error.ends_with(": ERR syntax error"));
+        // FLUSHALL also runs if the memory is full.
+        let cause = WriteError::of(&self.client.text(&["INFO", "persistence"])?).filter(|cause| cause.code() != "OOM");
+        match (refusal, cause) {
+            (refusal, Some(cause)) if refusal.is_some() || cause.code() == "NOACKS" => {
+                Err(format!("{}\n{}", cause.describe(&self.address), cause.remedy()))
+            }
+            (refusal, _) => refusal.map_or(Ok(()), Err),
+        }
+    }
+
     fn restore_functions(&mut self, source: &Source, old_data: OldData) -> Result<(), String> {
         let payload = libraries::encode(source.libraries.values().map(Vec::as_slice), true);
         let command: &[&[u8]] = match (source.libraries.is_empty(), old_data) {
@@ -221,5 +243,14 @@ impl Primary {
 
     fn add_key(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
         self.abilities.for_each_command(saved, |command| self.pipeline.add(&mut self.client, db, command))
+    }
+
+    /// Sends the commands one by one, so that a refusal cannot break the key again. The first command replaces the key.
+    fn resend_if_broken(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
+        if !self.pipeline.is_broken(db, saved.key) {
+            return Ok(());
+        }
+        run_patiently(&mut self.client, &[b"SELECT", db.to_string().as_bytes()])?;
+        self.abilities.for_each_command(saved, |command| run_patiently(&mut self.client, command))
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! A server can refuse writes for a short time, for example until a checkpoint has freed disk space. The refused
 //! commands are then sent again, before the next batch. So the commands of each key run once, and in their order.
+//!
+//! If the server refuses a command of a key and runs a later one, the key is *broken*. The caller must send it again.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 fn is_temporary(error: &str) -> bool {
     error.starts_with("BUSY ")
         || error.starts_with("CLUSTERDOWN ")
+        || error.starts_with("NOREPLICAS ")
         || error.starts_with("MISCONF ") && error.contains("No space left")
 }
 
@@ -48,6 +51,13 @@ fn repeat_while_refused(
             _ => return Ok(()),
         }
     }
+}
+
+/// The database and the name of each key.
+type KeySet = BTreeSet<(u64, Vec<u8>)>;
+
+fn contains(keys: &KeySet, db: u64, key: &[u8]) -> bool {
+    !keys.is_empty() && keys.contains(&(db, key.to_vec()))
 }
 
 struct Command {
@@ -79,27 +89,30 @@ impl Batch {
         self.commands.push(Command { db, key, range: start..self.bytes.len() });
     }
 
-    /// Returns the commands with keys that must be sent again. Fails after another error, or if a later command of such a
-    /// key has run.
-    fn refused(&self, replies: &[OwnedFrame]) -> Result<Vec<&Command>, String> {
-        let (mut refused, mut key_errors, mut select_error) = (Vec::new(), BTreeMap::new(), None);
+    /// Returns the commands that must be sent again, and adds the keys that this batch has broken to `broken`.
+    /// Fails after an error that is not temporary, unless its key is broken.
+    fn refused(&self, replies: &[OwnedFrame], broken: &mut KeySet) -> Result<Vec<&Command>, String> {
+        let (mut refused, mut refused_keys, mut select_error) = (Vec::new(), KeySet::new(), None::<&String>);
         for (command, reply) in self.commands.iter().zip(replies) {
             let error = if let OwnedFrame::Error(error) = reply { Some(error) } else { None };
-            match (&command.key, error) {
-                (_, Some(error)) if !is_temporary(error) => return Err(error.clone()),
-                (None, _) => select_error = error,
-                (Some(key), Some(error)) => {
+            let is_refused = error.is_some_and(|error| is_temporary(error));
+            match (&command.key, error, select_error) {
+                (None, Some(error), _) if !is_refused => return Err(error.clone()),
+                (None, ..) => select_error = error,
+                (Some(key), ..) if is_refused => {
                     refused.push(command);
-                    key_errors.insert((command.db, key), error);
+                    refused_keys.insert((command.db, key.clone()));
                 }
                 // After a refused SELECT, the command has run in the wrong database.
-                (Some(key), None) => {
-                    if let Some(error) = select_error.or(key_errors.get(&(command.db, key)).copied()) {
-                        return Err(error.clone());
-                    }
+                (Some(_), _, Some(error)) => return Err(error.clone()),
+                (Some(key), ..) if contains(&refused_keys, command.db, key) || contains(broken, command.db, key) => {
+                    broken.insert((command.db, key.clone()));
                 }
+                (Some(_), Some(error), None) => return Err(error.clone()),
+                (Some(_), None, None) => {}
             }
         }
+        refused.retain(|command| command.key.as_ref().is_some_and(|key| !contains(broken, command.db, key)));
         Ok(refused)
     }
 }
@@ -109,6 +122,7 @@ pub(super) struct Pipeline {
     /// The batch whose replies are not read yet.
     sent: Batch,
     next: Batch,
+    broken: KeySet,
 }
 
 impl Pipeline {
@@ -125,6 +139,14 @@ impl Pipeline {
         self.complete_sent(client)
     }
 
+    pub fn has_broken_keys(&self) -> bool {
+        !self.broken.is_empty()
+    }
+
+    pub fn is_broken(&self, db: u64, key: &[u8]) -> bool {
+        contains(&self.broken, db, key)
+    }
+
     fn send_next(&mut self, client: &mut Client) -> Result<(), String> {
         self.complete_sent(client)?;
         self.sent = std::mem::take(&mut self.next);
@@ -133,7 +155,8 @@ impl Pipeline {
 
     fn complete_sent(&mut self, client: &mut Client) -> Result<(), String> {
         let (sent, replies) = (std::mem::take(&mut self.sent), client.read_replies()?);
-        let refused = sent.refused(&replies).map_err(|error| format!("{}: {error}", client.address()))?;
+        let refused =
+            sent.refused(&replies, &mut self.broken).map_err(|error| format!("{}: {error}", client.address()))?;
         // Each command is sent alone, because the server may refuse one command of a key and run the next.
         let mut selected_db = None;
         for Command { db, range, .. } in refused {
@@ -155,14 +178,18 @@ mod tests {
 
     const FULL: &str = "MISCONF Errors writing to the AOF file: No space left on device";
 
-    /// Returns the numbers of the commands to repeat. The batch has SELECT, two commands for `a`, and one for `b`.
     fn refused(errors: [&str; 4]) -> Result<Vec<usize>, String> {
+        refused_with(errors, &mut KeySet::new())
+    }
+
+    /// Returns the numbers of the commands to repeat. The batch has SELECT, two commands for `a`, and one for `b`.
+    fn refused_with(errors: [&str; 4], broken: &mut KeySet) -> Result<Vec<usize>, String> {
         let mut batch = Batch::default();
         [b"a", b"a", b"b"].into_iter().for_each(|key| batch.add(3, &[b"RPUSH", key, b"x"]));
         let reply =
             |error: &str| if error.is_empty() { OwnedFrame::Integer(1) } else { OwnedFrame::Error(error.into()) };
         let number = |command: &Command| batch.commands.iter().position(|other| other.range == command.range).unwrap();
-        Ok(batch.refused(&errors.map(reply))?.into_iter().map(number).collect())
+        Ok(batch.refused(&errors.map(reply), broken)?.into_iter().map(number).collect())
     }
 
     #[test]
@@ -171,8 +198,18 @@ mod tests {
         assert_eq!(refused(["", "", FULL, ""]), Ok(vec![2]));
         assert_eq!(refused(["", FULL, FULL, FULL]), Ok(vec![1, 2, 3]));
         assert_eq!(refused(["BUSY script"; 4]), Ok(vec![1, 2, 3]));
-        assert_eq!(refused(["", FULL, "", ""]), Err(FULL.into()));
         assert_eq!(refused(["BUSY script", "", "", ""]), Err("BUSY script".into()));
         assert_eq!(refused(["", FULL, FULL, "OOM full"]), Err("OOM full".into()));
+    }
+
+    #[test]
+    fn a_refusal_in_the_middle_of_a_key_breaks_only_this_key() {
+        for later_reply in ["", "ERR no such key"] {
+            let mut broken = KeySet::new();
+            assert_eq!(refused_with(["", FULL, later_reply, FULL], &mut broken), Ok(vec![3]));
+            assert_eq!(broken, KeySet::from([(3, b"a".to_vec())]));
+            assert_eq!(refused_with(["", "ERR no such key", FULL, ""], &mut broken), Ok(vec![]));
+            assert_eq!(refused_with(["", "", "", "OOM full"], &mut broken), Err("OOM full".into()));
+        }
     }
 }

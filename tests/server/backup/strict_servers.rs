@@ -156,6 +156,30 @@ fn a_restore_respects_low_limits_for_requests_and_replies() {
 }
 
 #[test]
+fn no_shard_loses_its_keys_if_another_one_would_refuse_the_restore() {
+    let (nodes, directory) = (start_cluster_with("cc", 2, &[]), Directory::new());
+    let (mut first, mut second, path) = (nodes[0].server.client(), nodes[1].server.client(), directory.text("backup"));
+    backup(&path, &nodes[0].server, &[]).expect(0, "is intact");
+    fill(nodes.iter().map(|node| &node.server), "a");
+    let count = first.run("DBSIZE");
+    check(&mut second, "ACL SETUSER default -flushall => +OK");
+    for (server, error) in [(&nodes[0].server, "NOPERM"), (&Server::start_with(&["--replica-acks", "1"]), "NOACKS")] {
+        let output = restore(&path, server, &["--replace"]);
+        [error, "Nothing was written."].into_iter().for_each(|part| output.expect(2, part));
+    }
+    assert_eq!((&first.run("DBSIZE"), first.run("FCALL seven 0")), (&count, Reply::Integer(7)));
+    check(&mut second, "ACL SETUSER default +@all\nCONFIG SET min-replicas-to-write 1 => +OK");
+    thread::scope(|scope| {
+        let tool = scope.spawn(|| restore(&path, &nodes[0].server, &["--replace"]));
+        wait_until("the restore is refused", || second.run("INFO errorstats").text().contains("NOREPLICAS"));
+        assert_eq!(first.run("DBSIZE"), count);
+        check(&mut second, "CONFIG SET min-replicas-to-write 0 => +OK");
+        tool.join().unwrap().expect(0, "Restored 0 keys");
+    });
+    check(&mut first, "DBSIZE => :0");
+}
+
+#[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn the_cluster_commands_work_with_timeouts_low_limits_and_writes() {
     let limits = ["--timeout", "1", "--client-query-buffer-limit", "1mb"];
