@@ -293,8 +293,11 @@ fn finish_moves_keeps_the_values_that_clients_see() {
     for (has_target_claimed, expected, saved) in [(false, "source", "target"), (true, "target", "source")] {
         let nodes = start_cluster_with("cc", 2, &["--cluster-databases", "2"]);
         let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
-        check(&mut source, "SET bar source\nSELECT 1\nSET bar other");
-        check(&mut target, &format!("CLUSTER SETSLOT 5061 IMPORTING {}\nASKING\nSET bar target", nodes[0].id()));
+        check(&mut source, "SET bar source EX 9000\nSELECT 1\nSET bar other");
+        check(
+            &mut target,
+            &format!("CLUSTER SETSLOT 5061 IMPORTING {}\nASKING\nSET bar target EX 9000", nodes[0].id()),
+        );
         check(&mut source, &format!("CLUSTER SETSLOT 5061 MIGRATING {}", nodes[1].id()));
         if has_target_claimed {
             check(&mut target, &format!("CLUSTER SETSLOT 5061 NODE {}", nodes[1].id()));
@@ -312,6 +315,7 @@ fn finish_moves_keeps_the_values_that_clients_see() {
             [target.reply(), target.reply(), target.run("GET bar")],
             [Reply::ok(), Reply::ok(), Reply::bulk(saved)]
         );
+        assert!((8000..=9001).contains(&target.run("TTL bar").integer()));
     }
 }
 

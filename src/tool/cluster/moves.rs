@@ -20,6 +20,7 @@ use super::client::{Client, split_address};
 use super::members::wait;
 use super::view::{self, NodeView};
 use super::{Credentials, NodeArguments};
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
 use crate::engine::cluster::BUS_PORT_OFFSET;
@@ -266,7 +267,7 @@ impl<'c> Primary<'c> {
             let mut keys = self.next_keys(slot, &[])?;
             while !keys.is_empty() {
                 for key in &keys {
-                    self.dump(key)?.map_or(Ok(()), |payload| copies::save(db, key, &payload))?;
+                    self.dump(key)?.map_or(Ok(()), |payload| self.save_copy(db, key, &payload))?;
                 }
                 copies::sync()?;
                 keys.iter().try_for_each(|key| self.ask("DEL", key).map(drop))?;
@@ -314,7 +315,7 @@ impl<'c> Primary<'c> {
         if let (kept, Some(discarded)) = (owner.dump(key)?, other.dump(key)?)
             && kept.is_none_or(|kept| !copies::have_same_value(&kept, &discarded))
         {
-            copies::save(db, key, &discarded).and_then(|()| copies::sync())?;
+            other.save_copy(db, key, &discarded).and_then(|()| copies::sync())?;
             let (key, address) = (key.escape_ascii(), &owner.view.address);
             println!("\"{key}\" has two values. That of {address} stays. The other is saved in {COPIES_FILE}.");
         }
@@ -329,6 +330,13 @@ impl<'c> Primary<'c> {
             Err(error) if !error.contains(": ASK ") => Err(error),
             Ok(_) | Err(_) => Ok(None),
         }
+    }
+
+    /// Saves the payload of a key to the file, with the expiry that the key has on this node.
+    fn save_copy(&mut self, db: &str, key: &[u8], payload: &[u8]) -> Result<(), String> {
+        // Redis 6 has no PEXPIRETIME. If the key is gone or the user may not ask, the copy gets no expiry.
+        let left_ms = self.ask("PTTL", key).ok().and_then(|reply| u64::try_from(Client::integer(&reply)?).ok());
+        copies::save(db, key, payload, left_ms.map(|left_ms| clock::unix_ms() + left_ms))
     }
 
     /// Runs a command on a key, even if this node only imports its slot.

@@ -26,11 +26,11 @@ fn digest_of(payload: &[u8]) -> Option<Digest> {
     Some(digest::of_value(from_rdb_value(b"", value, None, 0).view()))
 }
 
-/// Appends a copy to the file. It is on the disk after [`sync`].
-pub fn save(db: &str, key: &[u8], payload: &[u8]) -> Result<(), String> {
-    let mut commands = Vec::new();
+/// Appends a copy to the file. It is on the disk after [`sync`]. `expiry_ms` is a Unix time.
+pub fn save(db: &str, key: &[u8], payload: &[u8], expiry_ms: Option<u64>) -> Result<(), String> {
+    let (mut commands, expiry) = (Vec::new(), expiry_ms.unwrap_or(0).to_string());
     write_command(&mut commands, &["SELECT", db]);
-    write_command(&mut commands, &[b"RESTORE", key, b"0", payload, b"REPLACE"]);
+    write_command(&mut commands, &[b"RESTORE", key, expiry.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
     with_file(|file| file.write_all(&commands))
 }
 
