@@ -528,6 +528,7 @@ fn a_backup_and_a_redis_replica_need_no_disk_space_on_the_primary() {
     wait_until("the copy has begun", || client.run("INFO replication").text().contains("send_bulk"));
     check(&mut client, "EVAL \"for i = 0, 299 do redis.call('SETRANGE', 'key:' .. i, 0, 'changed') end\" 0");
     assert!(stalled.read_until_closed().len() > 30_000_000, "{}", primary.log());
+    assert_eq!(primary.log().matches("the old values of changed keys stay in memory").count(), 1);
 
     let redis = Server::start_redis(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
     wait_for_link(&mut redis.client());

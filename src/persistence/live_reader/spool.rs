@@ -1,6 +1,6 @@
 //! Storage for encoded keys that wait for the thread of a job. The first megabytes are in memory, and the rest is in a
 //! file without a name in the data directory. If the directory is not writable or has little space, the rest stays in
-//! memory, too. This is at most the data that clients have changed during the job.
+//! memory, too. This is at most one old value for each key that clients change during the job.
 //!
 //! Any thread can add bytes. If the spool has failed, the job ends with this error, and commands continue.
 
@@ -117,8 +117,13 @@ impl Spool {
                 self.memory_bytes.fetch_sub(bytes.len(), Ordering::Relaxed);
                 chunk.place = place;
             }
-            Err(_) => {
-                self.memory_bytes_max.store(usize::MAX, Ordering::Relaxed);
+            Err(error) => {
+                if self.memory_bytes_max.swap(usize::MAX, Ordering::Relaxed) != usize::MAX {
+                    tracing::warn!(
+                        "A temporary file cannot be written: {error}. Until the job ends, the old values of changed keys \
+                         stay in memory. See mem_background in INFO."
+                    );
+                }
                 bytes.shrink_to_fit();
             }
         }
