@@ -12,6 +12,8 @@ use crate::resp::ReplyError;
 const ADDRESS_BYTES_MAX: usize = 255;
 /// First version of Valkey with expiry times of hash fields.
 const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
+/// The version that `cairn backup` of release 2a255aec sends after `rdb-only`, if INFO has the fields of Valkey.
+const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,8 @@ impl ReplicaOptions {
                 // Cairn does not need other capabilities.
                 _ => {}
             },
+            // That tool takes this server for Valkey. Its backups must keep the format of Redis, which holds all data.
+            b"version" if self.rdb_only && !self.has_sent_port && value == VERSION_OF_OLDER_TOOL => {}
             // Only Valkey and Cairn send their version, in the numbering of Valkey.
             b"version" => {
                 let Some(major) = value.split(|byte| *byte == b'.').next().and_then(parse_i64) else {
