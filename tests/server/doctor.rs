@@ -36,6 +36,14 @@ fn the_suggested_commands_mend_a_configuration() {
 }
 
 #[test]
+fn the_disk_of_the_log_is_checked() {
+    let directory = DataDirectory::new();
+    std::os::unix::fs::symlink("/dev/shm", directory.path("cairn-log")).unwrap();
+    let output = cairn(&["doctor", "--dir", directory.path("").to_str().unwrap()]).out;
+    assert!(output.contains("cairn-log/ is on tmpfs."), "{output}");
+}
+
+#[test]
 fn maxmemory_can_follow_the_memory_limit() {
     for (configured, expected) in [("0", memory_limit_bytes() / 100 * 50), ("1gb", 1 << 30)] {
         let server = Server::start_with(&["--maxmemory-default-percent", "50", "--maxmemory", configured]);

@@ -1,8 +1,8 @@
-//! Checks the file system of the data directory, and measures its speed.
+//! Checks the file system of the data directory, and measures its speed. If the log has its own disk, checks this one.
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use super::configuration::set_command;
@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::config::choices::Choice;
 use crate::log::disk::Disk;
 use crate::log::storage::Storage;
+use crate::persistence::LOG_DIRECTORY;
 use crate::tool::shell::shell_word;
 
 const FREE_MB_MIN: u64 = 1024;
@@ -40,28 +41,37 @@ const FILE_SYSTEMS: [(u32, &str, Option<&str>); 11] = [
 ];
 
 pub(super) fn check(config: &Config, arguments: &DoctorArguments) -> Vec<Finding> {
-    let (dir, word) = (&config.dir, shell_word(&config.dir));
-    if !config.appendonly && config.save.is_empty() && !config.cluster_enabled {
+    let writes_other_files = !config.save.is_empty() || config.cluster_enabled;
+    if !config.appendonly && !writes_other_files {
         return vec![Finding::new("directory", "The server writes no log and no snapshots.")];
     }
-    if !directory::is_writable(dir) {
-        let remedy = format!("sudo chown -R SERVER_USER {word}    # then run the doctor as this user");
+    // With the slash at the end, the suggested commands follow a symbolic link.
+    let log = config.dir.join(LOG_DIRECTORY).join("");
+    let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+    let has_log = config.appendonly && log.is_dir();
+    let has_log_disk = has_log && device(&log) != device(&config.dir);
+    let needed = [(writes_other_files || !has_log_disk).then_some(&config.dir), has_log.then_some(&log)];
+    if let Some(dir) = needed.into_iter().flatten().find(|dir| !directory::is_writable(dir)) {
+        let remedy = format!("sudo chown -R SERVER_USER {}    # then run the doctor as this user", shell_word(dir));
         return vec![Finding::error("directory", format!("This user cannot write to {}.", dir.display()), remedy)];
     }
-    examine(config, arguments).unwrap_or_else(|error| {
+    let (dir, next_step) = match (has_log_disk, &arguments.dir) {
+        (true, _) => (&log, format!("sudo mount --bind NEW_DIR {}", shell_word(&log))),
+        (false, Some(_)) => (&config.dir, "cairn-server --dir NEW_DIR".into()),
+        (false, None) => (&config.dir, set_command(arguments, "dir NEW_DIR")),
+    };
+    examine(config, dir, &next_step).unwrap_or_else(|error| {
+        let word = shell_word(dir);
         let remedy = format!("df -h {word}; sudo dmesg | tail    # shows if the disk is full or faulty");
         vec![Finding::error("directory", format!("{}: {error}", dir.display()), remedy)]
     })
 }
 
-fn examine(config: &Config, arguments: &DoctorArguments) -> io::Result<Vec<Finding>> {
-    let (dir, word) = (&config.dir, shell_word(&config.dir));
-    let set_dir = match arguments.dir {
-        Some(_) => "cairn-server --dir NEW_DIR".into(),
-        None => set_command(arguments, "dir NEW_DIR"),
-    };
+/// `next_step` is the command that makes the server use NEW_DIR instead of `dir`.
+fn examine(config: &Config, dir: &Path, next_step: &str) -> io::Result<Vec<Finding>> {
+    let word = shell_word(dir);
     let relocate =
-        |disk: &str| format!("cp -aT {word} NEW_DIR && {set_dir}    # on {disk}, while the server is stopped");
+        |disk: &str| format!("cp -aT {word} NEW_DIR && {next_step}    # on {disk}, while the server is stopped");
     let kind = rustix::fs::statfs(dir)?.f_type as u32;
     let known = FILE_SYSTEMS.into_iter().find(|(number, ..)| *number == kind);
     let (_, name, drawback) = known.unwrap_or((kind, "an unknown file system", None));
