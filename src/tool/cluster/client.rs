@@ -186,6 +186,11 @@ impl Client {
         self.read_reply()
     }
 
+    /// Returns true if the last command has lost its connection. The next command opens a new one.
+    pub fn is_broken(&self) -> bool {
+        self.state == LinkState::Broken
+    }
+
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -18,6 +18,8 @@ use crate::tool::ToolStatus;
 pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
 const LOAD_TIME: Duration = Duration::from_secs(5);
+/// Number of slots whose statistics fit into a low `client-output-buffer-limit`.
+const SLOTS_PER_SMALL_REQUEST: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Measure {
@@ -120,17 +122,40 @@ fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
 /// Returns the value of a metric for each slot of a primary.
 pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
     let mut client = Client::connect(&primary.address, credentials)?;
+    match read_in_large_requests(&mut client, primary, metric) {
+        // A server closes the connection if a reply exceeds `client-output-buffer-limit`.
+        Err(_) if client.is_broken() => read_in_small_requests(&mut client, primary, metric),
+        rows => rows,
+    }
+}
+
+fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+    let read_all = |client: &mut Client, metric: &str| read_rows(client, primary, metric, &["ORDERBY", metric]);
     if Some(metric) != Measure::Memory.metric() {
-        return read_rows(&mut client, primary, metric, &[]);
+        return read_all(client, metric);
     }
     let mut rows = Vec::new();
-    for range in memory_ranges(&read_rows(&mut client, primary, "key-count", &[])?) {
+    for range in memory_ranges(&read_all(client, "key-count")?) {
         let [first, last] = range.map(|slot| slot.to_string());
-        match read_rows(&mut client, primary, metric, &["SLOTSRANGE", &first, &last]) {
+        match read_rows(client, primary, metric, &["ORDERBY", metric, "SLOTSRANGE", &first, &last]) {
             // Redis and older versions of Cairn refuse SLOTSRANGE after ORDERBY.
-            Err(error) if error.contains("syntax error") => return read_rows(&mut client, primary, metric, &[]),
+            Err(error) if error.contains("syntax error") => return read_all(client, metric),
             part => rows.extend(part?),
         }
+    }
+    Ok(rows)
+}
+
+fn read_in_small_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+    let mut rows = Vec::new();
+    for slots in primary.slots().collect::<Vec<_>>().chunks(SLOTS_PER_SMALL_REQUEST) {
+        let [first, last] = [slots[0], slots[slots.len() - 1]].map(|slot| slot.to_string());
+        // With ORDERBY, Cairn reports the memory even if `cluster-slot-stats-enabled` is off.
+        let words = ["ORDERBY", metric, "SLOTSRANGE", &first, &last];
+        rows.extend(match read_rows(client, primary, metric, &words) {
+            Err(error) if error.contains("syntax error") => read_rows(client, primary, metric, &words[2..])?,
+            part => part?,
+        });
     }
     Ok(rows)
 }
@@ -160,7 +185,7 @@ fn read_rows(
     metric: &str,
     options: &[&str],
 ) -> Result<Vec<(u16, u64)>, String> {
-    let reply = client.run(&[&["CLUSTER", "SLOT-STATS", "ORDERBY", metric][..], options].concat());
+    let reply = client.run(&[&["CLUSTER", "SLOT-STATS"][..], options].concat());
     let advice = if metric == "cpu-usec" { " It needs cluster-slot-stats-enabled yes." } else { "" };
     let reply =
         reply.map_err(|error| format!("{error}\nThe node does not report the {metric} of its slots.{advice}"))?;

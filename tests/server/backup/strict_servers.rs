@@ -180,6 +180,15 @@ fn no_shard_loses_its_keys_if_another_one_would_refuse_the_restore() {
 }
 
 #[test]
+fn a_rebalance_measures_the_slots_with_a_low_limit_for_replies() {
+    let nodes = start_cluster_with("c", 1, &["--client-output-buffer-limit", "normal 32kb 0 0"]);
+    fill([&nodes[0].server], "a");
+    for (measure, text) in [("keys", "600 keys now"), ("memory", "bytes now")] {
+        cairn(&["cluster", "rebalance", &nodes[0].address(), "--by", measure]).expect(0, text);
+    }
+}
+
+#[test]
 #[ignore = "slow: make slow-tests runs it"]
 fn the_cluster_commands_work_with_timeouts_low_limits_and_writes() {
     let limits = ["--timeout", "1", "--client-query-buffer-limit", "1mb"];
