@@ -5,11 +5,13 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::backup::{backup, restore};
 use crate::cluster::move_key;
 use crate::damage::damage;
 use crate::support::{
     Client, DataDirectory, Reply, Server, check, free_port, start_cluster, start_cluster_with, wait_until,
 };
+use crate::tool::Directory;
 
 pub fn run(arguments: &[&str]) -> Output {
     run_in(Path::new("."), arguments)
@@ -327,6 +329,11 @@ fn a_damaged_slot_is_reported_and_does_not_move() {
     nodes[0].server.wait_exit();
     damage(&nodes[0].directory, "journal-", b"a unique value");
     nodes[0].restart();
+    wait_until("the cluster works", || nodes.iter().all(|node| node.is_ok()));
+    let (directory, empty) = (Directory::new(), Server::start());
+    backup(&directory.text("backup"), &nodes[1].server, &[]).expect(2, "has damaged slots");
+    backup(&directory.text("empty"), &empty, &[]).expect(0, "is intact");
+    restore(&directory.text("empty"), &nodes[1].server, &["--replace"]).expect(2, ".md.\nNothing was written.");
     for line in ["CLUSTER GETKEYSINSLOT 5061 10", &format!("CLUSTER SETSLOT 5061 MIGRATING {}", nodes[1].id())] {
         assert!(nodes[0].run(line).error().starts_with("MISCONF"), "{line}");
     }

@@ -63,6 +63,14 @@ impl Downloader<'_> {
     /// Asks a server for its current data set, or for that of the Unix time `moment_ms`.
     pub fn begin(&self, address: &str, moment_ms: Option<u64>) -> Result<Download<'_>, Failure> {
         let mut client = Client::connect_within(address, self.credentials, self.timeout.max(REPLY_TIMEOUT))?;
+        // Such a server would close the connection without a reason.
+        let persistence = client.text(&["INFO", "persistence"])?;
+        if !matches!(Client::field(&persistence, "log_refused_slots").as_str(), "" | "0") {
+            return Err(Failure::Permanent(format!(
+                "{address} has damaged slots, and their keys would be missing. See \"Repair damaged slots\" in \
+                 docs/durability.md."
+            )));
+        }
         client.run(&["REPLCONF", "capa", "eof", "rdb-only", "1"])?;
         if let Some(moment_ms) = moment_ms {
             client.run(&["REPLCONF", "rdb-at", &moment_ms.to_string()]).map_err(|error| {
