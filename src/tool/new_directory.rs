@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::{fs, io};
 
+use crate::log::directory_lock;
 use crate::persistence::LOG_DIRECTORY;
 
 pub(super) struct NewDirectory<'p> {
@@ -32,9 +33,27 @@ impl NewDirectory<'_> {
 fn is_empty(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name();
-        if name != "lost+found" && (name != LOG_DIRECTORY || !is_empty(&path.join(name))?) {
+        // A failed command leaves its lock file in a log directory that must stay.
+        let is_ignored = name == "lost+found" || name == directory_lock::FILE_NAME && path.ends_with(LOG_DIRECTORY);
+        if !is_ignored && (name != LOG_DIRECTORY || !is_empty(&path.join(name))?) {
             return Ok(false);
         }
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_is_empty_after_a_failed_attempt() {
+        let data = std::env::temp_dir().join(format!("cairn-new-directory-{}", std::process::id()));
+        fs::create_dir_all(data.join("cairn-log/lost+found")).unwrap();
+        for (file, expected) in [("cairn-log/lock", true), ("lock", false)] {
+            fs::write(data.join(file), "").unwrap();
+            assert_eq!(is_empty(&data).unwrap(), expected, "{file}");
+        }
+        fs::remove_dir_all(&data).unwrap();
+    }
 }
