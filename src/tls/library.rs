@@ -19,13 +19,14 @@ use openssl::stack::StackRef;
 use openssl::x509::{X509, X509Ref, X509StoreContext, X509StoreContextRef};
 use openssl_sys as sys;
 
+use super::certificate::has_signed;
 use super::trust::Trust;
 
 // SAFETY: this is the type of the security callback in ssl.h.
 type CheckSecurity =
     unsafe extern "C" fn(*const sys::SSL, *const sys::SSL_CTX, c_int, c_int, c_int, *mut c_void, *mut c_void) -> c_int;
 
-// SAFETY: these are the declarations in crypto.h, pem.h, ssl.h, x509.h and x509_vfy.h.
+// SAFETY: these are the declarations in crypto.h, pem.h, ssl.h, x509.h, x509_vfy.h and x509v3.h.
 unsafe extern "C" {
     fn CRYPTO_set_mem_functions(
         allocate: extern "C" fn(usize, *const c_char, c_int) -> *mut c_void,
@@ -48,6 +49,7 @@ unsafe extern "C" {
         argument: *mut c_void,
     );
     fn SSL_CTX_set_timeout(context: *mut sys::SSL_CTX, seconds: c_long) -> c_long;
+    fn X509_check_ca(certificate: *mut sys::X509) -> c_int;
     fn X509_get0_reject_objects(certificate: *mut sys::X509) -> *mut c_void;
     fn X509_get0_trust_objects(certificate: *mut sys::X509) -> *mut c_void;
     fn X509_STORE_CTX_get0_untrusted(check: *const sys::X509_STORE_CTX) -> *mut sys::stack_st_X509;
@@ -257,8 +259,22 @@ unsafe extern "C" fn verify_chain(check: *mut sys::X509_STORE_CTX, _argument: *m
         X509_STORE_CTX_set0_untrusted(check, candidates.as_ptr());
         let result = sys::X509_verify_cert(check);
         X509_STORE_CTX_set0_untrusted(check, sent);
+        if result > 0 && !X509StoreContextRef::from_ptr(check).chain().is_some_and(may_anchor_sign) {
+            sys::X509_STORE_CTX_set_error(check, sys::X509_V_ERR_INVALID_CA);
+            return 0;
+        }
         c_int::from(result > 0)
     }
+}
+
+/// Returns false if the anchor of a chain has signed another certificate, but is no root and lacks `CA:TRUE`. OpenSSL
+/// applies its weaker rule for old roots to each anchor.
+fn may_anchor_sign(chain: &StackRef<X509>) -> bool {
+    chain.iter().skip(1).last().is_none_or(|anchor| {
+        // SAFETY: the certificate is alive.
+        let is_authority = unsafe { X509_check_ca(anchor.as_ptr()) } == 1;
+        is_authority || has_signed(anchor, anchor)
+    })
 }
 
 // SAFETY: only OpenSSL calls this function, with a running check and two certificates.

@@ -38,7 +38,8 @@ fn an_issuer_needs_the_right_to_sign() {
     made.issue("below-last", "last", CA);
     made.issue("for-servers", "ca", &format!("{CA}\nextendedKeyUsage=serverAuth"));
     made.issue_with("expired", "ca", CA, "-days -1");
-    for issuer in ["no-signer", "below-flat", "last", "below-last", "for-servers", "expired"] {
+    made.issue("no-authority", "ca", "keyUsage=keyCertSign");
+    for issuer in ["no-signer", "below-flat", "last", "below-last", "for-servers", "expired", "no-authority"] {
         made.issue(&format!("of-{issuer}"), issuer, LEAF);
     }
     let cases = [
@@ -53,6 +54,7 @@ fn an_issuer_needs_the_right_to_sign() {
         ("ca for-servers", "of-for-servers", false),
         ("for-servers", "of-for-servers", false),
         ("ca expired", "of-expired", false),
+        ("no-authority", "of-no-authority", false),
     ];
     compare_with_redis(&made, &cases);
 }
