@@ -80,11 +80,16 @@ impl ReplyError {
         std::str::from_utf8(self.code_bytes()).unwrap_or("ERR")
     }
 
-    /// Returns the code for the statistics. A script can choose any bytes. As in Redis, the code is ERR if the first
-    /// word is long or is the whole text.
+    /// Returns the code for the statistics.
     pub fn code_bytes(&self) -> &[u8] {
+        ReplyError::code_of(self.bytes())
+    }
+
+    /// Returns the code of an error text. A script can choose any bytes. As in Redis, the code is ERR if the first word
+    /// is long or is the whole text.
+    pub fn code_of(text: &[u8]) -> &[u8] {
         const CODE_BYTES_MAX: usize = 30;
-        let end = self.bytes().iter().take(CODE_BYTES_MAX + 1).position(|byte| *byte == b' ');
-        end.map_or(b"ERR".as_slice(), |end| &self.bytes()[..end])
+        let end = text.iter().take(CODE_BYTES_MAX + 1).position(|byte| *byte == b' ');
+        end.map_or(b"ERR".as_slice(), |end| &text[..end])
     }
 }

@@ -156,11 +156,17 @@ fn run_in_state(
         (None, Ok((true, value))) => match script_reply::as_error(value) {
             Some((text, counted)) => ScriptResult::Failed { text, is_counted: counted },
             None => {
-                let (protocol, mut fits) = (host.protocol(), true);
+                let (protocol, mut errors) = (host.protocol(), None);
                 host.write_reply(&mut |reply| {
-                    fits = script_reply::write_reply(&state.lua, reply, value, protocol).is_ok()
+                    errors = script_reply::write_reply(&state.lua, reply, value, protocol).ok()
                 });
-                if fits { ScriptResult::Replied } else { failed(format!("ERR Cannot reply: {TOO_LARGE}").into_bytes()) }
+                match errors {
+                    Some(errors) => {
+                        errors.iter().for_each(|(code, count)| (0..*count).for_each(|_| host.count_error(code)));
+                        ScriptResult::Replied
+                    }
+                    None => failed(format!("ERR Cannot reply: {TOO_LARGE}").into_bytes()),
+                }
             }
         },
         (None, Ok((false, failure))) => error_result(failure, runnable_name(runnable)),

@@ -1,11 +1,14 @@
 //! Converts the result of a script to a reply. A table with a field `err`, `ok`, `double`, `big_number`,
 //! `verbatim_string`, `map` or `set` becomes a reply of this type.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
 use mlua::{Lua, Table, Value};
 
 use super::native::{NativeError, strict_number};
 use super::output::{self, Output};
-use crate::resp::{Protocol, ReplyWriter};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
 
 /// Maximum nesting depth of a reply. Each level uses stack space of the thread.
 const DEPTH_MAX: usize = 1000;
@@ -14,13 +17,25 @@ const HEADER_BYTES: usize = 16;
 
 type ReplyOutput<'o, 'r> = Output<'o, ReplyWriter<'r>>;
 
+/// The number of errors in a reply for each code, without those that the statistics already include.
+pub type NewErrors = BTreeMap<Vec<u8>, usize>;
+
+/// State of the conversion of one result.
+struct Conversion {
+    protocol: Protocol,
+    errors: RefCell<NewErrors>,
+}
+
 /// If `value` is an error table, returns its text and a flag. The flag is true if the error statistics already include
 /// this error.
 pub fn as_error(value: &Value) -> Option<(Vec<u8>, bool)> {
     let Value::Table(table) = value else { return None };
     let text = text_field(table, "err")?;
-    let counted = table.raw_get::<Value>("ignore_error_stats_update").ok()? == Value::Boolean(true);
-    Some((text, counted))
+    Some((text, is_counted(table)))
+}
+
+fn is_counted(error: &Table) -> bool {
+    matches!(error.raw_get::<Value>("ignore_error_stats_update"), Ok(Value::Boolean(true)))
 }
 
 pub fn text_field(table: &Table, name: &str) -> Option<Vec<u8>> {
@@ -43,23 +58,31 @@ pub fn write_reply(
     reply: &mut ReplyWriter<'_>,
     value: &Value,
     protocol: Protocol,
-) -> Result<(), NativeError> {
-    let start = reply.len();
-    let written =
-        output::build(lua, reply, |reply, _| reply.truncate(start), |out| write_value(out, value, protocol, 0));
-    written.inspect_err(|_| reply.truncate(start))
+) -> Result<NewErrors, NativeError> {
+    let (start, conversion) = (reply.len(), Conversion { protocol, errors: RefCell::default() });
+    let written = output::build(
+        lua,
+        reply,
+        |reply, _| {
+            reply.truncate(start);
+            conversion.errors.borrow_mut().clear();
+        },
+        |out| write_value(out, value, &conversion, 0),
+    );
+    written.inspect_err(|_| reply.truncate(start))?;
+    Ok(conversion.errors.into_inner())
 }
 
 fn write_value(
     out: &mut ReplyOutput<'_, '_>,
     value: &Value,
-    protocol: Protocol,
+    conversion: &Conversion,
     depth: usize,
 ) -> Result<(), NativeError> {
     match value {
         _ if depth > DEPTH_MAX => out.add(2 * HEADER_BYTES, |reply| reply.error_text("ERR reached lua stack limit")),
-        Value::Table(table) => return out.add_value(value, depth, |out| write_table(out, table, protocol, depth)),
-        _ => write_scalar(out, value, protocol),
+        Value::Table(table) => return out.add_value(value, depth, |out| write_table(out, table, conversion, depth)),
+        _ => write_scalar(out, value, conversion.protocol),
     }
     Ok(())
 }
@@ -90,22 +113,22 @@ enum Nested {
 fn write_table(
     out: &mut ReplyOutput<'_, '_>,
     table: &Table,
-    protocol: Protocol,
+    conversion: &Conversion,
     depth: usize,
 ) -> Result<(), NativeError> {
-    let nested = write_header(out, table);
+    let nested = write_header(out, table, conversion);
     match &nested {
         Nested::Nothing => {}
         Nested::Elements => {
             for element in elements(table) {
-                write_value(out, &element, protocol, depth + 1)?;
+                write_value(out, &element, conversion, depth + 1)?;
             }
         }
         Nested::Keys(table) | Nested::Pairs(table) => {
             for (key, value) in members(table) {
-                write_value(out, &key, protocol, depth + 1)?;
+                write_value(out, &key, conversion, depth + 1)?;
                 if matches!(nested, Nested::Pairs(_)) {
-                    write_value(out, &value, protocol, depth + 1)?;
+                    write_value(out, &value, conversion, depth + 1)?;
                 }
             }
         }
@@ -115,12 +138,17 @@ fn write_table(
 
 /// Writes the reply for a table, up to its nested values.
 #[inline(never)]
-fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table) -> Nested {
+fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table, conversion: &Conversion) -> Nested {
     // Raw access can only fail if memory runs out.
     let field = |name: &str| table.raw_get::<Value>(name).unwrap_or(Value::Nil);
     if let Value::String(text) = field("err") {
         let text = text.as_bytes();
-        out.add(HEADER_BYTES + text.len(), |reply| reply.error_bytes(&text));
+        out.add(HEADER_BYTES + text.len(), |reply| {
+            reply.error_bytes(&text);
+            if !is_counted(table) {
+                *conversion.errors.borrow_mut().entry(ReplyError::code_of(&text).to_vec()).or_default() += 1;
+            }
+        });
     } else if let Value::String(text) = field("ok") {
         let text = text.as_bytes();
         out.add(HEADER_BYTES + text.len(), |reply| reply.simple_bytes(&text));

@@ -92,6 +92,15 @@ fn error_codes_keep_their_bytes_in_the_statistics() {
 }
 
 #[test]
+fn errors_inside_a_reply_count_once() {
+    let mut server = server();
+    let script = b"local own = {err = 'OWN x'} return {own, {own}, redis.pcall('INCRBY', 'k', 'x')}";
+    server.call(&[b"EVAL", script, b"0"]);
+    let reply = server.call(&[b"INFO", b"errorstats"]);
+    assert!(reply.ends_with(b"errorstat_ERR:count=1\r\nerrorstat_OWN:count=2\r\n\r\n"), "{}", reply.escape_ascii());
+}
+
+#[test]
 fn commands_that_can_wait_return_at_once() {
     let mut server = server();
     server.expect(&[("XADD s 1 f v", "$3\r\n1-0\r\n"), ("XGROUP CREATE s g 0", "+OK\r\n")]);

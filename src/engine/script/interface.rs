@@ -90,6 +90,8 @@ pub trait ScriptHost {
     fn used_memory_bytes(&self) -> u64;
     /// Writes the reply to the client.
     fn write_reply(&mut self, write: &mut dyn FnMut(&mut ReplyWriter<'_>));
+    /// Adds an error inside the reply to the statistics.
+    fn count_error(&self, code: &[u8]);
 }
 
 /// A function that a library has registered.

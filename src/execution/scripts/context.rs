@@ -395,6 +395,10 @@ impl ScriptHost for ScriptContext<'_, '_> {
     fn write_reply(&mut self, write: &mut dyn FnMut(&mut ReplyWriter<'_>)) {
         write(&mut self.cx.reply);
     }
+
+    fn count_error(&self, code: &[u8]) {
+        self.cx.engine().statistics.count_error(code);
+    }
 }
 
 impl ScriptContext<'_, '_> {
