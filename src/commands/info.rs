@@ -22,6 +22,7 @@ use crate::execution::admission::Admission;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
+use crate::metrics::slow_log::LogKind;
 use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::DbIndex;
@@ -457,13 +458,14 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("total_connections_received", shared.connections_received.get());
     text.field("total_commands_processed", engine.statistics.worker_total(|stats| stats.commands_processed.get()));
     text.field("instantaneous_ops_per_sec", per_second(RateMetric::Commands));
-    text.field("total_net_input_bytes", engine.statistics.worker_total(|stats| stats.net_input_bytes.get()));
+    text.field("total_net_input_bytes", engine.statistics.input_bytes());
     text.field("total_net_output_bytes", engine.statistics.worker_total(|stats| stats.net_output_bytes.get()));
-    text.zeros(&["total_net_repl_input_bytes", "total_net_repl_output_bytes"]);
+    text.field("total_net_repl_input_bytes", engine.statistics.replication_input_bytes());
+    text.field("total_net_repl_output_bytes", engine.statistics.replication_output_bytes());
     text.ratio("instantaneous_input_kbps", kilobytes_per_second(RateMetric::InputBytes));
     text.ratio("instantaneous_output_kbps", kilobytes_per_second(RateMetric::OutputBytes));
-    text.ratio("instantaneous_input_repl_kbps", 0.0);
-    text.ratio("instantaneous_output_repl_kbps", 0.0);
+    text.ratio("instantaneous_input_repl_kbps", kilobytes_per_second(RateMetric::ReplicationInputBytes));
+    text.ratio("instantaneous_output_repl_kbps", kilobytes_per_second(RateMetric::ReplicationOutputBytes));
     text.field("rejected_connections", shared.rejected_connections.get());
     text.field("sync_full", shared.full_syncs.get());
     text.field("sync_partial_ok", shared.partial_syncs.get());
@@ -624,9 +626,20 @@ fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
         text.field("master_sync_perc", format!("{percent:.2}"));
         text.field("master_sync_last_io_seconds_ago", since_s(progress.last_read_ms));
     }
-    if !is_linked {
+    // The stream waits on the primary during a full sync.
+    text.zeros(&["replica_full_sync_buffer_size", "replica_full_sync_buffer_peak"]);
+    text.zeros(&["replicas_repl_buffer_size", "replicas_repl_buffer_peak"]);
+    text.field("master_current_sync_attempts", status.statistics.recent_attempts);
+    text.field("master_total_sync_attempts", status.statistics.attempts);
+    let mut down_ms = status.statistics.down_ms;
+    if is_linked {
+        text.field("master_link_up_since_seconds", since_s(status.statistics.up_since_ms));
+        text.field("master_client_io_thread", cx.engine().replication.role.link().map_or(0, |link| link.worker));
+    } else {
         text.field("master_link_down_since_seconds", since_s(status.down_since_ms));
+        down_ms += now_ms.saturating_sub(status.down_since_ms);
     }
+    text.field("total_disconnect_time_sec", down_ms / 1000);
     let fault = cx.engine().link_fault();
     text.field("master_link_stopped", u8::from(matches!(fault, Some(LinkFault::Stopped(_)))));
     if let Some(LinkFault::Stopped(reason) | LinkFault::Retrying(reason)) = fault {
@@ -668,12 +681,17 @@ fn command_stats(cx: &mut Cx<'_>, text: &mut InfoText) {
         }
         let us = engine.statistics.worker_total(|stats| stats.commands[index].nanos.get()) / 1000;
         let us_per_call = us as f64 / calls.max(1) as f64;
-        text.field(
-            &format!("cmdstat_{}", command.full_name),
-            format_args!(
-                "calls={calls},usec={us},usec_per_call={us_per_call:.2},rejected_calls={rejected},failed_calls={failed}"
-            ),
+        let mut line = format!(
+            "calls={calls},usec={us},usec_per_call={us_per_call:.2},rejected_calls={rejected},failed_calls={failed}"
         );
+        if let Some(slow) = engine.statistics.command_log(LogKind::Slow).totals_of(command.id.0) {
+            let [sum_ms, max_ms] = [slow.amount_sum, slow.amount_max].map(|time_us| time_us as f64 / 1000.0);
+            line += &format!(
+                ",slowlog_count={},slowlog_time_ms_sum={sum_ms:.2},slowlog_time_ms_max={max_ms:.2}",
+                slow.count
+            );
+        }
+        text.field(&format!("cmdstat_{}", command.full_name), line);
     }
 }
 

@@ -178,7 +178,14 @@ mod tests {
         let mut server = TestServer::with_config(|config| config.slowlog_log_slower_than = 0);
         server.expect(&[("PING", "+PONG\r\n"), ("SLOWLOG RESET", "+OK\r\n")]);
         assert!(server.run("INFO stats").contains("slowlog_commands_count:2\r\n"));
+        let has_counted_ping = |server: &mut TestServer| {
+            let text = server.run("INFO commandstats");
+            text.lines().any(|line| line.starts_with("cmdstat_ping:") && line.contains(",slowlog_count=1,slowlog_time"))
+        };
+        assert!(has_counted_ping(&mut server));
         server.run("CONFIG RESETSTAT");
         assert!(server.run("INFO stats").contains("slowlog_commands_count:1\r\n"));
+        server.run("PING");
+        assert!(has_counted_ping(&mut server));
     }
 }

@@ -381,7 +381,7 @@ impl Engine {
             if must_catch_up {
                 link.open_gap(Obstacle::MissedWrites);
             }
-            link.on_synced(connection.clone());
+            link.on_synced(connection.clone(), clock::steady_ms());
             // The old value may be an offset of another primary.
             role.durable_offset.store(0, Ordering::Relaxed);
             self.persistence.set_restriction(restriction::PRIMARY_DOWN, false);

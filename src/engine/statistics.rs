@@ -60,13 +60,28 @@ impl Statistics {
         self.workers.iter().map(|worker| counter(worker)).sum()
     }
 
+    /// Returns the bytes that the server has received from clients and from its primary.
+    pub fn input_bytes(&self) -> u64 {
+        self.worker_total(|stats| stats.net_input_bytes.get()) + self.totals.sync_input_bytes.get()
+    }
+
+    pub fn replication_input_bytes(&self) -> u64 {
+        self.worker_total(|stats| stats.replication_input_bytes.get()) + self.totals.sync_input_bytes.get()
+    }
+
+    pub fn replication_output_bytes(&self) -> u64 {
+        self.worker_total(|stats| stats.replication_output_bytes.get())
+    }
+
     /// Samples the rates. Called ten times a second.
     pub fn sample_rates(&self) {
         let now_ms = clock::unix_ms();
         let sample = |rate, reached| self.rates.sample(rate, now_ms, reached);
         sample(RateMetric::Commands, self.worker_total(|stats| stats.commands_processed.get()));
-        sample(RateMetric::InputBytes, self.worker_total(|stats| stats.net_input_bytes.get()));
+        sample(RateMetric::InputBytes, self.input_bytes());
         sample(RateMetric::OutputBytes, self.worker_total(|stats| stats.net_output_bytes.get()));
+        sample(RateMetric::ReplicationInputBytes, self.replication_input_bytes());
+        sample(RateMetric::ReplicationOutputBytes, self.replication_output_bytes());
         sample(RateMetric::Batches, self.worker_total(|stats| stats.reads_processed.get()));
     }
 

@@ -13,10 +13,12 @@ pub enum RateMetric {
     Commands,
     InputBytes,
     OutputBytes,
+    ReplicationInputBytes,
+    ReplicationOutputBytes,
     Batches,
 }
 
-const RATE_COUNT: usize = 4;
+const RATE_COUNT: usize = 6;
 
 #[derive(Default)]
 pub struct Rates(Mutex<[RateWindow; RATE_COUNT]>);

@@ -1,7 +1,7 @@
 //! The logs of SLOWLOG and COMMANDLOG: the latest commands that were slow or large, newest first. Other commands take no
 //! lock.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
 
@@ -66,7 +66,8 @@ pub struct SlowLog(Mutex<SlowLogEntries>);
 struct SlowLogEntries {
     newest_first: VecDeque<SlowLogEntry>,
     next_id: u64,
-    totals: LogTotals,
+    /// The totals of each command that was listed, by its id.
+    totals: BTreeMap<u16, LogTotals>,
 }
 
 /// Statistics of all entries since the last reset, also of those that were removed.
@@ -77,7 +78,24 @@ pub struct LogTotals {
     pub amount_max: u64,
 }
 
+impl LogTotals {
+    fn plus(self, other: LogTotals) -> LogTotals {
+        LogTotals {
+            count: self.count + other.count,
+            amount_sum: self.amount_sum + other.amount_sum,
+            amount_max: self.amount_max.max(other.amount_max),
+        }
+    }
+}
+
 impl SlowLog {
+    /// Adds a call of the command with the id `command` to the totals.
+    pub fn count(&self, command: u16, amount: u64) {
+        let mut entries = self.0.lock();
+        let totals = entries.totals.entry(command).or_default();
+        *totals = totals.plus(LogTotals { count: 1, amount_sum: amount, amount_max: amount });
+    }
+
     /// Adds a command. Removes the oldest entries if there are too many.
     pub fn record(
         &self,
@@ -91,9 +109,6 @@ impl SlowLog {
         let mut entries = self.0.lock();
         let id = entries.next_id;
         entries.next_id += 1;
-        let LogTotals { count, amount_sum, amount_max } = entries.totals;
-        entries.totals =
-            LogTotals { count: count + 1, amount_sum: amount_sum + amount, amount_max: amount_max.max(amount) };
         let arguments = shorten_arguments(arguments, limits);
         let client_name = client_name[..client_name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
         entries.newest_first.push_front(SlowLogEntry { id, unix_seconds, amount, arguments, peer, client_name });
@@ -106,11 +121,16 @@ impl SlowLog {
     }
 
     pub fn totals(&self) -> LogTotals {
-        self.0.lock().totals
+        self.0.lock().totals.values().copied().fold(LogTotals::default(), LogTotals::plus)
+    }
+
+    /// Returns the totals of the command with this id, or `None` if it was not listed.
+    pub fn totals_of(&self, command: u16) -> Option<LogTotals> {
+        self.0.lock().totals.get(&command).copied()
     }
 
     pub fn reset_totals(&self) {
-        self.0.lock().totals = LogTotals::default();
+        self.0.lock().totals.clear();
     }
 
     pub fn len(&self) -> usize {

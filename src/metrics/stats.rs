@@ -10,6 +10,10 @@ pub struct WorkerStats {
     pub commands_processed: Counter,
     pub net_input_bytes: Counter,
     pub net_output_bytes: Counter,
+    /// The part of `net_input_bytes` that the primary has sent.
+    pub replication_input_bytes: Counter,
+    /// The part of `net_output_bytes` that has full syncs and the replication stream.
+    pub replication_output_bytes: Counter,
     pub keyspace_hits: Counter,
     pub keyspace_misses: Counter,
     pub expired_keys: Counter,
@@ -57,6 +61,8 @@ impl WorkerStats {
             commands_processed: Counter::zero(),
             net_input_bytes: Counter::zero(),
             net_output_bytes: Counter::zero(),
+            replication_input_bytes: Counter::zero(),
+            replication_output_bytes: Counter::zero(),
             keyspace_hits: Counter::zero(),
             keyspace_misses: Counter::zero(),
             expired_keys: Counter::zero(),
@@ -75,6 +81,8 @@ impl WorkerStats {
             &self.commands_processed,
             &self.net_input_bytes,
             &self.net_output_bytes,
+            &self.replication_input_bytes,
+            &self.replication_output_bytes,
             &self.keyspace_hits,
             &self.keyspace_misses,
             &self.expired_keys,
@@ -143,6 +151,8 @@ pub struct SharedStats {
     pub defrag_ms: SharedCounter,
     /// Total time with memory above its limit. A period is added only when it ends.
     pub eviction_exceeded_us: SharedCounter,
+    /// Bytes that this replica has received in full syncs.
+    pub sync_input_bytes: SharedCounter,
     pub full_syncs: SharedCounter,
     pub partial_syncs: SharedCounter,
     /// Requests for a partial sync that needed a full sync.
@@ -176,6 +186,7 @@ impl SharedStats {
             &self.defrag_misses,
             &self.defrag_ms,
             &self.eviction_exceeded_us,
+            &self.sync_input_bytes,
             &self.full_syncs,
             &self.partial_syncs,
             &self.refused_partial_syncs,

@@ -101,6 +101,19 @@ pub enum LinkFault {
     Retrying(String),
 }
 
+/// Statistics of the link to one primary, for INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LinkStatistics {
+    /// Number of attempts to connect.
+    pub attempts: u64,
+    /// Number of attempts since the last loss of a connection.
+    pub recent_attempts: u64,
+    /// Time at which the last sync has ended.
+    pub up_since_ms: u64,
+    /// Duration of all periods without a connection that have ended.
+    pub down_ms: u64,
+}
+
 /// The status of a replica for INFO, ROLE and the cluster. All times are values of `clock::steady_ms`.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicaStatus {
@@ -114,6 +127,7 @@ pub struct ReplicaStatus {
     pub unapplied_bytes: u64,
     pub data: ShardData,
     pub link_end: LinkEnd,
+    pub statistics: LinkStatistics,
 }
 
 /// The link to one primary. `C` is the handle of a connection.
@@ -136,6 +150,7 @@ pub struct LinkToPrimary<C> {
     primary_offset: u64,
     /// True if the data set comes from the server at this address.
     has_followed: bool,
+    statistics: LinkStatistics,
 }
 
 impl<C> LinkToPrimary<C> {
@@ -153,6 +168,7 @@ impl<C> LinkToPrimary<C> {
             gap: Gap::None,
             primary_offset: 0,
             has_followed: false,
+            statistics: LinkStatistics::default(),
         }
     }
 
@@ -196,6 +212,7 @@ impl<C> LinkToPrimary<C> {
             unapplied_bytes: 0,
             data: self.data,
             link_end: self.end,
+            statistics: self.statistics,
         }
     }
 
@@ -219,6 +236,8 @@ impl<C> LinkToPrimary<C> {
         if let Some((pause, _)) = &mut self.pause {
             pause.end();
         }
+        self.statistics.attempts += 1;
+        self.statistics.recent_attempts += 1;
         self.enter(LinkState::Connecting);
     }
 
@@ -255,11 +274,13 @@ impl<C> LinkToPrimary<C> {
     }
 
     /// Ends an attempt that has succeeded. The data set is now at a position in the stream of the primary.
-    pub fn on_synced(&mut self, connection: C) {
+    pub fn on_synced(&mut self, connection: C, now_ms: u64) {
         assert!(self.connection.replace(connection).is_none(), "a replica has one link");
         (self.data, self.end, self.fault, self.pause) = (ShardData::Synced, LinkEnd::Unknown, None, None);
         self.gap.on_synced(self.primary_offset);
         self.has_followed = true;
+        self.statistics.up_since_ms = now_ms;
+        self.statistics.down_ms += now_ms.saturating_sub(self.down_since_ms);
         self.enter(LinkState::Connected);
     }
 
@@ -275,6 +296,7 @@ impl<C> LinkToPrimary<C> {
     pub fn on_lost(&mut self, end: LinkEnd, last_received_ms: u64, now_ms: u64) {
         assert!(self.connection.take().is_some(), "only a connection can be lost");
         (self.end, self.last_received_ms, self.down_since_ms) = (end, last_received_ms, now_ms);
+        self.statistics.recent_attempts = 0;
         self.enter(LinkState::Connect);
     }
 
@@ -358,7 +380,7 @@ mod tests {
         link.begin_handshake(0);
         link.on_sync_progress(IncomingSyncProgress::default());
         assert_eq!((link.state.name(), link.data, link.fault().is_some()), ("sync", ShardData::Missing, true));
-        link.on_synced("socket");
+        link.on_synced("socket", 25);
         assert_eq!((link.state, link.data, link.fault()), (LinkState::Connected, ShardData::Synced, None));
         link.on_lost(LinkEnd::Drained, 30, 40);
         let ReplicaStatus { link_state, last_received_ms, down_since_ms, data, .. } = link.status();
@@ -367,8 +389,10 @@ mod tests {
             (LinkState::Connect, 30, 40, ShardData::Synced)
         );
         assert_eq!(link.status().link_end, LinkEnd::Drained);
-        link.on_synced("socket");
+        link.begin_attempt();
+        link.on_synced("socket", 47);
         assert_eq!(link.status().link_end, LinkEnd::Unknown);
+        assert_eq!(link.statistics, LinkStatistics { attempts: 3, recent_attempts: 1, up_since_ms: 47, down_ms: 22 });
     }
 
     #[test]
@@ -385,7 +409,7 @@ mod tests {
             [invalid(), LinkError::Closed, invalid()].map(|error| fail(&mut link, error)),
             [Some(2), None, Some(4)]
         );
-        link.on_synced("socket");
+        link.on_synced("socket", 25);
         link.on_lost(LinkEnd::Unknown, 0, 0);
         assert_eq!(fail(&mut link, invalid()), Some(2));
     }
@@ -412,7 +436,7 @@ mod tests {
         link.on_failure(&LinkError::ConnectTimeout, 0, 0);
         assert_eq!(link.gap().obstacle(50), Some(Obstacle::FailedCommand));
         link.end_handshake(100);
-        link.on_synced("socket");
+        link.on_synced("socket", 25);
         assert_eq!([99, 100].map(|offset| link.gap().obstacle(offset)), [Some(Obstacle::MissedWrites), None]);
     }
 
@@ -421,7 +445,7 @@ mod tests {
         let mut role = Role::default();
         assert_eq!(role.change(Some(PrimaryAddress::default()), 0), None);
         let generation = role.generation();
-        role.link_of(generation).unwrap().on_synced("socket");
+        role.link_of(generation).unwrap().on_synced("socket", 25);
         assert_eq!(role.change(Some(PrimaryAddress::default()), 0), Some("socket"));
         assert!(role.link_of(generation).is_none() && role.link().unwrap().data == ShardData::Missing);
         assert!(role.change(None, 0).is_none() && role.link().is_none());
@@ -431,7 +455,7 @@ mod tests {
     #[should_panic(expected = "Connected --> Connecting")]
     fn no_attempt_begins_while_the_link_is_up() {
         let mut link = link();
-        link.on_synced("socket");
+        link.on_synced("socket", 25);
         link.begin_attempt();
     }
 }

@@ -126,6 +126,11 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
         field("cluster_slots_ok", &(assigned - failed - suspected));
         field("cluster_slots_pfail", &suspected);
         field("cluster_slots_fail", &failed);
+        for (prefix, voters_only) in [("cluster_nodes", false), ("cluster_voting_nodes", true)] {
+            let nodes = || state.nodes().map(|(_, node)| node).filter(|node| !voters_only || node.is_voter());
+            field(&format!("{prefix}_pfail"), &nodes().filter(|node| node.is_suspected() && !node.is_failed()).count());
+            field(&format!("{prefix}_fail"), &nodes().filter(|node| node.is_failed()).count());
+        }
         field("cluster_known_nodes", &state.nodes().count());
         field("cluster_size", &state.voter_count());
         field("cluster_current_epoch", &state.current_epoch());
@@ -150,6 +155,7 @@ pub fn info_text(cx: &Cx<'_>) -> Result<String, ReplyError> {
             field(&format!("cluster_stats_messages_{direction}"), &counts.iter().sum::<u64>());
         }
         field("total_cluster_links_buffer_limit_exceeded", &links_over_limit);
+        field("cluster_slot_migration_active_tasks", &state.moves().iter().filter(|one| one.is_running()).count());
         field("total_cluster_published_messages_dropped", &cx.engine().cluster.outbox.dropped.get());
         text
     })

@@ -114,6 +114,7 @@ impl LiveLink {
                 self.sent_offset += count as u64;
                 self.client.output_bytes_total.fetch_add(count as u64, Ordering::Relaxed);
                 stats.net_output_bytes.add(count as u64);
+                stats.replication_output_bytes.add(count as u64);
                 stats.writes_processed.add(1);
             }
             if !has_more {

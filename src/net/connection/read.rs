@@ -86,6 +86,9 @@ impl Connection {
         self.is_new_pipeline = true;
         let stats = &worker.stats;
         stats.net_input_bytes.add(count as u64);
+        if self.is_link_to_primary() {
+            stats.replication_input_bytes.add(count as u64);
+        }
         stats.reads_processed.add(1);
         self.handle.reads_total.add(1);
         self.handle

@@ -103,6 +103,7 @@ impl Connection {
     /// Sends a chunk and empties it.
     fn send_chunk(&mut self, cx: &mut Context<'_>, chunk: &mut Vec<u8>, shared: &WorkerShared) {
         if !chunk.is_empty() {
+            shared.executor.worker.stats.replication_output_bytes.add(chunk.len() as u64);
             self.send_bytes(cx, chunk, &shared.executor);
         }
         chunk.clear();

@@ -1,7 +1,7 @@
 //! Tests of the counters of clients, and of the statistics of commands that do not run directly.
 
 use super::endings::wait_for_clients;
-use crate::support::{Client, Reply, Server, check, encode_command, start_cluster_with};
+use crate::support::{Client, Reply, Server, check, encode_command, start_cluster_with, wait_until};
 
 fn client_field(control: &mut Client, id: i64, name: &str) -> String {
     let line = control.run(&format!("CLIENT LIST ID {id}")).text().to_owned();
@@ -137,4 +137,26 @@ fn the_count_of_expiring_hashes_survives_the_emptying_of_a_large_table() {
     check(&mut client, &for_all("'DEL', '{h}' .. n"));
     check(&mut client, "HSETEX {h}1 EX 1000 FIELDS 1 a 1");
     assert!(client.info("keyspace", "db0").ends_with(",subexpiry=1"));
+}
+
+#[test]
+fn both_sides_count_the_bytes_of_replication() {
+    let servers = [Server::start(), Server::start()];
+    let [mut primary, mut replica] = servers.each_ref().map(Server::client);
+    let value = "x".repeat(10_000);
+    primary.command(&["SET", "in the full sync", &value]);
+    replica.run(&format!("REPLICAOF 127.0.0.1 {}", servers[0].port()));
+    wait_until("the link is up", || replica.info("replication", "master_link_status") == "up");
+    assert_eq!(replica.info("replication", "master_total_sync_attempts"), "1");
+    let bytes = |client: &mut Client, way: &str| -> usize {
+        client.info("stats", &format!("total_net_repl_{way}_bytes")).parse().unwrap()
+    };
+    assert!(bytes(&mut primary, "output") > 0 && bytes(&mut replica, "input") > 0);
+    check(&mut primary, "CONFIG RESETSTAT");
+    check(&mut replica, "CONFIG RESETSTAT");
+    primary.command(&["SET", "in the stream", &value]);
+    wait_until("both have counted the write", || {
+        [bytes(&mut primary, "output"), bytes(&mut replica, "input")].iter().all(|sum| (10_000..11_000).contains(sum))
+    });
+    assert_eq!([bytes(&mut primary, "input"), bytes(&mut replica, "output")], [0, 0]);
 }

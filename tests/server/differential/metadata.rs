@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Servers;
-use crate::support::{Program, Reply};
+use crate::support::{Program, Reply, Server, wait_until};
 
 /// The parts of a command in the reply of COMMAND, without the subcommands.
 const PARTS: [&str; 9] = ["name", "arity", "flags", "first key", "last key", "step", "categories", "tips", "keys"];
@@ -76,9 +76,21 @@ fn replies_have_all_fields_of_redis_8_and_valkey() {
                 client.run("SET key value");
                 field_names(command, &client.run(command))
             });
-            let is_expected = |name: &&String| !MISSING_FIELDS.iter().any(|start| name.starts_with(start));
-            let missing: Vec<&String> = oracle.difference(&tested).filter(is_expected).collect();
-            assert!(missing.is_empty(), "{command} lacks these fields of {program:?}: {missing:?}");
+            assert_has_fields(&tested, &oracle, &format!("{command} of {program:?}"));
         }
+        let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+        let [tested, oracle] = [&servers.tested, &servers.oracle].map(|server| {
+            let mut client = server.client();
+            client.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+            wait_until("the link is up", || client.info("replication", "master_link_status") == "up");
+            field_names("INFO", &client.run("INFO replication"))
+        });
+        assert_has_fields(&tested, &oracle, &format!("INFO of a replica with {program:?}"));
     }
+}
+
+fn assert_has_fields(tested: &BTreeSet<String>, oracle: &BTreeSet<String>, source: &str) {
+    let is_expected = |name: &&String| !MISSING_FIELDS.iter().any(|start| name.starts_with(start));
+    let missing: Vec<&String> = oracle.difference(tested).filter(is_expected).collect();
+    assert!(missing.is_empty(), "these fields of {source} are missing: {missing:?}");
 }

@@ -101,7 +101,9 @@ impl Read for SyncSource<'_> {
         self.incoming.consume(&into[..count]);
         let IncomingSync { total_bytes, read_bytes, .. } = self.incoming;
         let progress = IncomingSyncProgress { total_bytes, read_bytes, last_read_ms: clock::steady_ms() };
-        self.attempt.link.engine.replication.role.set_sync_progress(self.attempt.generation, progress);
+        let engine = &self.attempt.link.engine;
+        engine.replication.role.set_sync_progress(self.attempt.generation, progress);
+        engine.statistics.totals.sync_input_bytes.add(count as u64);
         Ok(count)
     }
 }
