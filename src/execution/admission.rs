@@ -34,6 +34,9 @@ pub const LOADING_DATA_SET: &str = "LOADING Redis is loading the dataset in memo
 pub const READ_ONLY_REPLICA: &str = "READONLY You can't write against a read only replica.";
 pub const STALE_REPLICA: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 
+/// While memory is full, a transaction of this size accepts no further command.
+const FULL_MEMORY_QUEUE_BYTES_MAX: usize = 4 << 20;
+
 /// The source of a command.
 pub enum Caller<'a> {
     /// A client. In a transaction, the command will be queued.
@@ -426,15 +429,14 @@ pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
     Ok(())
 }
 
-/// Returns true if the command must be rejected while memory is full. A transaction needs memory for each queued
-/// command.
+/// Returns true if the command must be rejected while memory is full.
 fn needs_memory(session: &Session, command: &Command) -> bool {
     let Some(transaction) = &session.transaction else { return command.has(DENYOOM) };
     if command.has(RUNS_QUEUE) {
         let mut queue = transaction.queue.iter().map(|queued| registry::by_id(CommandId(queued.command)));
         return queue.any(|queued| queued.has(DENYOOM));
     }
-    !command.has(NEVER_QUEUED)
+    command.has(DENYOOM) || !command.has(NEVER_QUEUED) && transaction.queue_bytes > FULL_MEMORY_QUEUE_BYTES_MAX
 }
 
 /// Returns the maximum log space for the effects of a transaction, in bytes. Includes the removal of watched keys that

@@ -42,12 +42,22 @@ fn writes_are_refused_when_memory_is_full() {
         SET key v                                    => -OOM command not allowed when used memory > 'maxmemory'.
         EXEC                                         => -EXECABORT Transaction discarded because of previous errors.
         MULTI                                        => +OK
-        GET key                                      => -OOM command not allowed when used memory > 'maxmemory'.
-        EXEC                                         => -EXECABORT Transaction discarded because of previous errors.
+        STRLEN key                                   => +QUEUED
+        DEL key                                      => +QUEUED
+        EXEC                                         => [:0 :0]
         CONFIG SET maxmemory 0                       => +OK
         SET key value                                => +OK
         "#,
     );
+}
+
+#[test]
+fn a_transaction_of_reads_cannot_grow_without_limit_while_memory_is_full() {
+    let server = Server::start_with(&["--maxmemory", "1"]);
+    let (mut client, key) = (server.client(), "k".repeat(3 << 20));
+    client.run("MULTI");
+    assert_eq!([(); 3].map(|()| client.command(&["GET", &key]).is_error()), [false, false, true]);
+    assert!(!client.run("DISCARD").is_error());
 }
 
 /// Writes 2,000 keys to a server with 1 MB of free memory. Returns the number of keys that still exist, and the number
