@@ -325,6 +325,7 @@ impl Engine {
         }
         self.cluster.awaits_acks.store(state.awaits_acks(), Ordering::SeqCst);
         self.cluster.imports.can_free_imported_keys.store(state.can_free_imported_keys(), Ordering::Relaxed);
+        self.cluster.imports.has_running_import.store(state.has_running_import(), Ordering::Relaxed);
         let permission_ms = state.serving_until_ms();
         self.cluster.write_permission_until_ms.store(permission_ms, Ordering::Release);
         if actions.iter().any(|action| matches!(action, Action::UpdateTopology)) {

@@ -147,14 +147,15 @@ impl Evictor {
             let propagator = Propagator::for_engine(engine, sink, lane, true);
             self.free_memory(&EvictionRun { engine, config, propagator, now_ms, clock }, excess)
         };
-        if result == EvictionResult::Failed && engine.cluster.imports.can_free_keys() {
-            let can_evict_later = !is_forbidden && !is_volatile(config.maxmemory_policy);
-            result = if can_evict_later && excess <= config.maxmemory / IMPORT_EXCESS_DIVISOR {
-                EvictionResult::Running
-            } else {
-                engine.cluster.imports.give_up_for_memory();
-                EvictionResult::UnderLimit
-            };
+        if result == EvictionResult::Failed {
+            let imports = &engine.cluster.imports;
+            let can_evict_later = imports.is_any_running() && !is_forbidden && !is_volatile(config.maxmemory_policy);
+            if can_evict_later && excess <= config.maxmemory / IMPORT_EXCESS_DIVISOR {
+                result = EvictionResult::Running;
+            } else if imports.can_free_keys() {
+                imports.give_up_for_memory();
+                result = EvictionResult::UnderLimit;
+            }
         }
         if result == EvictionResult::UnderLimit {
             engine.memory.over_limit_timer.stop(engine);

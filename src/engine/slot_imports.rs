@@ -99,6 +99,8 @@ pub struct SlotImports {
     all: Mutex<Vec<Arc<SlotImport>>>,
     /// A copy of `ClusterState::can_free_imported_keys`, which workers read without the lock of the cluster.
     pub(super) can_free_imported_keys: AtomicBool,
+    /// A copy of `ClusterState::has_running_import`.
+    pub(super) has_running_import: AtomicBool,
 }
 
 impl SlotImports {
@@ -108,6 +110,11 @@ impl SlotImports {
 
     fn remove(&self, import: &SlotImport) {
         self.all.lock().retain(|other| other.client.id != import.client.id);
+    }
+
+    /// Returns true from the start of an import until the end of its handover.
+    pub(super) fn is_any_running(&self) -> bool {
+        self.has_running_import.load(Ordering::Relaxed)
     }
 
     /// Returns true if [`SlotImports::give_up_for_memory`] would free memory soon.

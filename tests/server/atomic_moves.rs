@@ -236,7 +236,12 @@ fn a_cache_takes_a_slot_that_is_as_large_as_its_limit() {
     send_all(&mut source, (0..200).map(|at| format!("SETRANGE {{bar}}{at} 100000 x")));
     let limit = source.info("memory", "used_memory").parse::<u64>().unwrap() - 1_000_000;
     check(&mut target, &format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-lru"));
-    move_slots(&nodes[0], &nodes[1]);
+    assert_eq!(begin_move(&nodes[0], &nodes[1], RANGE), Reply::ok());
+    wait_within(SILENT_TIMEOUT, "the move has ended", || {
+        assert_eq!(target.run("SET {foo} x"), Reply::ok());
+        ["success", "failed"].contains(&last_move(&nodes[0], "state").as_str())
+    });
+    assert_eq!(last_move(&nodes[0], "state"), "success");
     wait_until("the target has evicted the excess", || (150..200).contains(&target.run("DBSIZE").integer()));
 }
 

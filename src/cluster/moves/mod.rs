@@ -229,6 +229,11 @@ impl ClusterState {
         self.moves.running.iter().any(|one| one.phase.waits_for_copies())
     }
 
+    /// Returns true if this node is the target of a running move.
+    pub fn has_running_import(&self) -> bool {
+        self.moves.running.iter().any(|one| one.is_import)
+    }
+
     /// Returns true if this node has imported keys that it can give up to free memory, or is removing them.
     pub fn can_free_imported_keys(&self) -> bool {
         let can_free = |one: &Move| {
