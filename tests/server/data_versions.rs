@@ -144,6 +144,13 @@ fn a_backup_of_format_1_is_restored() {
 }
 
 #[test]
+fn a_nodes_file_keeps_its_sets_votes_and_times() {
+    let text = include_str!("../fixtures/nodes-with-sets.conf");
+    let state = ClusterState::from_config_text(text, Settings { has_log: true, ..Settings::default() }, 1).unwrap();
+    assert_eq!(state.config_text().lines().last(), text.lines().last());
+}
+
+#[test]
 fn a_nodes_file_keeps_its_moves() {
     let text = include_str!("../fixtures/nodes-with-moves.conf");
     let state = ClusterState::from_config_text(text, Settings { has_log: true, ..Settings::default() }, 1).unwrap();
