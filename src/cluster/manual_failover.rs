@@ -205,7 +205,8 @@ impl ClusterState {
 
     /// Reads what a heartbeat of the primary says about a manual failover.
     pub(super) fn read_handover(&mut self, header: &Header, extensions: &Extensions) {
-        if extensions.asks_for_takeover && !self.manual_failover.is_running() {
+        // A new failover would end at once, and the primary would answer its request with the next offer.
+        if extensions.asks_for_takeover && !self.manual_failover.is_running() && !self.lacks_vote_of_primary() {
             tracing::warn!("The primary asks this node to take over.");
             self.begin_manual_failover(false);
         }
@@ -243,12 +244,7 @@ impl ClusterState {
             Phase::CatchingUp { id, offset } if self.has_stream_until(id, offset) => {
                 self.manual_failover.phase = Phase::CanStart { id };
             }
-            // A failed primary cannot vote, so only a normal election can succeed.
-            Phase::CanStart { id: Some(_) }
-                if self.election.is_handover() && self.my_primary().is_some_and(|key| self.node(key).is_failed()) =>
-            {
-                self.reset_manual_failover();
-            }
+            Phase::CanStart { id: Some(_) } if self.lacks_vote_of_primary() => self.reset_manual_failover(),
             Phase::Offering { replica } | Phase::Syncing { replica } if !self.nodes.contains_key(&replica) => {
                 self.reset_manual_failover();
             }
@@ -257,6 +253,11 @@ impl ClusterState {
             _ => {}
         }
         self.request_pause();
+    }
+
+    /// Returns true if the running election needs the vote of a failed primary. Only a normal election can succeed then.
+    fn lacks_vote_of_primary(&self) -> bool {
+        self.election.is_handover() && self.my_primary().is_some_and(|key| self.node(key).is_failed())
     }
 
     /// Returns true if this replica has the stream of its primary up to `offset`.
