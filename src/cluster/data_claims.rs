@@ -11,20 +11,21 @@
 //! is behind becomes doubtful, and hands over (`own_data`).
 //!
 //! The file nodes.conf can be as old as the data. So a claim counts only if its sender knew the newest set. A primary
-//! without a proof announces no set that could replace a newer one.
+//! without a proof announces no set that could replace a newer one. `forgotten_role` brings back its epoch and slots.
 
 use super::in_sync_set::{InSyncSet, SetVersion};
-use super::message::{Extensions, Header, HeartbeatKind, cairn_flag};
+use super::message::{Extensions, HeartbeatKind, cairn_flag};
 use super::node::{Node, NodeKey, flag};
 use super::node_id::NodeId;
 use super::own_data::OwnData;
 use super::state::ClusterState;
-use super::step::Action;
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::takeover::Obstacle;
 
 /// Without `replica-acks`, a restarted replica waits this many node timeouts for a replica with a better claim.
 const BETTER_REPLICA_TIMEOUTS: u64 = 3;
+/// Time between two warnings of a node that waits for other members.
+const ADVICE_PERIOD_MS: u64 = 60_000;
 
 /// What a node tells its shard about its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,6 +174,49 @@ impl ClusterState {
             let links = self.connected_links(|_, node| node.ping_sent_ms == 0 && set.members.contains(&node.id));
             links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         }
+        if self.environment.now_ms >= self.next_advice_ms
+            && let Some(advice) = self.advice()
+        {
+            tracing::warn!("{advice}");
+            self.next_advice_ms = self.environment.now_ms + ADVICE_PERIOD_MS;
+        }
+    }
+
+    /// Returns what an operator can do, if the shard is down because this node may lack acknowledged writes.
+    pub(super) fn advice(&self) -> Option<String> {
+        let set = self.in_sync_set(self.myself()).filter(|_| !self.has_just_started())?;
+        let primary = self.my_primary().map(|key| self.node(key));
+        let is_waiting = match primary {
+            Some(primary) => primary.is_failed() && self.stored_claim.is_some() && !self.can_prove_data(),
+            None => self.may_lack_writes_of_replicas(),
+        };
+        if !is_waiting {
+            return None;
+        }
+        let members = set.members.iter().filter_map(|id| self.find(id)).filter(|key| *key != self.myself);
+        let (running, absent): (Vec<&Node>, Vec<&Node>) =
+            members.map(|key| self.node(key)).partition(|node| !node.has(flag::FAILED | flag::SUSPECTED));
+        let has_data = |node: &&Node| self.claim_of(&node.id, set).history().is_some();
+        let holders: Vec<&Node> = running.into_iter().filter(has_data).collect();
+        let absent: Vec<&str> = absent.iter().map(|node| node.id.as_str()).collect();
+        let remedy = match holders.first() {
+            _ if holders.iter().any(|node| node.is_candidate()) => return None,
+            Some(node) if node.has(flag::NO_FAILOVER) => format!(
+                "The node {} may have them, but has cluster-replica-no-failover. Send it CLUSTER FAILOVER{}",
+                node.id,
+                if primary.is_some() { " FORCE" } else { "" }
+            ),
+            _ if absent.is_empty() => return None,
+            _ if primary.is_some() => format!(
+                "Start the nodes {}. If they are lost for good, send CLUSTER FAILOVER FORCE to the replica with the \
+                 highest offset",
+                absent.join(", ")
+            ),
+            _ => {
+                format!("Start the nodes {}. If they are lost for good, use `cairn cluster remove`", absent.join(", "))
+            }
+        };
+        Some(format!("The shard is down, because this node may lack acknowledged writes. {remedy}."))
     }
 
     /// Returns true if a majority has answered this primary. The answers have the newest set of its shard.
@@ -273,33 +317,6 @@ impl ClusterState {
         let claim = extensions.data_claim.clone().or_else(missing);
         let set = sets.iter().filter(|set| set.members.contains(&node.id)).map(|set| set.version).max();
         self.node_mut(sender).data_claim = claim.map(|claim| Box::new(ReceivedClaim { claim, set }));
-    }
-
-    // ---- a nodes.conf from before a promotion -------------------------------------------------------------------
-
-    /// Returns true if the primary of this node says that it follows this node. Its slots must stay until the newest
-    /// set shows who is right.
-    pub(super) fn may_have_forgotten_promotion(&self, sender: NodeKey, header: &Header) -> bool {
-        let is_cycle = self.my_primary() == Some(sender) && header.primary == Some(self.myself().id);
-        is_cycle && self.settings.replica_acks > 0 && !self.has_proven_data()
-    }
-
-    /// Makes this replica a doubtful primary. It has received a set that it has announced itself in this epoch. So its
-    /// directory is older than its promotion, and the shard has no primary unless this node hands over.
-    pub(super) fn resume_forgotten_promotion(&mut self, epoch: u64) {
-        let Some(old) = self.my_primary() else { return };
-        tracing::warn!("This node is the primary of its shard, but its directory is older than its promotion.");
-        self.node_mut(self.myself).config_epoch = epoch;
-        self.set_primary(self.myself);
-        self.reset_announcement();
-        self.reset_manual_failover();
-        self.set_own_data(OwnData::Doubtful);
-        self.actions.push(Action::BecomePrimary);
-        let slots = self.node(old).slots.clone();
-        slots.iter().for_each(|slot| self.set_owner(slot, Some(self.myself)));
-        self.changes.commitment = true;
-        self.update_health();
-        self.confirm_ownership();
     }
 }
 

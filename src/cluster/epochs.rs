@@ -42,9 +42,10 @@ impl ClusterState {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
         }
+        let has_epoch = matches!(body, Body::Heartbeat { .. }) && !self.may_have_forgotten_promotion(sender, header);
         let node = self.node_mut(sender);
         node.offset = header.offset;
-        if header.config_epoch > node.config_epoch && matches!(body, Body::Heartbeat { .. }) {
+        if header.config_epoch > node.config_epoch && has_epoch {
             node.config_epoch = header.config_epoch;
             self.changes.commitment = true;
         }

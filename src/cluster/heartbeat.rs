@@ -250,6 +250,7 @@ impl ClusterState {
         }
         self.read_identity(sender, header, extensions);
         self.read_in_sync_sets(sender, &extensions.in_sync_sets);
+        self.resume_forgotten_role(header);
         self.read_data_claim(sender, extensions);
         self.read_open_votes(&extensions.open_votes);
         self.close_votes(header, extensions, is_answer);

@@ -13,6 +13,7 @@
 //! | `in_sync_votes` | a voter confirms a primary or votes against it, never both |
 //! | `own_data` | a member knows if it has lost writes |
 //! | `data_claims` | a member that has started again proves that its directory is no old copy |
+//! | `forgotten_role` | a primary with an old copy gets its epoch and its slots back from its replicas |
 //!
 //! All nodes store the newest set that each primary has announced, because each replica can become a voter. Any node
 //! may forward a set. A voter that knows no set of a shard may vote for any replica of this shard. This is safe,
@@ -125,9 +126,6 @@ impl ClusterState {
                 if self.newest_set(self.myself()) == Some(set) {
                     // Another node has replaced this primary, or this primary has an old nodes.conf.
                     self.acks_period = None;
-                    if set.primary == self.myself().id && !set.members.is_empty() && !self.has_proven_data() {
-                        self.resume_forgotten_promotion(set.version.epoch);
-                    }
                 }
             }
         }

@@ -19,6 +19,7 @@ mod election;
 mod epochs;
 mod failure;
 mod forced_votes;
+mod forgotten_role;
 mod gossip;
 mod handshake;
 mod health;

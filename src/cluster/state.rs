@@ -125,6 +125,8 @@ pub struct ClusterState {
     pub(super) own_data: OwnData,
     /// The position from the start of this node, until it is proven.
     pub(super) stored_claim: Option<StoredClaim>,
+    /// Earliest time of the next warning that this node waits for a proof.
+    pub(super) next_advice_ms: u64,
     /// Time when this node last replaced its primary, or 0.
     pub(super) promoted_ms: u64,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
@@ -186,6 +188,7 @@ impl ClusterState {
             acks_period: None,
             own_data: OwnData::Complete,
             stored_claim: None,
+            next_advice_ms: 0,
             promoted_ms: 0,
             forgotten: BTreeMap::new(),
             has_recent_config: false,

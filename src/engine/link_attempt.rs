@@ -46,7 +46,10 @@ impl Engine {
             history: self.stream_history(),
             was_primary,
             has_followed: has_followed && !was_primary,
-            must_catch_up: matches!(gap, Gap::Open(Obstacle::StoredPosition | Obstacle::MissedWrites)),
+            must_catch_up: matches!(
+                gap,
+                Gap::Open(Obstacle::CatchingUp | Obstacle::StoredPosition | Obstacle::MissedWrites)
+            ),
             must_promote_target: self.replication.failover.is_handing_over(),
             copy_slots: None,
         }

@@ -379,7 +379,7 @@ impl Engine {
         let must_catch_up = self.cluster.read(on_sync) == Some(true);
         let attach = |link: &mut Link| {
             if must_catch_up {
-                link.open_gap(Obstacle::MissedWrites);
+                link.open_gap(Obstacle::CatchingUp);
             }
             link.on_synced(connection.clone(), clock::steady_ms());
             // The old value may be an offset of another primary.

@@ -11,6 +11,7 @@
 //!
 //! | obstacle | Sentinel, `/readyz` | election | election with `replica-acks` | handover |
 //! |---|---|---|---|---|
+//! | `CatchingUp` | no, with `replica-acks` | yes | the members compare their data | yes |
 //! | `StoredPosition` | no, with `replica-acks` | no, unless old data is accepted | the members compare their data | yes |
 //! | `MissedWrites`, `NoPosition` | no | no, unless old data is accepted | the members compare their data | yes |
 //! | all others | no | no | no | no |
@@ -18,6 +19,9 @@
 /// A reason against a takeover. A later variant is more serious.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
+    /// The replica has synced after its start, and still lacks earlier writes. It is like a replica that lags, but it
+    /// may have acknowledged these writes before.
+    CatchingUp,
     /// The position comes from the disk, and the directory may be an old copy.
     StoredPosition,
     /// The primary has offered writes that this replica has not run.
@@ -50,8 +54,9 @@ impl Obstacle {
         match (self, takeover) {
             (Obstacle::FailedCommand | Obstacle::LogStopped | Obstacle::BehindReplica | Obstacle::Loading, _) => true,
             (_, Takeover::InSyncElection | Takeover::Handover) => false,
+            (Obstacle::CatchingUp, Takeover::Election { .. }) => false,
             (_, Takeover::Election { accepts_old_data }) => !accepts_old_data,
-            (Obstacle::StoredPosition, Takeover::Chosen { needs_acks }) => needs_acks,
+            (Obstacle::CatchingUp | Obstacle::StoredPosition, Takeover::Chosen { needs_acks }) => needs_acks,
             (Obstacle::MissedWrites | Obstacle::NoPosition, Takeover::Chosen { .. }) => true,
         }
     }
@@ -64,6 +69,7 @@ impl Obstacle {
     /// Returns the word that INFO shows.
     pub fn name(self) -> &'static str {
         match self {
+            Obstacle::CatchingUp => "catching-up",
             Obstacle::StoredPosition => "stored-position",
             Obstacle::MissedWrites => "missed-writes",
             Obstacle::NoPosition => "no-position",
@@ -77,7 +83,7 @@ impl Obstacle {
     pub fn sentence(self) -> &'static str {
         match self {
             Obstacle::StoredPosition => "The replica has not synced since its start, so its data may be old.",
-            Obstacle::MissedWrites => "The replica has not caught up with its primary.",
+            Obstacle::CatchingUp | Obstacle::MissedWrites => "The replica has not caught up with its primary.",
             Obstacle::NoPosition => "The replica does not have the data of its primary.",
             Obstacle::FailedCommand => "The replica has stopped at a command of its primary.",
             Obstacle::LogStopped => "The replica cannot write its log.",
@@ -95,6 +101,7 @@ pub enum Gap {
     Open(Obstacle),
     CatchingUp {
         primary_offset: u64,
+        obstacle: Obstacle,
     },
 }
 
@@ -111,8 +118,11 @@ impl Gap {
 
     /// `primary_offset` is the end of the stream of the primary during the handshake, or 0 if it is unknown.
     pub fn on_synced(&mut self, primary_offset: u64) {
-        if *self != Gap::None {
-            *self = Gap::CatchingUp { primary_offset };
+        if let Gap::Open(reason) | Gap::CatchingUp { obstacle: reason, .. } = *self {
+            // A replica that has failed to follow may fail again at the same place.
+            let obstacle =
+                if reason <= Obstacle::StoredPosition { Obstacle::CatchingUp } else { Obstacle::MissedWrites };
+            *self = Gap::CatchingUp { primary_offset, obstacle };
         }
     }
 
@@ -120,7 +130,7 @@ impl Gap {
         match self {
             Gap::None => None,
             Gap::Open(reason) => Some(reason),
-            Gap::CatchingUp { primary_offset } => (offset < primary_offset).then_some(Obstacle::MissedWrites),
+            Gap::CatchingUp { primary_offset, obstacle } => (offset < primary_offset).then_some(obstacle),
         }
     }
 }
@@ -136,10 +146,13 @@ mod tests {
         assert_eq!(gap.obstacle(0), None, "a replica that only lags has no gap");
         gap.open(Obstacle::StoredPosition);
         gap.on_synced(100);
-        assert_eq!([99, 100].map(|offset| gap.obstacle(offset)), [Some(Obstacle::MissedWrites), None]);
+        assert_eq!([99, 100].map(|offset| gap.obstacle(offset)), [Some(Obstacle::CatchingUp), None]);
         let mut interrupted = gap;
         interrupted.settle(99);
-        assert_eq!(interrupted.obstacle(1000), Some(Obstacle::MissedWrites));
+        assert_eq!(interrupted.obstacle(1000), Some(Obstacle::CatchingUp));
+        interrupted.open(Obstacle::MissedWrites);
+        interrupted.on_synced(100);
+        assert_eq!(interrupted.obstacle(99), Some(Obstacle::MissedWrites));
         gap.settle(100);
         gap.on_synced(500);
         assert_eq!(gap.obstacle(100), None);
@@ -168,6 +181,7 @@ mod tests {
             (Obstacle::LogStopped, [true; 6]),
             (Obstacle::MissedWrites, [true, true, true, false, false, false]),
             (Obstacle::StoredPosition, [false, true, true, false, false, false]),
+            (Obstacle::CatchingUp, [false, true, false, false, false, false]),
         ] {
             assert_eq!(ways.map(|way| obstacle.forbids(way)), expected, "{obstacle:?}");
         }

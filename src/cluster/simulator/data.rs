@@ -405,7 +405,7 @@ impl World {
     fn attach_link(&mut self, id: MachineId, primary_offset: u64) {
         let Machine { state: Some(state), data, .. } = &mut self.machines[id] else { return };
         if state.on_position_synced(data.history()) {
-            data.gap.open(Obstacle::MissedWrites);
+            data.gap.open(Obstacle::CatchingUp);
         }
         state.stored_claim.take_if(|_| self.skips_proofs);
         data.gap.on_synced(primary_offset);

@@ -56,7 +56,7 @@ pub fn in_sync_count(world: &World, id: MachineId) -> Option<usize> {
     world.machines[id].state.as_ref()?.in_sync_replica_count()
 }
 
-fn cut(world: &mut World, one: MachineId, others: impl IntoIterator<Item = MachineId>) {
+pub fn cut(world: &mut World, one: MachineId, others: impl IntoIterator<Item = MachineId>) {
     world.network.cut.extend(others.into_iter().flat_map(|other| [(one, other), (other, one)]));
 }
 

@@ -1,8 +1,9 @@
 //! Tests with nodes that return with an older directory, or that stop following. With three shards, machine 0 is the
 //! first primary, and the machines 3 and 6 are its replicas.
 
+use super::atomic_moves::{assert_settled, begin, slots};
 use super::replica_acks::{
-    assert_all_served, assert_first_key_refused, assert_first_key_served, cluster, cluster_with, in_sync_count,
+    assert_all_served, assert_first_key_refused, assert_first_key_served, cluster, cluster_with, cut, in_sync_count,
 };
 use super::scenarios::{first_slot, is_replica, settings, small_cluster};
 use super::world::{MachineId, World};
@@ -136,6 +137,81 @@ fn a_primary_whose_directory_is_older_than_its_promotion_hands_over() {
         }
         assert_recovers(&mut world, acknowledged);
         world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, 3));
+    }
+}
+
+/// Machine 0 is a primary in its snapshot. It hears of its second promotion first, and then of the earlier failover.
+#[test]
+fn a_restored_primary_does_not_follow_the_primary_that_it_has_replaced() {
+    let mut world = with_snapshot(4, 2, 0);
+    hand_over_to(&mut world, 3);
+    cut(&mut world, 3, (0..9).filter(|id| *id != 3));
+    world.kill(6);
+    world.run_until(RECOVERY_MS, |world| !is_replica(world, 0));
+    world.run(500);
+    world.restore_directory(0);
+    world.start(0);
+    world.run(500);
+    world.network.cut.retain(|link| ![(0, 3), (3, 0)].contains(link));
+    world.run(2 * TIMEOUT_MS);
+    world.repair_network();
+    world.start(6);
+    assert_all_served(&mut world, RECOVERY_MS);
+}
+
+#[test]
+fn a_restored_primary_forgets_no_move() {
+    for (seed, restored) in [(0, 0), (1, 1), (2, 3), (3, 4), (4, 3), (5, 4)] {
+        let mut world = with_snapshot(seed, 2, restored);
+        begin(&mut world, 0, 1, slots(100)).unwrap();
+        assert_settled(&mut world);
+        if is_replica(&world, restored) {
+            hand_over_to(&mut world, restored);
+        }
+        write(&mut world);
+        world.restore_directory(restored);
+        // The other shard of the move answers last.
+        cut(&mut world, restored, (1 - restored % 3..9).step_by(3));
+        world.start(restored);
+        world.run(500);
+        world.repair_network();
+        assert_settled(&mut world);
+        assert_eq!(world.writer(first_slot()).map(|id| id % 3), Some(1), "machine {restored}");
+    }
+}
+
+#[test]
+fn without_replica_acks_a_restarted_replica_takes_over_while_it_catches_up() {
+    let mut world = small_cluster(8, &settings(TIMEOUT_MS));
+    world.kill(3);
+    world.run(500);
+    world.machines[3].lag_ms = 1000;
+    world.start(3);
+    world.run_until(RECOVERY_MS, |world| world.machines[3].data.is_synced());
+    world.cut_power(0);
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(3));
+}
+
+#[test]
+fn a_node_that_waits_for_a_proof_says_what_to_do() {
+    let advice = |world: &World, id: MachineId| world.machines[id].state.as_ref().unwrap().advice().unwrap_or_default();
+    for (started, expected) in [
+        (&[0][..], "cairn cluster remove"),
+        (&[3], "send CLUSTER FAILOVER FORCE"),
+        (&[3, 6], "Send it CLUSTER FAILOVER FORCE."),
+    ] {
+        let mut world = with_snapshot(9, 2, 3);
+        let acknowledged = write(&mut world);
+        assert_eq!(advice(&world, 0) + &advice(&world, 3), "");
+        SHARD.into_iter().for_each(|id| world.kill(id));
+        world.restore_directory(3);
+        world.machines[6].settings.no_failover = true;
+        started.iter().for_each(|id| world.start(*id));
+        world.run_until(RECOVERY_MS, |world| advice(world, started[0]).contains(expected));
+        if started.contains(&6) {
+            world.administer(6, |state| state.fail_over(FailoverMode::Force)).unwrap();
+            assert_recovers(&mut world, acknowledged);
+        }
     }
 }
 

@@ -1,0 +1,69 @@
+//! A primary with `replica-acks` can return with an old copy of nodes.conf. This copy can lack its promotion, its epoch,
+//! and moves of slots. Its replicas still follow it, so the shard has no primary unless this node hands over.
+//!
+//! | source | what the node learns |
+//! |---|---|
+//! | the newest in-sync set of its shard | it has announced this set itself, so no other node has replaced it |
+//! | the heartbeat of a replica that follows it | its epoch and its slots |
+//!
+//! The node takes the epoch and the slots together. With the new epoch, its old slots would win against their new owners.
+
+use super::message::Header;
+use super::node::NodeKey;
+use super::own_data::OwnData;
+use super::state::ClusterState;
+use super::step::Action;
+use crate::base::slot_set::SlotSet;
+
+impl ClusterState {
+    /// Returns true if the primary of this node says that it follows this node. Its epoch and its slots must stay until
+    /// the newest set shows who is right.
+    pub(super) fn may_have_forgotten_promotion(&self, sender: NodeKey, header: &Header) -> bool {
+        let is_cycle = self.my_primary() == Some(sender) && header.primary == Some(self.myself().id);
+        is_cycle && self.settings.replica_acks > 0 && !self.has_proven_data()
+    }
+
+    /// Returns true if the sender follows this node, and knows it with a newer epoch than nodes.conf had.
+    fn has_forgotten_role(&self, header: &Header) -> bool {
+        let myself = self.myself();
+        if header.primary != Some(myself.id) || header.config_epoch <= myself.config_epoch || header.slots.is_empty() {
+            return false;
+        }
+        self.in_sync_set(myself).is_some_and(|set| {
+            let lacks_promotion = set.version.epoch > myself.config_epoch;
+            let may_lack_move = myself.is_primary() && !self.has_proven_data();
+            set.primary == myself.id && set.version.epoch <= header.config_epoch && (lacks_promotion || may_lack_move)
+        })
+    }
+
+    /// Makes this node a doubtful primary, if the header shows that its directory is an old copy. The caller must store
+    /// the sets of the heartbeat first.
+    pub(super) fn resume_forgotten_role(&mut self, header: &Header) {
+        if !self.has_forgotten_role(header) {
+            return;
+        }
+        tracing::warn!("This node is the primary of its shard, but its directory is older than its epoch.");
+        let old = self.my_primary().unwrap_or(self.myself);
+        self.release_slots(old);
+        self.node_mut(self.myself).config_epoch = header.config_epoch;
+        if old != self.myself {
+            self.set_primary(self.myself);
+            self.reset_announcement();
+            self.actions.push(Action::BecomePrimary);
+        }
+        self.reset_manual_failover();
+        self.set_own_data(OwnData::Doubtful);
+        // The moves of the old copy may have ended long ago.
+        self.key_moves.open.clear();
+        self.key_moves.open_on_primary.clear();
+        for slot in header.slots.iter() {
+            if self.owner(slot).is_none_or(|owner| self.node(owner).config_epoch <= header.config_epoch) {
+                self.set_owner(slot, Some(self.myself));
+            }
+        }
+        self.check_for_strays(&SlotSet::all());
+        self.changes.commitment = true;
+        self.update_health();
+        self.confirm_ownership();
+    }
+}
