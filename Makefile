@@ -5,7 +5,6 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 
 TARGET_DIR := $(abspath $(or $(CARGO_TARGET_DIR),target))
 SERVER := $(TARGET_DIR)/release/cairn-server
-QUICK_SERVER := $(TARGET_DIR)/quick/cairn-server
 TEST_SERVER := $(TARGET_DIR)/debug/cairn-server
 PORT ?= 6379
 # As for the nodes of `cairn cluster up`, the page is off (0) if its port is too high or taken. In /proc/net/tcp, 0A means LISTEN.
@@ -106,32 +105,32 @@ compat: test-build ## Run the test suite of Redis with cairn-server in place of 
 	$(STAGE) 'The test suite of Redis'
 	redis-tests/run --server $(TEST_SERVER) --page
 
-cluster-suite: quick setup-test ## Run the cluster tests of Redis's suite, which take 20 minutes
+cluster-suite: test-build ## Run the cluster tests of Redis's suite, which take 20 minutes
 	$(STAGE) "The cluster tests of Redis's suite"
-	redis-tests/run --server $(QUICK_SERVER) --cluster
+	redis-tests/run --server $(TEST_SERVER) --cluster
 
-tls-suite: quick setup-test ## Run the test suite of Redis with TLS on all connections
+tls-suite: test-build ## Run the test suite of Redis with TLS on all connections
 	@tests/setup.sh tls
 	$(STAGE) 'The test suite of Redis with TLS'
-	redis-tests/run --server $(QUICK_SERVER) --tls
+	redis-tests/run --server $(TEST_SERVER) --tls
 
 clients: test-build ## Run scripts with real client libraries
 	$(STAGE) 'Real clients'
 	tests/clients/run $(TEST_SERVER)
 
-cluster-clients: quick setup-test ## Break a cluster while real clients write to it, which takes about 12 minutes
+cluster-clients: test-build ## Break a cluster while real clients write to it, which takes about 12 minutes
 	$(STAGE) 'Real clients of a cluster with failures'
-	tests/clients/cluster $(QUICK_SERVER)
+	tests/clients/cluster $(TEST_SERVER)
 
-tls-clients: quick setup-test ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
+tls-clients: test-build ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
 	$(STAGE) 'Real clients with TLS'
-	tests/clients/tls $(QUICK_SERVER)
+	tests/clients/tls $(TEST_SERVER)
 
-web-tests: quick setup-test ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
+web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web
 	$(STAGE) 'Metrics and the page'
-	tests/isolated tests/monitoring/run $(TARGET_DIR)/quick
-	CAIRN_PROGRAMS=$(TARGET_DIR)/quick tests/isolated node tests/page/page.test.mjs
+	tests/isolated tests/monitoring/run $(TARGET_DIR)/debug
+	CAIRN_PROGRAMS=$(TARGET_DIR)/debug tests/isolated node tests/page/page.test.mjs
 
 package-tests: build deb setup-test ## As root, test the packages, cargo install and the commands of README.md
 	@tests/setup.sh packages
@@ -140,9 +139,9 @@ package-tests: build deb setup-test ## As root, test the packages, cargo install
 	tests/isolated tests/packages/readme
 	tests/packages/cargo-install
 
-soak: quick setup-test ## Keep a cluster under load for 30 minutes (SOAK_MINUTES=...), with a fault in each minute
+soak: test-build ## Keep a cluster under load for 30 minutes (SOAK_MINUTES=...), with a fault in each minute
 	$(STAGE) 'Soak test'
-	tests/clients/soak $(QUICK_SERVER) --minutes $(SOAK_MINUTES)
+	tests/clients/soak $(TEST_SERVER) --minutes $(SOAK_MINUTES)
 
 cluster-acks: setup-test ## Kill, pause and cut off nodes with replica-acks under load, which takes about 5 minutes
 	$(STAGE) 'Acknowledged writes in a cluster with failures'
@@ -152,9 +151,9 @@ cluster-moves: setup-test ## Kill the source or the target of 100 atomic moves u
 	$(STAGE) 'Moves of slots with failures'
 	cargo test --locked --test server atomic_moves -- --ignored --nocapture
 
-replication-suite: quick setup-test ## Run the long replication tests of Redis's suite, which take about 10 minutes
+replication-suite: test-build ## Run the long replication tests of Redis's suite, which take about 10 minutes
 	$(STAGE) "The replication tests of Redis's suite"
-	redis-tests/run --server $(QUICK_SERVER) --replication
+	redis-tests/run --server $(TEST_SERVER) --replication
 
 replication-peers: export CAIRN_OLD_SERVER := $(abspath $(OLD_SERVER))
 replication-peers: ## Replicate with Redis, Valkey, Sentinel and the release 3a857c1 (OLD_SERVER=...), which takes about 10 minutes
@@ -170,18 +169,18 @@ sim: sim-clusters sim-large sim-servers ## Run all three long simulations
 
 sim-clusters: setup-build ## Simulate clusters with random failures (CLUSTER_SEEDS=...)
 	$(STAGE) 'Simulation of clusters'
-	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --profile quick --locked --lib cluster::simulator -- --include-ignored --nocapture
+	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --locked --lib cluster::simulator -- --include-ignored --nocapture
 
 sim-large: setup-build ## Simulate failures and moves in large clusters (CLUSTER_NODES=...)
 	$(STAGE) 'Simulation of large clusters'
 	for nodes in $(CLUSTER_NODES); do \
-	    CAIRN_CLUSTER_NODES=$$nodes cargo test --profile quick --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
+	    CAIRN_CLUSTER_NODES=$$nodes cargo test --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
 	done
-	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --profile quick --locked --lib a_large_cluster_moves
+	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --locked --lib a_large_cluster_moves
 
 sim-servers: setup-build ## Simulate crashes and disk errors of single servers and their replicas (SIM_SEEDS=... SIM_SECONDS=...)
 	$(STAGE) 'Simulation of servers'
-	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --profile quick --locked --lib simulation:: -- --nocapture
+	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --locked --lib simulation:: -- --nocapture
 
 bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=...)
 	@tests/setup.sh bench
