@@ -4,11 +4,13 @@
 It prints the table of docs/costs.md:
 
     python3 benches/newer.py target/release/cairn-server
+    python3 benches/newer.py target/release/cairn-server --match TLS --before OLD_BUILD
 
 The load comes from redis-benchmark, which can send any command and can use TLS. The servers have no log.
 """
 
 import argparse
+import os
 import re
 import statistics
 import subprocess
@@ -30,6 +32,7 @@ KEYS = 100_000
 VALUE = "x" * 16
 RANDOM = "__rand_int__"
 BOTH = ("redis8", "valkey")
+CLIENT_OPENSSL_CONFIG = "openssl_conf = init\n[init]\nssl_conf = ssl\n[ssl]\nsystem_default = tls\n[tls]\nGroups = {}\n"
 
 
 @dataclass(frozen=True)
@@ -48,6 +51,8 @@ class Row:
     # What the memory after the fill is divided into, if it is reported.
     unit: str = ""
     keeps_connections: bool = True
+    # The only key exchange that the client offers. Without it, the OpenSSL of each server chooses its own.
+    tls_group: str = ""
 
 
 ARRAY = f"redis.call('arset', 'a', i, '{VALUE}')"
@@ -80,6 +85,7 @@ ROWS = (
     Row("GET over TLS", f"GET key:{RANDOM}", STRINGS, 3_000_000, has_tls=True, peers=BOTH),
     Row("GET over TLS, pipeline 1", f"GET key:{RANDOM}", STRINGS, 200_000, 1, True, BOTH),
     Row("new connection with TLS", "PING", "", 500, 1, True, BOTH, keeps_connections=False),
+    Row("new connection with TLS, X25519", "PING", "", 500, 1, True, BOTH, keeps_connections=False, tls_group="X25519"),
 )
 
 
@@ -97,7 +103,11 @@ def cpu_us(server: Server, row: Row, requests: int) -> float:
     load = f"{where} {how} -q {row.command}".split()
     before = cpu.sample(server.pid).total_ns
     program = str(PEERS / "redis8" / "bin" / "redis-benchmark")
-    subprocess.run(["taskset", "-c", LOAD_CPU, program, *load], check=True, capture_output=True, timeout=300)
+    with tempfile.NamedTemporaryFile("w", buffering=1) as config:
+        config.write(CLIENT_OPENSSL_CONFIG.format(row.tls_group))
+        environment = os.environ | ({"OPENSSL_CONF": config.name} if row.tls_group else {})
+        command = ["taskset", "-c", LOAD_CPU, program, *load]
+        subprocess.run(command, env=environment, check=True, capture_output=True, timeout=300)
     return (cpu.sample(server.pid).total_ns - before) / 1000 / requests
 
 
@@ -121,6 +131,7 @@ def main() -> None:
     parser.add_argument("server", type=Path)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--match", default="", help="measure only the rows whose names match this expression")
+    parser.add_argument("--before", type=Path, help="compare with this build of Cairn, and not with the peers")
     arguments = parser.parse_args()
     stop_all_at_exit()
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
@@ -132,16 +143,20 @@ def main() -> None:
             "redis8": PEERS / "redis8" / "bin" / "redis-server",
             "valkey": PEERS / "valkey" / "bin" / "valkey-server",
         }
+        if arguments.before:
+            binaries = {"cairn": binaries["cairn"], "before": arguments.before.resolve()}
         servers: dict[str, Server] = {}
         for port, (name, binary) in enumerate(binaries.items(), FIRST_PORT):
             files = ("--tls-cert-file", certificate, "--tls-key-file", key)
             options = ("--tls-port", str(port + TLS_PORT_OFFSET), "--tls-auth-clients", "no", *files)
             server = Server(Program(name, str(binary), options), port, SERVER_CPU, Path(folder) / name)
             servers[name] = stack.enter_context(server)
-        print("| CPU time per request, or memory | the better peer | Cairn | ratio |\n|---|---:|---:|---:|")
+        baseline = "the old build" if arguments.before else "the better peer"
+        print(f"| CPU time per request, or memory | {baseline} | Cairn | ratio |\n|---|---:|---:|---:|")
         for row in ROWS:
             if re.search(arguments.match, row.name):
-                measure(row, servers["cairn"], [servers[name] for name in row.peers], arguments.rounds)
+                others = [servers[name] for name in (("before",) if arguments.before else row.peers)]
+                measure(row, servers["cairn"], others, arguments.rounds)
 
 
 if __name__ == "__main__":
