@@ -313,6 +313,9 @@ impl Admission<'_> {
         if (is_frozen_write || is_refused_by_loading(restrictions, command, args)) && !session.is_loading_file {
             return Err(ReplyError::new(LOADING_DATA_SET));
         }
+        if restrictions & restriction::LOADING != 0 && self.would_show_old_owners(command) {
+            return Err(ReplyError::new(LOADING_DATA_SET));
+        }
         // In a transaction, a queued SELECT can still change the database. So EXEC checks it.
         if session.transaction.is_none() {
             copy_check::check_database(session, command)?;
@@ -324,6 +327,14 @@ impl Admission<'_> {
             return Err(ReplyError::new(SAVE_FAILED));
         }
         Ok(())
+    }
+
+    /// Returns true if the command describes the cluster, and the bus has not started. The owners in `nodes.conf` may be
+    /// outdated, because a replica usually takes over meanwhile. Clients would then keep sending their commands here.
+    fn would_show_old_owners(self, command: &Command) -> bool {
+        let subcommand = command.full_name.strip_prefix("cluster|");
+        matches!(subcommand, Some("slots" | "shards" | "nodes" | "replicas" | "slaves" | "info"))
+            && self.worker.engine.cluster.read(|state| state.has_started()) == Some(false)
     }
 
     /// Rejects writes on a read-only replica, and most commands on a replica that must not serve stale data. For EXEC,

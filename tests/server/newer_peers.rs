@@ -6,6 +6,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::process::Command;
+use std::time::Instant;
 
 use crate::differential::newer_command;
 use crate::replication::{assert_same_as_redis, wait_for_link, wait_until_in_sync};
@@ -555,6 +556,21 @@ fn the_unix_socket_gets_its_group() {
     drop(server);
     let exit = run_to_exit(&["--port", "0", "--unixsocket", &socket, "--unixsocketgroup", "no-such"], "");
     assert!(exit.code == Some(1) && exit.output.contains("the group no-such does not exist"), "{}", exit.output);
+}
+
+#[test]
+fn a_starting_node_waits_a_second_before_it_refuses_to_tell_the_owners_of_slots() {
+    let (source, directory) = (Server::start(), DataDirectory::new());
+    check(&mut source.client(), "DEBUG POPULATE 1000\nSAVE");
+    fs::copy(source.path("dump.rdb"), directory.path("dump.rdb")).unwrap();
+    let (started, bus_port) = (Instant::now(), free_port().to_string());
+    let arguments = ["--cluster-enabled", "yes", "--cluster-port", &bus_port, "--key-load-delay", "1000000"];
+    let mut node = Server::spawn_on(&directory, &arguments);
+    wait_until("the server listens", || node.try_client().is_some());
+    for subcommand in ["SLOTS", "SHARDS", "NODES", "INFO"] {
+        assert!(node.client().run(&format!("CLUSTER {subcommand}")).error().starts_with("LOADING"));
+        assert!(started.elapsed().as_millis() >= 990);
+    }
 }
 
 #[test]

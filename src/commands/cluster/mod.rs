@@ -22,7 +22,6 @@ use super::arguments::parse_integer;
 use super::command::write_help;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::{ClusterState, NodeId};
-use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -31,13 +30,6 @@ const DISABLED: ReplyError = ReplyError::new("ERR This instance has cluster supp
 /// Reads the cluster state. Returns an error if cluster mode is off.
 fn read<R>(cx: &Cx<'_>, read: impl FnOnce(&mut ClusterState) -> R) -> Result<R, ReplyError> {
     cx.engine().cluster.read(read).ok_or(DISABLED)
-}
-
-/// Returns LOADING until the bus starts, because the owners in `nodes.conf` may be outdated: a replica usually takes over
-/// meanwhile. With the old owners, clients would keep sending their commands here.
-fn require_current_view(cx: &Cx<'_>) -> CommandResult {
-    let is_starting = cx.engine().persistence.is_loading() && !read(cx, |state| state.has_started())?;
-    if is_starting { Err(ReplyError::new(LOADING_DATA_SET)) } else { Ok(()) }
 }
 
 /// Returns an error if cluster mode is off.

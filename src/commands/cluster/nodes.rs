@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{error, parse_id, read, require_cluster, require_current_view};
+use super::{error, parse_id, read, require_cluster};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::message::TYPE_NAMES;
@@ -12,7 +12,6 @@ use crate::resp::ReplyError;
 
 /// CLUSTER NODES
 pub fn nodes(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_current_view(cx)?;
     let has_tls = cx.session.handle.has_tls();
     let text = read(cx, |state| state.nodes_text(has_tls))?;
     cx.reply.verbatim("txt", text);
@@ -42,7 +41,6 @@ pub fn keyslot(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// CLUSTER REPLICAS node-id
 pub fn replicas(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    require_current_view(cx)?;
     require_cluster(cx)?;
     let id = parse_id(args[2], "Unknown node")?;
     let has_tls = cx.session.handle.has_tls();
@@ -102,7 +100,6 @@ pub fn links(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
 
 /// CLUSTER INFO
 pub fn info(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_current_view(cx)?;
     let text = info_text(cx)?;
     cx.reply.verbatim("txt", text);
     Ok(())

@@ -1,6 +1,6 @@
 //! CLUSTER SLOTS and CLUSTER SHARDS, from which clients learn where each slot is.
 
-use super::{read, require_current_view};
+use super::read;
 use crate::cluster::ClusterState;
 use crate::cluster::node::{Node, NodeKey};
 use crate::cluster::position::ShardData;
@@ -45,7 +45,6 @@ fn write_slot_node(reply: &mut ReplyWriter<'_>, config: &Config, state: &Cluster
 
 /// CLUSTER SLOTS
 pub fn slots(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_current_view(cx)?;
     let mut text = Vec::new();
     let mut reply = ReplyWriter::new(&mut text, cx.reply.protocol);
     let (config, has_tls) = (cx.config(), cx.session.handle.has_tls());
@@ -117,7 +116,6 @@ fn write_shard_node(reply: &mut ReplyWriter<'_>, config: &Config, state: &Cluste
 
 /// CLUSTER SHARDS
 pub fn shards(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    require_current_view(cx)?;
     let mut text = Vec::new();
     let mut reply = ReplyWriter::new(&mut text, cx.reply.protocol);
     let config = cx.config();
