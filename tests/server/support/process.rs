@@ -344,6 +344,16 @@ impl Server {
     pub fn signal(&self, name: &str) {
         let status = Command::new("kill").args([&format!("-{name}"), &self.child.id().to_string()]).status();
         assert!(status.expect("kill").success(), "kill -{name} failed");
+        // On a busy machine, some threads go on working after `kill` has returned.
+        if name == "STOP" {
+            super::wait_until("all threads have stopped", || self.has_stopped());
+        }
+    }
+
+    fn has_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("the threads of the server");
+        let mut statuses = threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok());
+        statuses.all(|status| status.contains("State:\tT") || status.contains("State:\tZ"))
     }
 
     /// Returns the resident memory of the process in bytes.
