@@ -100,7 +100,14 @@ pub fn lines(rng: &mut Rng, kind: WriteKind, id: WriteId) -> Vec<String> {
         WriteKind::Several if rng.below(3) == 0 => {
             vec![format!("MSET {} {mark} {} {mark}", key(rng, "string"), key(rng, "other"))]
         }
-        WriteKind::Several => vec![single(rng, &mark), unmarked(rng), unmarked(rng), single(rng, &mark)],
+        WriteKind::Several => {
+            let mut commands = vec![single(rng, &mark), unmarked(rng), unmarked(rng), single(rng, &mark)];
+            // A repeated SADD would change nothing, so no file of commands would have its mark.
+            if commands[3] == commands[0] {
+                commands[3] = commands[3].replace(&mark, &format!("{mark}x"));
+            }
+            commands
+        }
         WriteKind::Move => {
             let (from, to) = (key(rng, "text"), key(rng, "other"));
             let moved =
