@@ -6,7 +6,7 @@
 //! | the newest in-sync set of its shard | it has announced this set itself, so no other node has replaced it |
 //! | the heartbeat of a replica that follows it | its epoch and its slots |
 //!
-//! The node takes the epoch and the slots together. With the new epoch, its old slots would win against their new owners.
+//! The node must take the epoch and the slots together. With only the epoch, it would take back slots that have moved away.
 
 use super::message::Header;
 use super::node::NodeKey;
@@ -16,14 +16,14 @@ use super::step::Action;
 use crate::base::slot_set::SlotSet;
 
 impl ClusterState {
-    /// Returns true if the primary of this node says that it follows this node. Its epoch and its slots must stay until
-    /// the newest set shows who is right.
+    /// Returns true if the primary of this node says that it follows this node. This node then keeps the epoch and the
+    /// slots of that primary, until the newest in-sync set shows which of the two nodes is the primary.
     pub(super) fn may_have_forgotten_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let is_cycle = self.my_primary() == Some(sender) && header.primary == Some(self.myself().id);
         is_cycle && self.settings.replica_acks > 0 && !self.has_proven_data()
     }
 
-    /// Returns true if the sender follows this node, and knows it with a newer epoch than nodes.conf had.
+    /// Returns true if the sender follows this node, and has a newer epoch for it than nodes.conf had.
     fn has_forgotten_role(&self, header: &Header) -> bool {
         let myself = self.myself();
         if header.primary != Some(myself.id) || header.config_epoch <= myself.config_epoch || header.slots.is_empty() {

@@ -626,7 +626,7 @@ fn write_primary(cx: &Cx<'_>, status: &ReplicaStatus, text: &mut InfoText) {
         text.field("master_sync_perc", format!("{percent:.2}"));
         text.field("master_sync_last_io_seconds_ago", since_s(progress.last_read_ms));
     }
-    // The stream waits on the primary during a full sync.
+    // A replica has no such buffer. During a full sync, the primary keeps the stream.
     text.zeros(&["replica_full_sync_buffer_size", "replica_full_sync_buffer_peak"]);
     text.zeros(&["replicas_repl_buffer_size", "replicas_repl_buffer_peak"]);
     text.field("master_current_sync_attempts", status.statistics.recent_attempts);

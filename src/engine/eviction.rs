@@ -35,8 +35,8 @@ use crate::store::{DbRef, EntryRef, Keyspace};
 const OUTDATED_CANDIDATES_MAX: u32 = 128;
 /// Number of evictions between two checks of the time limit and of the used memory.
 const EVICTIONS_PER_CHECK: u32 = 16;
-/// If the policy can evict all keys of an atomic move after its handover, they may exceed `maxmemory` by an eighth until
-/// then. So a cache can take all keys of a full cache with the same limit.
+/// With an `allkeys` policy, the keys of an atomic move may exceed `maxmemory` by an eighth. They can be evicted after the
+/// handover. So a cache can take all keys of a full cache with the same limit.
 const IMPORT_EXCESS_DIVISOR: u64 = 8;
 
 /// Result of an eviction run.

@@ -33,7 +33,7 @@ impl NewDirectory<'_> {
 fn is_empty(path: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name();
-        // A failed command leaves its lock file in a log directory that must stay.
+        // After a failed command, a mounted log directory can still contain the lock file.
         let is_ignored = name == "lost+found" || name == directory_lock::FILE_NAME && path.ends_with(LOG_DIRECTORY);
         if !is_ignored && (name != LOG_DIRECTORY || !is_empty(&path.join(name))?) {
             return Ok(false);

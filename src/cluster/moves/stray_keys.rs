@@ -27,7 +27,7 @@ use crate::cluster::{Action, ClusterState, Settings};
 const QUESTION_PERIOD_MS: u64 = 1000;
 /// Time until the next attempt if an answer could not be read, or the keys could not be saved.
 const RETRY_PERIOD_MS: u64 = 30_000;
-/// Time for which the keys of a slot are not stray after an operator has changed its owner by hand.
+/// After an operator has changed the owner of a slot, its keys do not count as stray keys for this long.
 const REPAIR_MS: u64 = 60_000;
 
 /// The I/O for stray keys. One task runs at a time.

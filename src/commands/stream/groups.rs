@@ -57,8 +57,8 @@ impl XgroupOptions {
         Ok(options)
     }
 
-    /// Limits `entries_read` to the number of entries that the stream has ever had, also in the effect. A replay keeps
-    /// the number, so that the copy equals its source.
+    /// Limits `entries_read` to the number of entries that were ever added to the stream. The effect gets the same value.
+    /// A replay does not limit the value, so that the copy equals its source.
     fn limit_entries_read(&mut self, cx: &mut Cx<'_>, entries_added: u64) {
         if self.entries_read > Some(entries_added) && !parse::is_replay(cx.keyspace.now_ms) {
             self.entries_read = Some(entries_added);

@@ -34,7 +34,7 @@ impl ClientKind {
         self == ClientKind::Normal
     }
 
-    /// Returns true if `client-query-buffer-limit` applies. It excludes writes that another server has accepted.
+    /// Returns true if `client-query-buffer-limit` applies. It does not apply to writes that come from another server.
     pub fn has_input_limit(self) -> bool {
         !matches!(self, ClientKind::Primary | ClientKind::MoveSource)
     }

@@ -63,7 +63,7 @@ impl Downloader<'_> {
     /// Asks a server for its current data set, or for that of the Unix time `moment_ms`.
     pub fn begin(&self, address: &str, moment_ms: Option<u64>) -> Result<Download<'_>, Failure> {
         let mut client = Client::connect_within(address, self.credentials, self.timeout.max(REPLY_TIMEOUT))?;
-        // Such a server would close the connection without a reason.
+        // A server with damaged slots would end the transfer without an error message.
         let persistence = client.text(&["INFO", "persistence"])?;
         if !matches!(Client::field(&persistence, "log_refused_slots").as_str(), "" | "0") {
             return Err(Failure::Permanent(format!(

@@ -89,8 +89,8 @@ impl Batch {
         self.commands.push(Command { db, key, range: start..self.bytes.len() });
     }
 
-    /// Returns the commands that must be sent again, and adds the keys that this batch has broken to `broken`.
-    /// Fails after an error that is not temporary, unless its key is broken.
+    /// Returns the commands that must be sent again. If a key becomes broken in this batch, adds it to `broken`.
+    /// Fails at an error that is not temporary. Errors of broken keys are ignored.
     fn refused(&self, replies: &[OwnedFrame], broken: &mut KeySet) -> Result<Vec<&Command>, String> {
         let (mut refused, mut refused_keys, mut select_error) = (Vec::new(), KeySet::new(), None::<&String>);
         for (command, reply) in self.commands.iter().zip(replies) {

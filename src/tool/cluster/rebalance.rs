@@ -18,7 +18,7 @@ use crate::tool::ToolStatus;
 pub const TOLERANCE_PERCENT: u8 = 2;
 /// Time for which the load is measured.
 const LOAD_TIME: Duration = Duration::from_secs(5);
-/// Number of slots whose statistics fit into a low `client-output-buffer-limit`.
+/// Number of slots in one request if the server has a low `client-output-buffer-limit`.
 const SLOTS_PER_SMALL_REQUEST: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -1,4 +1,4 @@
-//! Checks the file system of the data directory, and measures its speed. If the log has its own disk, checks this one.
+//! Checks the file system of the data directory, and measures its speed. If the log has its own disk, checks that disk.
 
 use std::fs::{self, File};
 use std::io;
@@ -45,7 +45,7 @@ pub(super) fn check(config: &Config, arguments: &DoctorArguments) -> Vec<Finding
     if !config.appendonly && !writes_other_files {
         return vec![Finding::new("directory", "The server writes no log and no snapshots.")];
     }
-    // With the slash at the end, the suggested commands follow a symbolic link.
+    // The path ends with a slash. So if it is a symbolic link, the suggested commands use its target.
     let log = config.dir.join(LOG_DIRECTORY).join("");
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
     let has_log = config.appendonly && log.is_dir();

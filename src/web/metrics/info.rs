@@ -84,7 +84,7 @@ impl<'t> Info<'t> {
             } else if is_numbered(field, "db") {
                 out.add("redis_db_keys", &[("db", field)], item_number(value, "keys"));
                 out.add("redis_db_keys_expiring", &[("db", field)], item_number(value, "expires"));
-                // The exporter gives this name to the fourth item of the line, whatever its name is.
+                // redis_exporter always uses this name for the fourth item of the line.
                 out.add("redis_db_keys_cached", &[("db", field)], item_number(value, "subexpiry"));
                 out.add("redis_db_avg_ttl_seconds", &[("db", field)], item_number(value, "avg_ttl") / 1e3);
             } else if is_numbered(field, "slave") {

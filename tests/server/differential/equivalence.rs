@@ -295,7 +295,7 @@ fn with_plain_scores(page: &[Reply]) -> Vec<Reply> {
     let mut page = page.to_vec();
     if let Some(Reply::Array(items)) = page.get_mut(1) {
         for score in items.iter_mut().skip(1).step_by(2) {
-            // The addition removes the sign of a zero.
+            // Adding 0.0 changes -0.0 to 0.0.
             *score = Reply::Double(score.text().parse::<f64>().expect("a score is a number") + 0.0);
         }
     }
