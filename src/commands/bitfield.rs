@@ -36,16 +36,19 @@ pub fn bitfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     match written_ranges(&operations).next() {
         None => run_read_only(cx, args[1], &operations),
         Some(_) => {
-            let (reply, before) = (&mut cx.reply, cx.keyspace.changes);
-            cx.keyspace.edit_string_ranges(args[1], written_ranges(&operations), |value, grew| {
-                reply.array(operations.len());
-                let changed = operations.iter().filter(|operation| {
-                    let wrote = operation.run(value, reply);
-                    wrote.is_some_and(|(before, after)| grew || before != after)
-                });
-                (changed.count() as u64, ())
-            })?;
-            if cx.keyspace.changes != before {
+            let reply = &mut cx.reply;
+            let changed_a_field =
+                cx.keyspace.edit_string_ranges(args[1], written_ranges(&operations), |value, grew| {
+                    reply.array(operations.len());
+                    let changed = operations.iter().filter(|operation| {
+                        let wrote = operation.run(value, reply);
+                        wrote.is_some_and(|(before, after)| grew || before != after)
+                    });
+                    let changed = changed.count() as u64;
+                    (changed, changed > 0)
+                })?;
+            // Failed operations can extend the string. As in Redis, this sends no event.
+            if changed_a_field {
                 cx.keyspace.notify(STRING, "setbit", args[1]);
             }
             Ok(())

@@ -101,6 +101,7 @@ mod tests {
             ("SETBIT b 1 0", "setbit b"),
             ("BITFIELD b GET u8 0", ""),
             ("BITFIELD c SET u8 0 1", "new c, setbit c"),
+            ("BITFIELD c OVERFLOW FAIL SET u2 100 9", ""),
             ("BITOP NOT d b", "new d, set d"),
             ("BITOP NOT d none", "keymiss none, del d"),
             ("MSET b 1 c 1", "set b, set c"),
