@@ -2,7 +2,7 @@
 
 use super::commands::any_command;
 use super::newer_peers::redis_command;
-use super::{CONNECTIONS, Pair, SEQUENCE, Servers, Step, compare_sequences, seconds};
+use super::{CONNECTIONS, Pair, SEQUENCE, Servers, Step, compare_sequences};
 use crate::support::{Client, Program, Protocol, Reply, escape};
 
 /// A message to this channel follows the last event.
@@ -47,7 +47,7 @@ fn sorted_events(client: &mut Client) -> Vec<String> {
 
 #[test]
 fn random_commands_send_the_same_events_needs_valkey() {
-    compare_sequences(Program::Redis8, seconds(60) / 15, |random| {
+    compare_sequences(Program::Redis8, 40, |random| {
         let first =
             Step { connection: 0, command: words("CONFIG SET notify-keyspace-events EAn set-max-listpack-entries 0") };
         let next = if random.chance(70) { any_command } else { redis_command };

@@ -6,7 +6,7 @@
 //! Environment variables:
 //! - CAIRN_DIFF_FAMILIES: families of commands, for example `keys,lists`
 //! - CAIRN_DIFF_SEED: the seed of a run, to repeat it
-//! - CAIRN_DIFF_SECONDS: duration of the test
+//! - CAIRN_DIFF_TIMES: makes the test this many times as long
 //!
 //! Redis 8.8 is installed together with Valkey, so the tests have `valkey` in their names.
 
@@ -22,7 +22,6 @@ mod subscriber;
 mod templates;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::time::{Duration, Instant};
 
 use crate::support::{
     Client, DataDirectory, Program, Protocol, Random, Reply, Server, encode_command, escape, seed_from_environment,
@@ -70,10 +69,10 @@ const RESET: &[&str] = &[
 /// One more command at the start of sequences with SORT.
 const RESET_SORTING: &str = "CONFIG SET zset-max-listpack-entries 0 set-max-listpack-entries 0";
 
-/// Returns the duration of the test.
-fn seconds(default: u64) -> Duration {
-    let text = std::env::var("CAIRN_DIFF_SECONDS");
-    Duration::from_secs(text.map_or(default, |text| text.parse().expect("CAIRN_DIFF_SECONDS is a number")))
+/// Returns the number of rounds of a test. It does not depend on time, so a seed sends the same commands on each machine.
+fn rounds(default: usize) -> usize {
+    let times = std::env::var("CAIRN_DIFF_TIMES");
+    default * times.map_or(1, |text| text.parse().expect("CAIRN_DIFF_TIMES is a number"))
 }
 
 /// One step of a sequence: a command and the connection that sends it.
@@ -316,7 +315,7 @@ fn kind_of(steps: &[Step], difference: &Difference) -> String {
 
 #[test]
 fn random_commands_have_the_same_replies_needs_valkey() {
-    compare_sequences(Program::Redis8, seconds(60) * 8 / 10, |random| {
+    compare_sequences(Program::Redis8, 300, |random| {
         let sorting = random.chance(50);
         let step = |_| {
             let count = if templates::is_chosen("server") { CONNECTIONS + SUBSCRIBERS } else { CONNECTIONS };
@@ -331,16 +330,18 @@ fn random_commands_have_the_same_replies_needs_valkey() {
     });
 }
 
-/// Asserts that the replies are the same. `sequence` returns random steps, and whether they may have SORT.
-fn compare_sequences(oracle: Program, duration: Duration, sequence: impl Fn(&mut Random) -> (Vec<Step>, bool)) {
+/// Asserts that the replies of `count` sequences are the same. `sequence` returns random steps, and whether they may have SORT.
+fn compare_sequences(oracle: Program, count: usize, sequence: impl Fn(&mut Random) -> (Vec<Step>, bool)) {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");
     println!("CAIRN_DIFF_SEED={seed}");
     let mut servers = Servers::start(oracle);
-    let deadline = Instant::now() + duration;
     let mut random = Random::new(seed);
     let mut found: Vec<(String, String)> = Vec::new();
     let mut compared = 0;
-    while Instant::now() < deadline && found.len() < DIFFERENCES_MAX {
+    for _ in 0..rounds(count) {
+        if found.len() == DIFFERENCES_MAX {
+            break;
+        }
         let (steps, sorting) = sequence(&mut random);
         let difference = match catch_unwind(AssertUnwindSafe(|| servers.run(&steps, sorting))) {
             Ok(None) => {
@@ -389,8 +390,7 @@ fn damaged_requests_have_the_same_replies_needs_valkey() {
         encode_command(&["STRLEN", "key"]),
     ]
     .concat();
-    let deadline = Instant::now() + seconds(60) / 15;
-    while Instant::now() < deadline {
+    for _ in 0..rounds(1000) {
         let mut bytes = valid.clone();
         for _ in 0..1 + random.below(3) {
             let at = random.below(bytes.len());

@@ -1,7 +1,7 @@
 //! Compares the commands and options that Redis 7 lacks, with Redis 8.8 and Valkey 9.1.
 
 use super::commands::{expand, fill_template};
-use super::{CONNECTIONS, SEQUENCE, Step, compare_sequences, seconds};
+use super::{CONNECTIONS, SEQUENCE, Step, compare_sequences};
 use crate::support::{Program, Random};
 
 /// Commands that create the data for the others.
@@ -158,7 +158,7 @@ pub fn newer_command(random: &mut Random) -> Vec<Vec<u8>> {
 }
 
 fn compare(oracle: Program, command: fn(&mut Random) -> Vec<Vec<u8>>, server_templates: &[&str]) {
-    compare_sequences(oracle, seconds(60) / 30, |random| {
+    compare_sequences(oracle, 20, |random| {
         let step = |_| {
             let is_for_server = !server_templates.is_empty() && random.chance(15);
             let command = if is_for_server { exact_command(server_templates, random) } else { command(random) };
