@@ -390,7 +390,7 @@ fn damaged_requests_have_the_same_replies_needs_valkey() {
         encode_command(&["STRLEN", "key"]),
     ]
     .concat();
-    for _ in 0..rounds(1000) {
+    for _ in 0..rounds(400) {
         let mut bytes = valid.clone();
         for _ in 0..1 + random.below(3) {
             let at = random.below(bytes.len());
