@@ -60,7 +60,7 @@ enum Verdict {
     Proven,
     Behind,
     /// More members must answer.
-    Open,
+    Undecided,
 }
 
 impl DataClaim {
@@ -130,24 +130,25 @@ impl ClusterState {
     }
 
     fn own_claim(&self) -> DataClaim {
-        let here = &self.environment;
-        let id = here.replication_id.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned());
+        let environment = &self.environment;
+        let id = environment.replication_id.map(|id| String::from_utf8_lossy(id.as_bytes()).into_owned());
         match (self.own_data, self.stored_claim.clone(), id) {
-            _ if here.obstacle == Some(Obstacle::FailedCommand) => DataClaim::NoPosition,
-            (OwnData::Doubtful, Some(_), _) if !here.has_lost_data => DataClaim::Outdated,
+            _ if environment.obstacle == Some(Obstacle::FailedCommand) => DataClaim::NoPosition,
+            (OwnData::Doubtful, Some(_), _) if !environment.has_lost_data => DataClaim::Outdated,
             (OwnData::Doubtful, ..) | (.., None) => DataClaim::NoPosition,
             (OwnData::Unchecked | OwnData::Missing, ..) => DataClaim::Pending,
-            _ if here.has_lost_data => DataClaim::Pending,
+            _ if environment.has_lost_data => DataClaim::Pending,
             (OwnData::Complete, Some(mut claim), Some(id)) => {
                 // A replica may have begun to catch up. A primary has a new id, whose writes no replica has got.
                 if claim.history.end.id == id {
-                    claim.history.end.offset = here.offset;
+                    claim.history.end.offset = environment.offset;
                 }
                 DataClaim::Stored(claim)
             }
-            (OwnData::Complete, None, Some(id)) => {
-                DataClaim::Complete(History { earlier: Vec::new(), end: StreamPoint { id, offset: here.offset } })
-            }
+            (OwnData::Complete, None, Some(id)) => DataClaim::Complete(History {
+                earlier: Vec::new(),
+                end: StreamPoint { id, offset: environment.offset },
+            }),
         }
     }
 
@@ -166,7 +167,7 @@ impl ClusterState {
                     tracing::warn!("This primary has started with older data than an in-sync replica has.");
                     self.set_own_data(OwnData::Doubtful);
                 }
-                Verdict::Open => {}
+                Verdict::Undecided => {}
             }
         }
         let needs_claims = self.stored_claim.is_some() || self.must_refuse_replicas();
@@ -197,10 +198,10 @@ impl ClusterState {
         let (running, absent): (Vec<&Node>, Vec<&Node>) =
             members.map(|key| self.node(key)).partition(|node| !node.has(flag::FAILED | flag::SUSPECTED));
         let has_data = |node: &&Node| self.claim_of(&node.id, set).history().is_some();
-        let holders: Vec<&Node> = running.into_iter().filter(has_data).collect();
+        let nodes_with_data: Vec<&Node> = running.into_iter().filter(has_data).collect();
         let absent: Vec<&str> = absent.iter().map(|node| node.id.as_str()).collect();
-        let remedy = match holders.first() {
-            _ if holders.iter().any(|node| node.is_candidate()) => return None,
+        let remedy = match nodes_with_data.first() {
+            _ if nodes_with_data.iter().any(|node| node.is_candidate()) => return None,
             Some(node) if node.has(flag::NO_FAILOVER) => format!(
                 "The node {} may have them, but has cluster-replica-no-failover. Send it CLUSTER FAILOVER{}",
                 node.id,
@@ -231,16 +232,16 @@ impl ClusterState {
             return Verdict::Proven;
         }
         let (DataClaim::Stored(own), Some(set)) = (self.own_claim(), self.in_sync_set(self.myself())) else {
-            return Verdict::Open;
+            return Verdict::Undecided;
         };
         let others = set.members.iter().filter(|id| **id != self.myself().id);
-        let (mut complete, mut stored, mut outdated, mut silent) = (Vec::new(), Vec::new(), 0, Vec::new());
+        let (mut complete, mut stored, mut outdated_count, mut pending) = (Vec::new(), Vec::new(), 0, Vec::new());
         for id in others {
             match self.claim_of(id, set) {
                 DataClaim::Complete(history) => complete.push(history),
                 DataClaim::Stored(claim) => stored.push(claim),
-                DataClaim::Outdated => outdated += 1,
-                DataClaim::Pending => silent.push(*id),
+                DataClaim::Outdated => outdated_count += 1,
+                DataClaim::Pending => pending.push(*id),
                 DataClaim::NoPosition => {}
             }
         }
@@ -251,13 +252,13 @@ impl ClusterState {
         // A node of the shard that has sent nothing yet may know a newer set.
         let is_awaited = |(_, node): (NodeKey, &Node)| {
             let is_unheard = node.shard_id == set.shard_id && node.cairn_flags.is_none() && !node.has(flag::MYSELF);
-            (is_unheard || silent.contains(&node.id)) && !node.is_failed() && node.refused_since_ms.is_none()
+            (is_unheard || pending.contains(&node.id)) && !node.is_failed() && node.refused_since_ms.is_none()
         };
-        let has_enough = silent.is_empty() || stored.len() + outdated >= self.settings.replica_acks.max(1);
+        let has_enough = pending.is_empty() || stored.len() + outdated_count >= self.settings.replica_acks.max(1);
         if !own.is_best_of(&stored) {
             Verdict::Behind
         } else if !has_enough || self.has_just_started() && self.nodes().any(is_awaited) {
-            Verdict::Open
+            Verdict::Undecided
         } else {
             Verdict::Proven
         }

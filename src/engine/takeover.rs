@@ -66,9 +66,9 @@ impl Engine {
         let mut start = self.replication.role.primary_start.lock();
         let was_behind = *start == PrimaryStart::Behind;
         let outcome = start.check_sync(&own, data.unwrap_or(ReplicaData::Unknown), is_confirmed);
-        let is_news = !was_behind && *start == PrimaryStart::Behind;
+        let is_newly_behind = !was_behind && *start == PrimaryStart::Behind;
         drop(start);
-        if is_news {
+        if is_newly_behind {
             tracing::error!(
                 "The replica {} has writes that this primary lacks, so no replica may sync. To keep these writes, \
                  promote the replica with the most data. To discard them, send REPLICAOF NO ONE to this primary.",

@@ -235,7 +235,7 @@ impl Connection {
                 if self.handle.is_killed() || !self.can_run_input() {
                     return Poll::Ready(ConnectionEnd::Closed);
                 }
-                self.end_output(&shared.executor.worker.engine);
+                self.discard_output(&shared.executor.worker.engine);
             }
             if self.session.close_mode == CloseMode::CloseAfterReply {
                 self.handle.advance_state(ClientState::Closing);

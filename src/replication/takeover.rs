@@ -80,7 +80,7 @@ impl Obstacle {
         }
     }
 
-    pub fn sentence(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Obstacle::StoredPosition => "The replica has not synced since its start, so its data may be old.",
             Obstacle::CatchingUp | Obstacle::MissedWrites => "The replica has not caught up with its primary.",

@@ -8,13 +8,13 @@ use crate::replication::takeover::Obstacle;
 pub(super) fn why_not_ready(engine: &Engine) -> Option<&'static str> {
     let obstacle = engine.obstacle_to_choice();
     if obstacle == Some(Obstacle::Loading) {
-        obstacle.map(Obstacle::sentence)
+        obstacle.map(Obstacle::description)
     } else if engine.shutdown.is_scheduled() {
         Some("The server is shutting down.")
     } else if engine.replication.role.status().is_some_and(|status| status.link_state != LinkState::Connected) {
         Some("The replica has no link to its primary.")
     } else if let Some(obstacle) = obstacle {
-        Some(obstacle.sentence())
+        Some(obstacle.description())
     } else if engine.cluster.read(|state| state.serves_clients(clock::steady_ms())) == Some(false) {
         Some("The cluster is down.")
     } else {

@@ -119,8 +119,8 @@ impl ClusterState {
         if self.moves.strays.slots.is_empty() {
             return;
         }
-        let explained: SlotSet = self.moves.strays.slots.iter().filter(|slot| !self.is_stray(*slot)).collect();
-        self.forget_strays(&explained);
+        let no_longer_stray: SlotSet = self.moves.strays.slots.iter().filter(|slot| !self.is_stray(*slot)).collect();
+        self.forget_strays(&no_longer_stray);
         let (strays, now_ms) = (&self.moves.strays, self.environment.now_ms);
         if strays.slots.is_empty() || strays.is_task_running || now_ms < strays.next_task_ms || !self.has_started() {
             return;

@@ -23,7 +23,7 @@ impl Connection {
 
     /// Drops all output, because the client has closed while its replies wait for replicas without a time limit.
     #[cold]
-    pub(super) fn end_output(&mut self, engine: &Engine) {
+    pub(super) fn discard_output(&mut self, engine: &Engine) {
         engine.feeds.replication_stream.acks.remove_client(&self.handle);
         (self.held, self.unsent) = (None, OutputBuffer::default());
         self.start_draining();

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::pipeline::{Pipeline, run_patiently};
+use super::pipeline::{Pipeline, run_with_retries};
 use super::source::Source;
 use super::target::Abilities;
 use crate::base::clock;
@@ -208,7 +208,7 @@ impl Primary {
     /// Fails if the server would refuse FLUSHALL, or could not acknowledge it. Changes nothing.
     fn check_flush(&mut self) -> Result<(), String> {
         // A server checks permissions, replicas, its disk and its slots before it rejects the unknown option.
-        let refusal = run_patiently(&mut self.client, &[b"FLUSHALL", b"ONLY-A-TEST"]).err();
+        let refusal = run_with_retries(&mut self.client, &[b"FLUSHALL", b"ONLY-A-TEST"]).err();
         let refusal = refusal.filter(|error| !error.ends_with(": ERR syntax error"));
         // FLUSHALL also runs if the memory is full.
         let cause = WriteError::of(&self.client.text(&["INFO", "persistence"])?).filter(|cause| cause.code() != "OOM");
@@ -227,18 +227,18 @@ impl Primary {
             (true, OldData::Replace) => &[b"FUNCTION", b"FLUSH"],
             (false, _) => &[b"FUNCTION", b"RESTORE", &payload, b"FLUSH"],
         };
-        match run_patiently(&mut self.client, command) {
+        match run_with_retries(&mut self.client, command) {
             // A server whose memory is full takes no functions.
             Err(error) if old_data == OldData::Replace && error.contains(": OOM ") => {
                 self.remove_keys()?;
-                run_patiently(&mut self.client, command)
+                run_with_retries(&mut self.client, command)
             }
             result => result,
         }
     }
 
     fn remove_keys(&mut self) -> Result<(), String> {
-        run_patiently(&mut self.client, &[b"FLUSHALL", b"SYNC"])
+        run_with_retries(&mut self.client, &[b"FLUSHALL", b"SYNC"])
     }
 
     fn add_key(&mut self, db: u64, saved: SavedKey<'_>) -> Result<(), String> {
@@ -250,7 +250,7 @@ impl Primary {
         if !self.pipeline.is_broken(db, saved.key) {
             return Ok(());
         }
-        run_patiently(&mut self.client, &[b"SELECT", db.to_string().as_bytes()])?;
-        self.abilities.for_each_command(saved, |command| run_patiently(&mut self.client, command))
+        run_with_retries(&mut self.client, &[b"SELECT", db.to_string().as_bytes()])?;
+        self.abilities.for_each_command(saved, |command| run_with_retries(&mut self.client, command))
     }
 }

@@ -20,7 +20,7 @@ const BATCH_BYTES: usize = 128 << 10;
 /// Maximum number of commands in a batch. Their replies must fit into `client-output-buffer-limit`.
 const BATCH_COMMANDS_MAX: usize = 1000;
 /// The restore fails if a server refuses a command for this time.
-const PATIENCE_MS: u64 = 30_000;
+const RETRY_TIMEOUT_MS: u64 = 30_000;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns true for the error reply to a command that has not run, and may succeed later.
@@ -32,7 +32,7 @@ fn is_temporary(error: &str) -> bool {
 }
 
 /// Runs a write. Repeats it while the server refuses it temporarily.
-pub(super) fn run_patiently(client: &mut Client, command: &[&[u8]]) -> Result<(), String> {
+pub(super) fn run_with_retries(client: &mut Client, command: &[&[u8]]) -> Result<(), String> {
     repeat_while_refused(client, |client| client.run_all(&[command]))
 }
 
@@ -41,7 +41,7 @@ fn repeat_while_refused(
     client: &mut Client,
     attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, String>,
 ) -> Result<(), String> {
-    let deadline_ms = clock::steady_ms() + PATIENCE_MS;
+    let deadline_ms = clock::steady_ms() + RETRY_TIMEOUT_MS;
     loop {
         match attempt(client)?.pop() {
             Some(OwnedFrame::Error(error)) if is_temporary(&error) && clock::steady_ms() < deadline_ms => {
@@ -161,7 +161,7 @@ impl Pipeline {
         let mut selected_db = None;
         for Command { db, range, .. } in refused {
             if selected_db.replace(*db) != Some(*db) {
-                run_patiently(client, &[b"SELECT", db.to_string().as_bytes()])?;
+                run_with_retries(client, &[b"SELECT", db.to_string().as_bytes()])?;
             }
             repeat_while_refused(client, |client| {
                 client.send(&sent.bytes[range.clone()], 1)?;
