@@ -14,7 +14,7 @@
 
 pub mod admin;
 pub mod current_replicas;
-pub mod data_claims;
+mod data_claims;
 mod election;
 mod epochs;
 mod failure;

@@ -36,7 +36,7 @@ pub mod required_slots;
 #[cfg(test)]
 mod role_tests;
 pub mod scripts;
-pub mod shared_replies;
+pub(crate) mod shared_replies;
 pub mod slot_filter;
 mod slot_locks;
 pub mod spec;

@@ -1,7 +1,7 @@
 //! Counters, latency histograms, the slow log and latency events. Other layers write and read them.
 
 pub mod counter;
-pub mod error_counts;
+pub(crate) mod error_counts;
 pub mod histogram;
 pub mod latency;
 pub mod rates;

@@ -17,7 +17,7 @@ mod db;
 mod db_access;
 mod db_slots;
 mod db_tables;
-pub mod defrag;
+pub(crate) mod defrag;
 pub mod digest;
 pub mod encoding_limits;
 pub mod entry;
