@@ -32,6 +32,7 @@ const ADVICE_PERIOD_MS: u64 = 60_000;
 pub enum DataClaim {
     /// The node does not know the state of its data yet.
     Pending,
+    /// The node has no position that other members can compare with theirs.
     NoPosition,
     /// The node has a stored position, but knows that it may lack writes.
     Outdated,
@@ -139,7 +140,8 @@ impl ClusterState {
             (OwnData::Unchecked | OwnData::Missing, ..) => DataClaim::Pending,
             _ if environment.has_lost_data => DataClaim::Pending,
             (OwnData::Complete, Some(mut claim), Some(id)) => {
-                // A replica may have begun to catch up. A primary has a new id, whose writes no replica has got.
+                // A replica keeps its id, and its offset grows while it catches up. A primary has a new id. No replica
+                // has got the writes with that id, so the stored offset stays.
                 if claim.history.end.id == id {
                     claim.history.end.offset = environment.offset;
                 }
@@ -227,6 +229,7 @@ impl ClusterState {
 
     // ---- the comparison -----------------------------------------------------------------------------------------
 
+    /// Compares the claim of this node with those of the other members. See the table at the top of this file.
     fn verdict(&self) -> Verdict {
         if self.stored_claim.is_none() {
             return Verdict::Proven;
@@ -264,6 +267,7 @@ impl ClusterState {
         }
     }
 
+    /// Returns true until one node timeout has passed since the start of this node.
     fn has_just_started(&self) -> bool {
         !self.has_started() || self.environment.now_ms < self.started_ms + self.settings.node_timeout_ms
     }
@@ -283,8 +287,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns true if this replica has not synced since its start, and another replica with more data may still take
-    /// over. Only for a shard without `replica-acks`.
+    /// Returns true if this replica should let another replica with more data take over first. This applies only
+    /// without `replica-acks`, and only if this replica has not synced since its start.
     pub(super) fn expects_better_claim(&self, primary: NodeKey) -> bool {
         let silent_since_ms = self.node(primary).data_received_ms.max(self.started_ms);
         let has_time =
@@ -300,7 +304,7 @@ impl ClusterState {
 
     // ---- heartbeats ---------------------------------------------------------------------------------------------
 
-    /// Returns the claim for a heartbeat that has these sets.
+    /// Returns the claim for a heartbeat that carries `sets`. Returns `None` if the receiver does not need the claim.
     pub(super) fn claim_for(&self, receiver: &Node, sets: &[InSyncSet]) -> Option<DataClaim> {
         let is_wanted = self.in_sync_set(self.myself()).is_some() || !self.is_synced();
         let is_in_shard = receiver.is_cairn && receiver.shard_id == self.myself().shard_id;
@@ -311,6 +315,7 @@ impl ClusterState {
         sets.iter().any(|set| set.members.contains(&other.id) && set.members.contains(&self.myself().id))
     }
 
+    /// Stores the claim in a heartbeat of `sender`. It replaces the previous claim of that node.
     pub(super) fn read_data_claim(&mut self, sender: NodeKey, extensions: &Extensions) {
         let (node, sets) = (self.node(sender), &extensions.in_sync_sets);
         // An earlier version of Cairn sends sets, but no claim.

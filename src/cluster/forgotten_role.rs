@@ -23,7 +23,7 @@ impl ClusterState {
         is_cycle && self.settings.replica_acks > 0 && !self.has_proven_data()
     }
 
-    /// Returns true if the sender follows this node, and has a newer epoch for it than nodes.conf had.
+    /// Returns true if the sender is a replica of this node, and knows a newer epoch of this node than nodes.conf had.
     fn has_forgotten_role(&self, header: &Header) -> bool {
         let myself = self.myself();
         if header.primary != Some(myself.id) || header.config_epoch <= myself.config_epoch || header.slots.is_empty() {

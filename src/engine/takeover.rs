@@ -36,6 +36,7 @@ impl Engine {
         if self.obstacle_to_choice().is_some() { 0 } else { self.config.load().replica_priority }
     }
 
+    /// Returns true if this primary has found a replica with writes that it lacks.
     fn is_behind_replica(&self) -> bool {
         self.checks_replicas() && *self.replication.role.primary_start.lock() == PrimaryStart::Behind
     }
@@ -88,7 +89,7 @@ impl Engine {
     pub(super) fn gap_as_replica(&self) -> Option<Obstacle> {
         let is_unconfirmed = self.checks_replicas() && !self.is_confirmed_primary();
         match *self.replication.role.primary_start.lock() {
-            // A primary has this directive only before its start.
+            // A server with this directive is a primary only while it starts.
             _ if self.config.load().replicaof.is_some() => Some(Obstacle::NoPosition),
             PrimaryStart::Behind => Some(Obstacle::MissedWrites),
             PrimaryStart::Unchecked(_) if is_unconfirmed => Some(Obstacle::StoredPosition),

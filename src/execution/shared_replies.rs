@@ -28,7 +28,8 @@ pub fn reply_string_part(cx: &mut Cx<'_>, key: &[u8], part: Range<usize>) {
     cx.session.attachments.push(cx.reply.bulk_without_bytes(string.len()), string);
 }
 
-/// Replaces the copies in the reply of a script by the large strings of its keys. The reply begins at `start`.
+/// Finds copies of the large strings of `keys` in the reply of a script, and attaches the strings instead. The reply
+/// begins at `start`.
 #[inline]
 pub(super) fn share_script_reply(cx: &mut Cx<'_>, start: usize, keys: &[&[u8]]) {
     if cx.reply.len() - start >= ATTACHED_BYTES_MIN && can_attach(cx) {

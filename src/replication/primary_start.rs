@@ -50,6 +50,7 @@ pub enum ReplicaData {
     Unknown,
 }
 
+/// The state of the check. See the diagram at the top of this file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PrimaryStart {
     /// The value is the stored position, without the writes that no replica has got.

@@ -7,12 +7,14 @@
 //!                                                                                     primary had in the handshake
 //! NO GAP -----------------------------------------------> GAP --------> CATCHING UP -------------------------------> NO GAP
 //! ```
-//! A lost link alone is no gap, because each failure of a primary ends the link. A gap outlasts a change of the primary.
+//! A lost link alone is no gap, because each failure of a primary ends the link. A gap stays if the primary changes.
+//!
+//! The table shows if a server with an obstacle may take over:
 //!
 //! | obstacle | Sentinel, `/readyz` | election | election with `replica-acks` | handover |
 //! |---|---|---|---|---|
-//! | `CatchingUp` | no, with `replica-acks` | yes | the members compare their data | yes |
-//! | `StoredPosition` | no, with `replica-acks` | no, unless old data is accepted | the members compare their data | yes |
+//! | `CatchingUp` | only without `replica-acks` | yes | the members compare their data | yes |
+//! | `StoredPosition` | only without `replica-acks` | no, unless old data is accepted | the members compare their data | yes |
 //! | `MissedWrites`, `NoPosition` | no | no, unless old data is accepted | the members compare their data | yes |
 //! | all others | no | no | no | no |
 
@@ -28,6 +30,7 @@ pub enum Obstacle {
     MissedWrites,
     /// The data set has no place in the stream of the primary. It may be empty, or have any age.
     NoPosition,
+    /// A command of the primary has failed on this replica, and the replica has stopped.
     FailedCommand,
     /// The log is full or has failed.
     LogStopped,
@@ -80,6 +83,7 @@ impl Obstacle {
         }
     }
 
+    /// Returns the sentence that `/readyz` shows.
     pub fn description(self) -> &'static str {
         match self {
             Obstacle::StoredPosition => "The replica has not synced since its start, so its data may be old.",
@@ -106,17 +110,19 @@ pub enum Gap {
 }
 
 impl Gap {
-    /// Opens the gap. A more serious reason stays.
+    /// Opens the gap. If the gap is already open, it keeps the more serious of the two reasons.
     pub fn open(&mut self, reason: Obstacle) {
         *self = Gap::Open(if let Gap::Open(known) = *self { known.max(reason) } else { reason });
     }
 
-    /// Call this before each handshake, because a sync can change the meaning of the offsets.
+    /// Ends the state `CatchingUp`: closes the gap if the replica has caught up, and opens it otherwise. Call this
+    /// before each handshake, because a sync can change the meaning of the offsets.
     pub fn settle(&mut self, offset: u64) {
         *self = self.obstacle(offset).map_or(Gap::None, Gap::Open);
     }
 
-    /// `primary_offset` is the end of the stream of the primary during the handshake, or 0 if it is unknown.
+    /// Begins the state `CatchingUp`, if there is a gap. `primary_offset` is the end of the stream of the primary
+    /// during the handshake, or 0 if it is unknown.
     pub fn on_synced(&mut self, primary_offset: u64) {
         if let Gap::Open(reason) | Gap::CatchingUp { obstacle: reason, .. } = *self {
             // A replica that has failed to follow may fail again at the same place.

@@ -63,8 +63,8 @@ unsafe extern "C" {
 
 /// Starts OpenSSL with jemalloc as its allocator. Call this before any other use of OpenSSL.
 ///
-/// A connection allocates a buffer for each record, and jemalloc has it in the cache of the thread. As in Redis, this
-/// memory does not count for `maxmemory`.
+/// A connection allocates a buffer for each record. This is fast with jemalloc, which has a cache for each thread. As
+/// in Redis, this memory does not count for `maxmemory`.
 pub(super) fn init() {
     extern "C" fn allocate(bytes: usize, _file: *const c_char, _line: c_int) -> *mut c_void {
         // SAFETY: malloc accepts any size.
@@ -197,7 +197,7 @@ pub(super) fn use_built_in_dh_parameters(context: &mut SslContextBuilder) {
     unsafe { sys::SSL_CTX_set_dh_auto(context.as_ptr(), 1) };
 }
 
-/// Lets this side show a chain whose signatures or issuers are too weak for the security level. The peer decides if it
+/// Lets this side send a chain whose signatures or issuers are too weak for the security level. The peer decides if it
 /// trusts such a chain. The level still applies to the key of this side, and to the chain of the peer.
 pub(super) fn allow_any_own_issuer(context: &mut SslContextBuilder) {
     /// SSL_SECOP_CA_KEY and SSL_SECOP_CA_MD in ssl.h.

@@ -1,5 +1,6 @@
-//! The atomic imports of a primary that is Valkey or Redis. Such a primary reports them in its replication stream and in
-//! a full sync. The replica keeps a record for each: so it hides the keys, and removes them if it takes over too early.
+//! The atomic imports of a primary that is Valkey or Redis. Such a primary reports them in its replication stream and
+//! in a full sync. The replica keeps a record for each import, and hides its keys. If the replica takes over before the
+//! import has ended, it removes these keys.
 //!
 //! ```text
 //! Valkey:  CLUSTER SYNCSLOTS ESTABLISH SOURCE id NAME name SLOTSRANGE first last ...
@@ -15,6 +16,7 @@ use super::{MoveName, Phase};
 use crate::base::slot_set::SlotSet;
 use crate::cluster::{ClusterState, NodeId};
 
+/// The report of a primary about one of its imports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ImportNotice {
     Running(MoveName, Arc<SlotSet>),
@@ -55,6 +57,7 @@ impl ClusterState {
         self.my_primary().map(|key| self.node(key)).filter(|node| !node.is_cairn).map(|node| node.id)
     }
 
+    /// Adds or ends the record of an import. Does nothing unless this node is a replica of Valkey or Redis.
     pub fn read_import_of_primary(&mut self, notice: ImportNotice) {
         let Some(primary) = self.primary_of_other_kind() else { return };
         match notice {

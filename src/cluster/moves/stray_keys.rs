@@ -65,7 +65,7 @@ pub(super) struct Strays {
     from_snapshot: SlotSet,
     is_task_running: bool,
     next_task_ms: u64,
-    /// The slots that an operator is repairing, and the end of that time.
+    /// The slots that an operator is repairing. Their keys are not stray until `repair_end_ms`.
     repaired: SlotSet,
     repair_end_ms: u64,
 }
@@ -81,7 +81,7 @@ impl ClusterState {
             && !(repaired.contains(slot) && self.environment.now_ms < *repair_end_ms)
     }
 
-    /// Applies the rule to slots in which this node may have keys.
+    /// Marks those of `slots` in which keys of this node would be stray. A later task looks for the keys.
     pub(in crate::cluster) fn check_for_strays(&mut self, slots: &SlotSet) {
         let found: SlotSet = slots.iter().filter(|slot| self.is_stray(*slot)).collect();
         if !found.is_empty() {
@@ -114,7 +114,7 @@ impl ClusterState {
         self.moves.strays.slots.contains(slot) || !self.is_mine(slot) && self.has_move_record(slot)
     }
 
-    /// Called at the end of each step.
+    /// Starts a [`StrayTask::Ask`] if one is due. Called at the end of each step.
     pub(super) fn advance_strays(&mut self) {
         if self.moves.strays.slots.is_empty() {
             return;
@@ -176,7 +176,8 @@ impl ClusterState {
         }
     }
 
-    /// Opens those of `slots` that the node of `view` moves to this shard. Returns the other slots that it owns.
+    /// Returns those of `slots` that the node of `view` owns and does not move to this shard. Marks the slots that it
+    /// moves to this shard as importing.
     fn read_view_of_owner(&mut self, view: &ClusterState, slots: &SlotSet) -> SlotSet {
         let Some(owner) = self.find(&view.myself().id) else { return SlotSet::default() };
         let mut outdated = slots.common(&view.myself().slots);

@@ -28,8 +28,8 @@ impl World {
         self.machines[id].data.has_lost_writes = true;
     }
 
-    /// Returns the state in the snapshot of a running machine, if the node has not voted since. A node that forgets a
-    /// vote can vote twice, and no other node can prevent this.
+    /// Returns the state in the snapshot of a running machine. Returns `None` if the node has voted after the snapshot.
+    /// A node that forgets a vote can vote twice, and no other node can prevent this.
     pub fn restorable_state(&self, id: MachineId) -> Option<ClusterState> {
         let machine = &self.machines[id];
         let (state, snapshot) = (machine.state.as_ref()?, machine.snapshot.as_ref()?);

@@ -12,12 +12,13 @@ use crate::resp::ReplyError;
 
 const TOO_FEW_ACKS: ReplyError = ReplyError::new("NOACKS Too few replicas acknowledge writes.");
 const PAUSED: ReplyError = ReplyError::new("PAUSED Writes wait for the end of CLIENT PAUSE.");
-/// A replica without writes sends an acknowledgement each second. So a shorter silence is normal.
+/// Shortest silence of a replica that counts as a failure, in seconds. An idle replica acknowledges once per second.
 const SILENCE_S_MIN: u64 = 2;
 
 impl Admission<'_> {
-    /// Returns the error that a SET of a new client would get, for at least one slot of this server. Changes nothing.
-    /// The admission of the calling command has just evicted keys, so the state of the memory is current.
+    /// Fails if a new client could not run SET in one or more slots of this server. Changes nothing.
+    ///
+    /// The probe does not evict keys, because the admission of the calling command has just done this.
     pub fn probe_write(self) -> Result<(), ReplyError> {
         let engine = &self.worker.engine;
         let set = registry::all().iter().find(|command| command.full_name == "set").expect("the table has SET");

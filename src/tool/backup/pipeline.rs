@@ -36,7 +36,8 @@ pub(super) fn run_with_retries(client: &mut Client, command: &[&[u8]]) -> Result
     repeat_while_refused(client, |client| client.run_all(&[command]))
 }
 
-/// `attempt` sends one command, and returns its reply.
+/// Calls `attempt` until the server accepts the command, or [`RETRY_TIMEOUT_MS`] has passed. Fails at once at an error
+/// that is not temporary. `attempt` sends one command, and returns its reply.
 fn repeat_while_refused(
     client: &mut Client,
     attempt: impl Fn(&mut Client) -> Result<Vec<OwnedFrame>, String>,

@@ -18,7 +18,7 @@ const ARGUMENT_DIRECTIVE: &str = "proto-max-bulk-len";
 /// Number of the commands in one COMMAND INFO. Its reply must fit into `client-output-buffer-limit`.
 const NAMES_PER_REQUEST: usize = 8;
 
-/// A user can be allowed to write, but not to run COMMAND or CONFIG. Then the server counts as one with the defaults.
+/// The commands and sizes that a server accepts. If the user may not run COMMAND or CONFIG, the defaults are assumed.
 pub(super) struct Abilities {
     /// The write commands that are renamed or disabled, in upper case.
     missing: BTreeSet<Vec<u8>>,

@@ -11,7 +11,7 @@ use crate::rdb::payload::{self, PayloadBuffer};
 use crate::resp::write_command;
 use crate::store::digest;
 
-/// In the working directory. Has a SELECT and a RESTORE for each discarded copy.
+/// Name of a file in the working directory. It has a SELECT and a RESTORE for each discarded copy.
 pub const COPIES_FILE: &str = "discarded-copies.aof";
 
 /// Returns true if two replies of DUMP have the same value. Their bytes also depend on the server, on the encoding, and

@@ -21,6 +21,8 @@ pub struct StrayKeys {
 }
 
 impl StrayKeys {
+    /// Counts the stray keys of a server.
+    ///
     /// Finds nothing on Cairn, on a replica, during an atomic move, and if the user may not count keys.
     pub fn read(client: &mut Client) -> Result<StrayKeys, String> {
         let info = client.text(&["INFO"])?;
@@ -30,7 +32,8 @@ impl StrayKeys {
         let used = read_slots(client)?;
         client.run(&["SELECT", "0"])?;
         if !Client::field(&client.text(&["CLUSTER", "INFO"])?, ACTIVE_TASKS).is_empty() {
-            // A low buffer limit can end this request. A move key by key still finds the keys of its slot.
+            // Only Redis 8 has this field. With a low buffer limit, the request can fail. This is safe to ignore,
+            // because a move with MIGRATE finds the stray keys of its slot itself.
             return Ok(StrayKeys::read_difference(client, &used).unwrap_or_default());
         }
         let (foreign, mut found) = (SlotSet::all().without(&used).iter().collect::<Vec<_>>(), StrayKeys::default());
