@@ -122,6 +122,15 @@ impl ClusterState {
         self.must_refuse_replicas() || self.needs_acks() && self.stored_claim.is_some()
     }
 
+    /// Returns true if another node of a shard with `replica-acks` has not proven its data since its start. Its open slots
+    /// may be as old as its data.
+    pub(super) fn may_have_old_directory(&self, key: NodeKey) -> bool {
+        let node = self.node(key);
+        let claim = node.data_claim.as_ref().map(|received| &received.claim);
+        let is_unproven = matches!(claim, Some(DataClaim::Pending | DataClaim::Outdated | DataClaim::Stored(_)));
+        self.in_sync_set(node).is_some() && (is_unproven || node.has_announced(cairn_flag::LACKS_WRITES))
+    }
+
     /// Returns true if no node should wait for this replica, or offer it a handover.
     pub(super) fn declines_takeover(&self) -> bool {
         let is_doubtful = |key| self.node(key).has_announced(cairn_flag::LACKS_WRITES);

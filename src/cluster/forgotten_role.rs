@@ -1,5 +1,6 @@
-//! A primary with `replica-acks` can return with an old copy of nodes.conf. This copy can lack its promotion, its epoch,
-//! and moves of slots. Its replicas still follow it, so the shard has no primary unless this node hands over.
+//! A primary can return with an old copy of nodes.conf. This copy can lack its promotion, its epoch, and moves of slots.
+//! Its replicas still follow it, so the shard has no primary unless this node takes its role back. With `replica-acks`, it
+//! then hands over. Without this directive, it learns only of a forgotten promotion, and continues with its old data.
 //!
 //! | source | what the node learns |
 //! |---|---|
@@ -9,7 +10,7 @@
 //! The node must take the epoch and the slots together. With only the epoch, it would take back slots that have moved away.
 
 use super::message::Header;
-use super::node::NodeKey;
+use super::node::{Node, NodeKey};
 use super::own_data::OwnData;
 use super::state::ClusterState;
 use super::step::Action;
@@ -17,10 +18,10 @@ use crate::base::slot_set::SlotSet;
 
 impl ClusterState {
     /// Returns true if the primary of this node says that it follows this node. This node then keeps the epoch and the
-    /// slots of that primary, until the newest in-sync set shows which of the two nodes is the primary.
+    /// slots of that primary, until it knows which of the two nodes is the primary.
     pub(super) fn may_have_forgotten_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let is_cycle = self.my_primary() == Some(sender) && header.primary == Some(self.myself().id);
-        is_cycle && self.settings.replica_acks > 0 && !self.has_proven_data()
+        is_cycle && !self.has_proven_data() && (self.settings.replica_acks > 0 || self.has_forgotten_role(header))
     }
 
     /// Returns true if the sender is a replica of this node, and knows a newer epoch of this node than nodes.conf had.
@@ -29,11 +30,15 @@ impl ClusterState {
         if header.primary != Some(myself.id) || header.config_epoch <= myself.config_epoch || header.slots.is_empty() {
             return false;
         }
-        self.in_sync_set(myself).is_some_and(|set| {
-            let lacks_promotion = set.version.epoch > myself.config_epoch;
-            let may_lack_move = myself.is_primary() && !self.has_proven_data();
-            set.primary == myself.id && set.version.epoch <= header.config_epoch && (lacks_promotion || may_lack_move)
-        })
+        let Some(set) = self.in_sync_set(myself) else {
+            let is_replaced =
+                |primary: &Node| primary.config_epoch < header.config_epoch && primary.slots.intersects(&header.slots);
+            let is_unsynced = self.settings.replica_acks == 0 && !self.has_proven_data();
+            return is_unsynced && self.my_primary().is_some_and(|key| is_replaced(self.node(key)));
+        };
+        let lacks_promotion = set.version.epoch > myself.config_epoch;
+        let may_lack_move = myself.is_primary() && !self.has_proven_data();
+        set.primary == myself.id && set.version.epoch <= header.config_epoch && (lacks_promotion || may_lack_move)
     }
 
     /// Makes this node a doubtful primary, if the header shows that its directory is an old copy. The caller must store

@@ -45,6 +45,7 @@ impl ClusterState {
         self.check_nodes();
         self.check_moves(self.tick_count.is_multiple_of(TICKS_PER_SECOND));
         self.renew_write_permission();
+        self.confirm_loaded_exports();
         self.changes.health |= !self.is_ok || self.environment.now_ms >= self.health_deadline_ms;
     }
 
@@ -272,7 +273,9 @@ impl ClusterState {
         }
         if self.my_primary() == Some(sender) {
             if link.is_inbound {
-                self.read_open_slots(header, &extensions.open_slots);
+                if !self.may_have_old_directory(sender) {
+                    self.read_open_slots(header, &extensions.open_slots);
+                }
                 self.read_records_of_primary(header, &extensions.move_records);
             }
             self.read_handover(header, extensions);

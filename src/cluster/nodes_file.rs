@@ -245,6 +245,7 @@ impl ClusterState {
             let (slot, other) = (slot(number)?, self.find(&NodeId::parse(id.as_bytes())?)?);
             let one = if is_export { KeyMove::Migrating { target: other } } else { KeyMove::importing_from(other) };
             self.key_moves.open.insert(slot, one);
+            self.key_moves.loaded_exports.extend(is_export.then_some(slot));
             return Some(());
         }
         let (first, last) = text.split_once('-').unwrap_or((text, text));

@@ -14,7 +14,7 @@ use crate::cluster::{Settings, SlotSet};
 const TIMEOUT_MS: u64 = 4000;
 pub(super) const HEALING_MS: u64 = 40_000;
 /// A move has fewer changes of a phase than this.
-const STEPS: u64 = 23;
+pub(super) const STEPS: u64 = 23;
 const FAULTS: u64 = 8;
 /// The source, the target and a replica of each.
 const VICTIMS: u64 = 4;
@@ -50,7 +50,7 @@ pub(super) fn outcome(world: &World, id: MachineId) -> Option<Outcome> {
 }
 
 /// Runs until the phases have changed `count` times, or for at most a second for each change.
-fn run_steps(world: &mut World, count: u64) {
+pub(super) fn run_steps(world: &mut World, count: u64) {
     for _ in 0..count {
         let (before, end_ms) = (phases(world), world.now_ms + 1000);
         while !before.is_empty() && phases(world) == before && world.now_ms < end_ms {

@@ -148,8 +148,9 @@ impl World {
         let is_forced = std::mem::take(&mut self.machines[id].may_lose_data);
         let (machine, now_ms) = (&self.machines[id], self.now_ms);
         let Some(old) = machine.data.primary.filter(|_| !is_forced).map(|old| &self.machines[old]) else { return };
-        if machine.state.as_ref().is_some_and(ClusterState::may_lack_writes_of_replicas) {
-            // The directory is older than a promotion. The node takes its role back only to hand over.
+        let resumes_role = |state: &ClusterState| state.promoted_ms == 0;
+        if machine.state.as_ref().is_some_and(resumes_role) {
+            // The directory is older than a promotion. The node takes its role back without an election.
             return;
         }
         assert!(!machine.data.has_stopped(), "{id} has stopped following, and becomes a primary at {now_ms}");

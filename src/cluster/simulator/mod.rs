@@ -23,7 +23,7 @@
 //! | `stop` | SIGTERM |
 //! | `valkey` | a replica that acts as Valkey does, and its tests |
 //! | `operator` | creates clusters, moves slots, and replaces nodes that have lost their disk |
-//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `restores`, `slot_moves`, `atomic_moves`, `stray_keys`, `single_node`, `large_clusters` | the tests |
+//! | `random_failures`, `joining`, `scenarios`, `takeovers`, `replica_acks`, `restores`, `restored_moves`, `slot_moves`, `atomic_moves`, `stray_keys`, `single_node`, `large_clusters` | the tests |
 
 mod atomic_moves;
 mod checks;
@@ -37,6 +37,7 @@ mod network;
 mod operator;
 mod random_failures;
 mod replica_acks;
+mod restored_moves;
 mod restores;
 mod scenarios;
 mod single_node;

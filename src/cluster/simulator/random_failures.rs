@@ -87,8 +87,8 @@ fn random_fault(world: &mut World) -> String {
             log_fault(world, &format!("{id} stops following"));
             return replace_soon(world, id);
         }
-        // Without `replica-acks`, a restored primary keeps its role.
-        19 if world.restorable_state(id).is_some_and(|stored| follows_as_before(world, id, &stored)) => {
+        // Without `replica-acks`, a node that was a primary in its snapshot does not learn of later moves.
+        19 if world.restorable_state(id).is_some_and(|stored| is_replica_of_same_shard(world, id, &stored)) => {
             world.restore_directory(id);
             world.start(id);
             log_fault(world, &format!("{id} has returned with an older directory"));
@@ -105,10 +105,10 @@ fn random_fault(world: &mut World) -> String {
     format!("{id} is changed")
 }
 
-/// Returns true if machine `id` is a replica of the same primary as in `stored`.
-fn follows_as_before(world: &World, id: MachineId, stored: &ClusterState) -> bool {
-    let primary_of = |state: &ClusterState| state.my_primary().map(|key| state.node(key).id);
-    primary_of(stored).is_some() && world.machines[id].state.as_ref().and_then(primary_of) == primary_of(stored)
+/// Returns true if machine `id` was a replica in `stored`, in the same shard as now.
+fn is_replica_of_same_shard(world: &World, id: MachineId, stored: &ClusterState) -> bool {
+    let is_same = |state: &ClusterState| state.myself().shard_id == stored.myself().shard_id;
+    stored.myself().is_replica() && world.machines[id].state.as_ref().is_some_and(is_same)
 }
 
 /// Waits some seconds, and then stops, kills or replaces the primary of the shard of machine `id`.

@@ -181,6 +181,22 @@ fn a_restored_primary_forgets_no_move() {
 }
 
 #[test]
+fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_keeps_its_role() {
+    for (shards, replicas) in [(3, 1), (3, 2), (1, 1)] {
+        let mut world = cluster_with(4, shards, replicas, &settings(TIMEOUT_MS));
+        let restored = shards;
+        world.copy_directory(restored);
+        world.administer(restored, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        world.run_until(RECOVERY_MS, |world| world.accepts_writes(restored) && world.machines[0].data.is_synced());
+        world.run(1000);
+        world.restore_directory(restored);
+        world.start(restored);
+        world.run(RECOVERY_MS);
+        assert!(world.agreed_owners().is_ok() && world.writer(first_slot()).is_some(), "{shards} shards");
+    }
+}
+
+#[test]
 fn without_replica_acks_a_restarted_replica_takes_over_while_it_catches_up() {
     let mut world = small_cluster(8, &settings(TIMEOUT_MS));
     world.kill(3);

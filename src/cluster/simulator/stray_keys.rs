@@ -35,7 +35,7 @@ fn is_hidden(world: &World, id: MachineId) -> bool {
 }
 
 /// Sends CLUSTER SETSLOT for slot 0, and waits for the reply.
-fn set_slot(world: &mut World, id: MachineId, change: SlotChange) -> AdminResult {
+pub(super) fn set_slot(world: &mut World, id: MachineId, change: SlotChange) -> AdminResult {
     let has_keys = world.value_at(id, 0).is_some();
     let pending = world.administer(id, |state| state.begin_slot_change(first_slot(), change, has_keys))?;
     let Some(mut pending) = pending else { return Ok(()) };

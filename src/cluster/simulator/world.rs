@@ -322,7 +322,8 @@ impl World {
                 Action::Strays(task) => self.run_stray_task(id, task),
                 Action::ReplicaAnswered | Action::Deliver { .. } => {}
                 Action::CheckExports(slots) => {
-                    self.administer(id, |state| state.finish_exports(&slots, &SlotSet::default()));
+                    let slots_with_keys = self.slots_with_keys(id, &slots);
+                    self.administer(id, |state| state.finish_exports(&slots, &slots_with_keys));
                 }
                 Action::Connect { link, address, hostname } => self.connect((id, link), &address.ip, &hostname),
                 Action::Disconnect(link) => self.close((id, link)),

@@ -150,6 +150,7 @@ impl ClusterState {
 
     /// Opens the slots that were open on the old primary. This node must already own the slots of the old primary.
     pub(in crate::cluster) fn inherit_open_slots(&mut self) {
+        self.key_moves.loaded_exports = SlotSet::default();
         for OpenSlot { slot, is_import, peer } in std::mem::take(&mut self.key_moves.open_on_primary) {
             let Some(peer) = self
                 .find(&peer)

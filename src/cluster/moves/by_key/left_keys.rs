@@ -1,5 +1,7 @@
 //! Keeps the keys that are left in an open slot after another shard has claimed it. They may be the only copy. So this
 //! node marks the slot as importing, and an operator can move them.
+//!
+//! This needs a move that was known to be open. If the slot had left before the start of this node, its keys are stray.
 
 use super::KeyMove;
 use crate::base::key_slot::SlotId;
@@ -30,20 +32,33 @@ impl ClusterState {
         self.actions.push(Action::CheckExports(Box::new(slots)));
     }
 
+    /// Treats the moves of nodes.conf as open, if this node still owns their slots when it begins to serve clients.
+    /// Called at each tick.
+    pub(in crate::cluster) fn confirm_loaded_exports(&mut self) {
+        let serves =
+            || self.environment.now_ms < self.write_permission_until_ms() && !self.may_lack_writes_of_replicas();
+        if self.key_moves.exports().next().is_some() && serves() {
+            let open: SlotSet = self.key_moves.exports().map(|(slot, _)| slot).collect();
+            self.key_moves.loaded_exports = self.key_moves.loaded_exports.without(&open);
+        }
+    }
+
     /// Completes [`Action::CheckExports`] for the `exported` slots. Marks the slots with keys as importing.
     ///
     /// An operator may have removed the owner of such a slot meanwhile. This node must not take the slot then: it would
     /// lose the slot again to the real owner, and remove the keys.
     pub fn finish_exports(&mut self, exported: &SlotSet, slots_with_keys: &SlotSet) {
         self.key_moves.running_export_checks -= 1;
-        for slot in slots_with_keys.iter() {
+        for slot in slots_with_keys.without(&self.key_moves.loaded_exports).iter() {
             let target = || self.find(&self.key_moves.unchecked_exports.iter().rfind(|open| open.slot == slot)?.peer);
             if let Some(owner) = self.owner(slot).or_else(target) {
                 self.mark_as_importing(slot, owner);
             }
         }
         self.key_moves.unchecked_exports.retain(|open| !exported.contains(open.slot));
+        self.key_moves.loaded_exports = self.key_moves.loaded_exports.without(exported);
         if !slots_with_keys.is_empty() {
+            self.check_for_strays(slots_with_keys);
             self.ping_replicas();
         } else if let Some(owner) = exported.iter().find_map(|slot| self.owner(slot)) {
             self.follow_if_empty(owner);

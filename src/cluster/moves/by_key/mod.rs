@@ -56,6 +56,9 @@ pub(in crate::cluster) struct KeyMoves {
     pub running_export_checks: usize,
     /// The moves for which such a check is running. Replicas must still treat their slots as open.
     pub unchecked_exports: Vec<OpenSlot>,
+    /// The slots that were migrating in nodes.conf, and that this node has not served since its start. The file can be
+    /// an old copy, so these moves may have ended long ago.
+    pub loaded_exports: SlotSet,
     /// On a replica, the open slots of its primary.
     pub open_on_primary: Vec<OpenSlot>,
     /// On a replica, the slots of which its primary has moved all keys to another shard.

@@ -160,6 +160,10 @@ impl ClusterState {
         if self.myself().is_replica() {
             return Err("Please use SETSLOT only with masters.".into());
         }
+        // The replicas ignore the open slots of such a primary.
+        if self.may_lack_writes_of_replicas() && self.myself().is_voter() {
+            return Err("This node may have older data than its replicas. Try again later.".into());
+        }
         if self.must_clear_slot(slot, change, has_keys) {
             return Err(outdated_keys_error(slot));
         }
