@@ -252,7 +252,7 @@ impl Admission<'_> {
             && (!session.must_obey() || session.slot_import.is_some())
             && !self.worker.engine.scripting.busy.is_busy()
         {
-            self.check_memory(purpose, session, command)?;
+            self.check_memory(purpose, session, command, args)?;
         }
         if command.has(WRITE | RUNS_QUEUE)
             && let Some(sink) = self.worker.effect_sink()
@@ -385,13 +385,19 @@ impl Admission<'_> {
 
     /// Evicts keys if memory is above `maxmemory`. If memory is still above the limit, rejects commands that need
     /// memory.
-    fn check_memory(self, purpose: Purpose, session: &Session, command: &Command) -> Result<(), ReplyError> {
+    fn check_memory(
+        self,
+        purpose: Purpose,
+        session: &Session,
+        command: &Command,
+        args: &[&[u8]],
+    ) -> Result<(), ReplyError> {
         match purpose {
             Purpose::Run if command.has(READONLY) => self.worker.evict_for_read(),
             Purpose::Run => self.worker.evict(),
             Purpose::Probe => {}
         }
-        if self.worker.is_out_of_memory() && needs_memory(session, command) {
+        if self.worker.is_out_of_memory() && needs_memory(self.worker, session, command, args) {
             return Err(ReplyError::new(OUT_OF_MEMORY));
         }
         Ok(())
@@ -441,13 +447,19 @@ pub fn check_good_replicas(worker: &Worker) -> Result<(), ReplyError> {
 }
 
 /// Returns true if the command must be rejected while memory is full.
-fn needs_memory(session: &Session, command: &Command) -> bool {
-    let Some(transaction) = &session.transaction else { return command.has(DENYOOM) };
+#[cold]
+fn needs_memory(worker: &Worker, session: &Session, command: &Command, args: &[&[u8]]) -> bool {
+    let is_denied = |command: &Command, args: &[&[u8]]| {
+        command.has(DENYOOM) || command.has(RUNS_SCRIPT) && scripts::declares_need_for_memory(worker, command, args)
+    };
+    let Some(transaction) = &session.transaction else { return is_denied(command, args) };
     if command.has(RUNS_QUEUE) {
-        let mut queue = transaction.queue.iter().map(|queued| registry::by_id(CommandId(queued.command)));
-        return queue.any(|queued| queued.has(DENYOOM));
+        return transaction.queue.iter().any(|queued| {
+            let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
+            is_denied(registry::by_id(CommandId(queued.command)), &args)
+        });
     }
-    command.has(DENYOOM) || !command.has(NEVER_QUEUED) && transaction.queue_bytes > FULL_MEMORY_QUEUE_BYTES_MAX
+    is_denied(command, args) || !command.has(NEVER_QUEUED) && transaction.queue_bytes > FULL_MEMORY_QUEUE_BYTES_MAX
 }
 
 /// Returns the maximum log space for the effects of a transaction, in bytes. Includes the removal of watched keys that

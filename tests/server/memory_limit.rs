@@ -52,6 +52,26 @@ fn writes_are_refused_when_memory_is_full() {
 }
 
 #[test]
+fn a_transaction_with_a_script_that_needs_memory_runs_whole_or_not_at_all() {
+    let server = Server::start();
+    let (mut client, mut operator) = (server.client(), server.client());
+    for (flags, is_refused) in [("", true), (" flags=allow-oom", false), (" flags=no-writes", false)] {
+        for is_full_at_once in [false, true] {
+            operator.run("CONFIG SET maxmemory 0");
+            client.run("SET key value");
+            operator.run(&format!("CONFIG SET maxmemory {}", u8::from(is_full_at_once)));
+            client.run("MULTI");
+            client.run("DEL key");
+            let queued = client.command(&["EVAL", &format!("#!lua{flags}\nreturn 1"), "0"]);
+            assert_eq!(queued.is_error(), is_refused && is_full_at_once, "{flags}");
+            operator.run("CONFIG SET maxmemory 1");
+            assert_eq!(client.run("EXEC").is_error(), is_refused, "{flags}");
+            assert_eq!(client.run("EXISTS key").integer(), i64::from(is_refused), "{flags}");
+        }
+    }
+}
+
+#[test]
 fn a_transaction_of_reads_cannot_grow_without_limit_while_memory_is_full() {
     let server = Server::start_with(&["--maxmemory", "1"]);
     let (mut client, key) = (server.client(), "k".repeat(3 << 20));

@@ -52,6 +52,12 @@ pub fn declares_writes(worker: &Worker, command: &Command, args: &[&[u8]]) -> bo
     !is_read_only(command) && flags.is_some_and(|flags| flags & (flags::NO_WRITES | flags::EVAL_COMPAT_MODE) == 0)
 }
 
+/// Returns true if the script declares flags and these forbid it to run while memory is full.
+pub fn declares_need_for_memory(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
+    let exceptions = flags::NO_WRITES | flags::ALLOW_OOM | flags::EVAL_COMPAT_MODE;
+    flags_of_call(worker, command, args).is_some_and(|flags| flags & exceptions == 0)
+}
+
 /// Returns the flags of the script or function, or `None` if there is nothing to run.
 fn flags_of_call(worker: &Worker, command: &Command, args: &[&[u8]]) -> Option<ScriptFlags> {
     match find(worker, command, args) {
