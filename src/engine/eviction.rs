@@ -38,6 +38,9 @@ const EVICTIONS_PER_CHECK: u32 = 16;
 /// With an `allkeys` policy, the keys of an atomic move may exceed `maxmemory` by an eighth. They can be evicted after the
 /// handover. So a cache can take all keys of a full cache with the same limit.
 const IMPORT_EXCESS_DIVISOR: u64 = 8;
+/// With a `volatile` policy, writes may exceed `maxmemory` by an eighth while the only keys with an expiry are in locked
+/// slots. Without this limit, a long script with one such key would let the other keys grow freely.
+const LOCKED_EXCESS_DIVISOR: u64 = 8;
 
 /// Result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,7 +191,9 @@ impl Evictor {
                     break;
                 }
                 Err(no_key_result) => {
-                    result = no_key_result;
+                    let is_far_over = excess > run.config.maxmemory / LOCKED_EXCESS_DIVISOR;
+                    let is_stuck = run.is_volatile() && evicted == 0 && is_far_over;
+                    result = if is_stuck { EvictionResult::Failed } else { no_key_result };
                     break;
                 }
             };

@@ -143,6 +143,7 @@ mod tests {
     use crate::config::Config;
     use crate::engine::Engine;
     use crate::engine::background_events::BackgroundEvents;
+    use crate::engine::eviction::Evictor;
     use crate::execution::testing::TestServer;
 
     /// Evicts up to `count` keys, and returns their number.
@@ -160,6 +161,27 @@ mod tests {
         let chosen = (0..20 * count).map(|_| sampler.choose_key(&run));
         let victims = chosen.take_while(|victim| *victim != Err(EvictionResult::Failed)).flatten();
         victims.filter(|victim| run.evict_key(*victim, &mut events).is_ok()).take(count).count()
+    }
+
+    #[test]
+    fn a_locked_key_with_an_expiry_allows_no_writes_far_above_the_limit() {
+        let mut server = TestServer::new();
+        server.run("SET key value EX 1000");
+        let engine = &*server.engine;
+        let _slot = engine.keyspace.lock(SlotId::of_key(b"key"));
+        let result_of = |maxmemory_policy, excess| {
+            let (config, now_ms) =
+                (Config { maxmemory_policy, maxmemory: 8000, ..Config::default() }, clock::unix_ms());
+            let evict = || {
+                let clock = engine.keyspace.access_clock(now_ms);
+                Evictor::default()
+                    .free_memory(&EvictionRun { engine, config: &config, propagator: None, now_ms, clock }, excess)
+            };
+            std::thread::scope(|scope| scope.spawn(evict).join().unwrap())
+        };
+        assert_eq!(result_of(MaxmemoryPolicy::VolatileLru, 1000), EvictionResult::Running);
+        assert_eq!(result_of(MaxmemoryPolicy::VolatileLru, 1001), EvictionResult::Failed);
+        assert_eq!(result_of(MaxmemoryPolicy::AllkeysLru, 1001), EvictionResult::Running);
     }
 
     #[test]
