@@ -246,6 +246,23 @@ fn a_cache_takes_a_slot_that_is_as_large_as_its_limit() {
 }
 
 #[test]
+fn the_tool_reads_all_keys_of_a_slot_before_it_moves_the_slot_to_a_cache() {
+    let nodes = start_cluster("cc", 2);
+    let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());
+    // A sample of the keys either misses the large value, or counts it twenty times.
+    send_all(&mut source, (0..20_000).map(|at| format!("SET {{bar}}{at} x")));
+    check(&mut source, "SETRANGE {bar}large 20000000 x");
+    check(&mut target, "SET {foo} x");
+    let used = target.info("memory", "used_memory").parse::<u64>().unwrap();
+    for (room, fits) in [(2_000_000, false), (60_000_000, true)] {
+        check(&mut target, &format!("CONFIG SET maxmemory {} maxmemory-policy allkeys-lru", used + room));
+        let moved = run(&["reshard", &nodes[0].address(), "--slots", "5061", "--to", &nodes[1].id()]);
+        assert_eq!(moved.status.success(), fits, "{}", text(&moved));
+        assert_eq!(target.run("EXISTS {foo}"), Reply::Integer(1));
+    }
+}
+
+#[test]
 fn the_tool_moves_only_as_much_at_a_time_as_a_cache_can_hold() {
     let nodes = start_cluster("cc", 2);
     let (mut source, mut target) = (nodes[0].server.client(), nodes[1].server.client());

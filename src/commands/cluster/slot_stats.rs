@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use super::{error, parse_slot, require_cluster};
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::commands::arguments::ArgumentReader;
+use crate::engine::command_keyspace::MEMORY_SAMPLES;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 
@@ -33,8 +34,8 @@ fn is_shown(cx: &Cx<'_>, metric: usize, order: Option<usize>) -> bool {
     }
 }
 
-fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats]) {
-    stats.iter_mut().for_each(|stats| stats.values[MEMORY_BYTES] = cx.keyspace.slot_memory_bytes(stats.slot));
+fn add_memory(cx: &mut Cx<'_>, stats: &mut [SlotStats], samples: u64) {
+    stats.iter_mut().for_each(|stats| stats.values[MEMORY_BYTES] = cx.keyspace.slot_memory_bytes(stats.slot, samples));
 }
 
 fn parse_range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<u16>, ReplyError> {
@@ -66,7 +67,8 @@ fn stats_of(cx: &mut Cx<'_>, slots: RangeInclusive<u16>) -> Result<Vec<SlotStats
     stats.collect()
 }
 
-/// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT limit] [ASC | DESC] [SLOTSRANGE first last])
+/// CLUSTER SLOT-STATS (SLOTSRANGE first last | ORDERBY metric [LIMIT limit] [ASC | DESC] [SLOTSRANGE first last]
+/// [SAMPLES count])
 pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     require_cluster(cx)?;
     let mut order = None;
@@ -83,7 +85,7 @@ pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     };
     let metrics: Vec<usize> = (0..METRICS.len()).filter(|metric| is_shown(cx, *metric, order)).collect();
     if metrics.contains(&MEMORY_BYTES) && order != Some(MEMORY_BYTES) {
-        add_memory(cx, &mut stats);
+        add_memory(cx, &mut stats, MEMORY_SAMPLES);
     }
     cx.reply.array(stats.len());
     for SlotStats { slot, values } in stats {
@@ -102,7 +104,8 @@ pub fn slot_stats(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Vec<SlotStats>, ReplyError> {
     const INVALID_LIMIT: ReplyError =
         ReplyError::new("ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
-    let (mut limit, mut is_ascending, mut slots) = (None, None, None);
+    const INVALID_SAMPLES: ReplyError = ReplyError::new("ERR SAMPLES must be a positive number, or 0 for all keys.");
+    let (mut limit, mut is_ascending, mut slots, mut samples) = (None, None, None, None);
     let mut reader = ArgumentReader::from(options, 0);
     while !reader.is_done() {
         let is_repeated = if reader.accept_option("LIMIT") {
@@ -117,6 +120,9 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Ve
             is_ascending.replace(false).is_some()
         } else if reader.accept_option_with("SLOTSRANGE", 2) {
             slots.replace(parse_range(reader.next_bytes(), reader.next_bytes())?).is_some()
+        } else if reader.accept_option("SAMPLES") {
+            let count = u64::try_from(reader.next_i64_or(INVALID_SAMPLES)).map_err(|_| INVALID_SAMPLES)?;
+            samples.replace(if count == 0 { u64::MAX } else { count }).is_some()
         } else {
             reader.fail(ReplyError::Syntax);
             false
@@ -128,7 +134,7 @@ fn ordered_stats(cx: &mut Cx<'_>, metric: usize, options: &[&[u8]]) -> Result<Ve
     reader.finish()?;
     let mut stats = stats_of(cx, slots.unwrap_or(0..=SLOT_COUNT as u16 - 1))?;
     if metric == MEMORY_BYTES {
-        add_memory(cx, &mut stats);
+        add_memory(cx, &mut stats, samples.unwrap_or(MEMORY_SAMPLES));
     }
     match is_ascending {
         Some(true) => stats.sort_by_key(|stats| stats.values[metric]),

@@ -190,6 +190,7 @@ pub static ROWS: &[CommandSpec] = &[
                                 block("range", &[integer("start-slot"), integer("end-slot")])
                                     .token("SLOTSRANGE")
                                     .optional(),
+                                integer("count").token("SAMPLES").optional(),
                             ],
                         )
                         .token("ORDERBY"),

@@ -21,7 +21,7 @@ const RANDOM_TRIES_MAX: usize = 16;
 /// Maximum number of entries that are visited while a slot is locked. This takes about 50 microseconds.
 const ENTRIES_PER_LOCK: usize = 500;
 
-/// Number of keys that are sampled for the memory of a database in a slot.
+/// Default number of keys that are sampled for the memory of a database in a slot.
 pub const MEMORY_SAMPLES: u64 = 1024;
 
 impl CommandKeyspace<'_> {
@@ -32,21 +32,35 @@ impl CommandKeyspace<'_> {
         self.slots.with_slot(id, |slot| slot.key_count())
     }
 
-    /// Returns the memory of one slot, in all databases. For a database with many keys, this is an estimate from some of
-    /// them.
-    pub fn slot_memory_bytes(&mut self, id: SlotId) -> u64 {
+    /// Returns the memory of one slot, in all databases. For a database with more than `samples` keys, this is an estimate.
+    /// Other commands can use the slot between two steps.
+    pub fn slot_memory_bytes(&mut self, id: SlotId, samples: u64) -> u64 {
+        let indexes: Vec<DbIndex> = self
+            .slots
+            .with_slot(id, |slot| slot.dbs().filter(|(_, db)| !db.is_empty()).map(|(index, _)| index).collect());
+        indexes.into_iter().map(|index| self.db_memory_bytes(id, index, samples)).sum()
+    }
+
+    fn db_memory_bytes(&mut self, id: SlotId, index: DbIndex, samples: u64) -> u64 {
         let hasher = self.shared_keyspace.hasher();
-        let of_db = |db: DbRef<'_>| {
-            let (mut count, mut bytes, mut cursor) = (0u64, 0, 0);
-            while cursor < CURSOR_END && count < MEMORY_SAMPLES {
-                cursor = db.scan(cursor as u32, hasher, |entry| {
-                    count += 1;
-                    bytes += entry.memory_bytes() as u128;
-                });
+        let (mut count, mut bytes, mut cursor) = (0u64, 0, 0);
+        loop {
+            let step_end = samples.min(count + ENTRIES_PER_LOCK as u64);
+            let sizes = self.slots.with_slot(id, |slot| {
+                let db = slot.db(index)?;
+                while cursor < CURSOR_END && count < step_end {
+                    cursor = db.scan(cursor as u32, hasher, |entry| {
+                        count += 1;
+                        bytes += entry.memory_bytes() as u128;
+                    });
+                }
+                Some((db.len(), db.table_bytes()))
+            });
+            let Some((len, table_bytes)) = sizes else { return 0 };
+            if cursor >= CURSOR_END || count >= samples {
+                return (bytes * len as u128 / u128::from(count.max(1))) as u64 + table_bytes as u64;
             }
-            (bytes * db.len() as u128 / u128::from(count.max(1))) as u64 + db.table_bytes() as u64
-        };
-        self.slots.with_slot(id, |slot| slot.dbs().filter(|(_, db)| !db.is_empty()).map(|(_, db)| of_db(db)).sum())
+        }
     }
 
     /// Returns the number of keys in one slot of the database.

@@ -1,5 +1,6 @@
 //! `cairn cluster rebalance` and `cairn cluster reshard`: decide which slots move. `transfer` moves them.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -127,6 +128,33 @@ pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) 
         Err(_) if client.is_broken() => read_in_small_requests(&mut client, primary, metric),
         rows => rows,
     }
+}
+
+/// Returns the memory of each slot of a primary. For the slots in `exact`, the node reads all keys, if it can do that.
+pub fn read_slot_sizes(
+    primary: &NodeView,
+    credentials: &Credentials,
+    exact: &SlotSet,
+) -> Result<HashMap<u16, u64>, String> {
+    let metric = "memory-bytes";
+    let mut sizes: HashMap<u16, u64> = read_metric(primary, credentials, metric)?.into_iter().collect();
+    let mut client = Client::connect(&primary.address, credentials)?;
+    for (slot, key_count) in read_metric(primary, credentials, "key-count")? {
+        if key_count > MEMORY_SAMPLES && SlotId::new(slot).is_some_and(|slot| exact.contains(slot)) {
+            let slot = slot.to_string();
+            match read_rows(
+                &mut client,
+                primary,
+                metric,
+                &["ORDERBY", metric, "SLOTSRANGE", &slot, &slot, "SAMPLES", "0"],
+            ) {
+                // Redis and older versions of Cairn do not have these options.
+                Err(error) if error.contains("syntax error") => break,
+                rows => sizes.extend(rows?),
+            }
+        }
+    }
+    Ok(sizes)
 }
 
 fn read_in_large_requests(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {

@@ -1,7 +1,6 @@
 //! Moves slots between primaries, in batches. Each batch moves as one piece. If a node has no safe atomic moves, the slots move
 //! key by key instead. An interrupt ends the work after the running batch, or after the running slot.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use clap::Args;
@@ -121,12 +120,12 @@ impl Run<'_> {
             return Ok(slots.chunks(slots_max).map(<[SlotId]>::to_vec).collect());
         };
         // If the user may not read the sizes, only the number of slots limits a batch.
-        let sizes = rebalance::read_metric(source, self.credentials, "memory-bytes").unwrap_or_default();
-        let sizes: HashMap<u16, u64> = sizes.into_iter().collect();
+        let sizes =
+            rebalance::read_slot_sizes(source, self.credentials, &slots.iter().copied().collect()).unwrap_or_default();
         let (mut batches, mut batch_bytes) = (Vec::<Vec<SlotId>>::new(), 0);
         for &slot in slots {
             let bytes = sizes.get(&slot.number()).copied().unwrap_or(0);
-            // The size is an estimate, and the target allows a small excess.
+            // The target may store the keys in less memory, and allows a small excess.
             if bytes.saturating_sub(cache_bytes) > cache_bytes / 4 {
                 let (slot, address) = (slot.number(), target.address());
                 return Err(format!(
