@@ -167,16 +167,17 @@ fuzz: setup-test ## Run each fuzz target for 30 seconds, one on each core (FUZZ_
 
 sim: sim-clusters sim-large sim-servers ## Run all three long simulations
 
+# The simulations of clusters take twice as long with the test build.
 sim-clusters: setup-build ## Simulate clusters with random failures (CLUSTER_SEEDS=...)
 	$(STAGE) 'Simulation of clusters'
-	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --locked --lib cluster::simulator -- --include-ignored --nocapture
+	CAIRN_CLUSTER_SEEDS=$(CLUSTER_SEEDS) cargo test --release --locked --lib cluster::simulator -- --include-ignored --nocapture
 
 sim-large: setup-build ## Simulate failures and moves in large clusters (CLUSTER_NODES=...)
 	$(STAGE) 'Simulation of large clusters'
 	for nodes in $(CLUSTER_NODES); do \
-	    CAIRN_CLUSTER_NODES=$$nodes cargo test --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
+	    CAIRN_CLUSTER_NODES=$$nodes cargo test --release --locked --lib a_large_cluster -- --include-ignored --nocapture || exit 1; \
 	done
-	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --locked --lib a_large_cluster_moves
+	CAIRN_CLUSTER_NODES=100 CAIRN_CLUSTER_MOVES=$(CLUSTER_MOVES) cargo test --release --locked --lib a_large_cluster_moves
 
 sim-servers: setup-build ## Simulate crashes and disk errors of single servers and their replicas (SIM_SEEDS=... SIM_SECONDS=...)
 	$(STAGE) 'Simulation of servers'

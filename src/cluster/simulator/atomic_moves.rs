@@ -2,7 +2,7 @@
 //! be linearizable and served, and no move may be left. Machine 0 is the source, and machine 1 the target.
 
 use super::large_clusters::{number_from, start_cluster};
-use super::random_failures::{for_each_seed, log_fault};
+use super::random_failures::{failures_on_all_cores, for_each_seed, log_fault};
 use super::scenarios::settings;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
@@ -120,12 +120,12 @@ fn run_one_fault(seed: u64) {
 #[test]
 fn a_large_cluster_moves_slots_with_a_fault() {
     let (node_count, case_count) = (number_from("CAIRN_CLUSTER_NODES", 20), number_from("CAIRN_CLUSTER_MOVES", 1));
-    for case in (0..case_count as u64).map(|at| at + FIRST_LARGE_CASE) {
-        println!("case {case}");
+    let failed = failures_on_all_cores(FIRST_LARGE_CASE..FIRST_LARGE_CASE + case_count as u64, |case| {
         let mut world = start_cluster(node_count, false, &settings_of(0));
         world.start_clients();
         move_with_fault(&mut world, node_count / 2, case);
-    }
+    });
+    assert!(failed.is_empty(), "these cases have failed: {failed:?}");
 }
 
 /// `make sim` runs all 1472 combinations.

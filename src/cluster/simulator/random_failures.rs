@@ -1,11 +1,17 @@
 //! Clusters with random failures.
 
+use std::ops::Range;
+use std::panic::{RefUnwindSafe, catch_unwind};
+
+use parking_lot::Mutex;
+
 use super::checks::sample_slots;
 use super::world::{MachineId, World};
 use crate::cluster::admin::FailoverMode;
 use crate::cluster::{ClusterState, Settings};
 
 const SEEDS: u64 = 200;
+const FAILURES_MAX: usize = 10;
 const FAULTS: usize = 12;
 /// After the last failure, all nodes must agree within this time.
 const HEALING_MS: u64 = 120_000;
@@ -216,8 +222,23 @@ pub fn for_each_seed(default_count: u64, run_seed: fn(u64)) {
     if number("CAIRN_CLUSTER_SEEDS", default_count) == 1 {
         let _ = tracing_subscriber::fmt().without_time().with_target(false).with_test_writer().try_init();
     }
-    for seed in first..first + number("CAIRN_CLUSTER_SEEDS", default_count) {
-        let result = std::panic::catch_unwind(|| run_seed(seed));
-        assert!(result.is_ok(), "repeat this run with CAIRN_CLUSTER_SEED={seed} CAIRN_CLUSTER_SEEDS=1");
-    }
+    let failed = failures_on_all_cores(first..first + number("CAIRN_CLUSTER_SEEDS", default_count), run_seed);
+    assert!(failed.is_empty(), "repeat a run with CAIRN_CLUSTER_SEEDS=1 and a CAIRN_CLUSTER_SEED of {failed:?}");
+}
+
+/// Calls `run` with each number, and returns those for which it has panicked. Stops after [`FAILURES_MAX`] of them.
+pub fn failures_on_all_cores(numbers: Range<u64>, run: impl Fn(u64) + Sync + RefUnwindSafe) -> Vec<u64> {
+    let (numbers, failed) = (Mutex::new(numbers), Mutex::new(Vec::new()));
+    let next = || numbers.lock().next().filter(|_| failed.lock().len() < FAILURES_MAX);
+    let work = || {
+        for number in std::iter::from_fn(next).filter(|number| catch_unwind(|| run(*number)).is_err()) {
+            failed.lock().push(number);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(work);
+        }
+    });
+    failed.into_inner()
 }
