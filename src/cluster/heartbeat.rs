@@ -273,7 +273,7 @@ impl ClusterState {
         }
         if self.my_primary() == Some(sender) {
             if link.is_inbound {
-                if !self.may_have_old_directory(sender) {
+                if !is_bare(header, extensions) && !self.may_have_old_directory(sender) {
                     self.read_open_slots(header, &extensions.open_slots);
                 }
                 self.read_records_of_primary(header, &extensions.move_records);
@@ -310,8 +310,7 @@ impl ClusterState {
         (node.is_cairn, node.has_no_log) = (header.is_cairn, extensions.has_no_log);
         node.cairn_flags = Some(header.cairn_flags);
         node.set(flag::SHORT_HEADER, header.node_flags & flag::SHORT_HEADER != 0);
-        // The first message of a Cairn node has no extensions. This does not mean that its names are empty.
-        if !header.is_cairn || extensions.shard_id.is_some() {
+        if !is_bare(header, extensions) {
             let names = [&extensions.hostname, &extensions.human_name].map(|name| name.clone().unwrap_or_default());
             let [hostname, human_name] = names;
             changed |= node.hostname != hostname || node.human_name != human_name;
@@ -409,4 +408,10 @@ impl ClusterState {
         let body = Body::Update { node: node.id, config_epoch: node.config_epoch, slots };
         self.send(link, body);
     }
+}
+
+/// Returns true for the first message of a Cairn node after its start, which has no extensions. This does not mean that
+/// its names or its open slots are empty.
+fn is_bare(header: &Header, extensions: &Extensions) -> bool {
+    header.is_cairn && extensions.shard_id.is_none()
 }

@@ -44,7 +44,7 @@ fn enter(world: &mut World, stage: Stage) {
 }
 
 /// Returns a cluster in the stage `last`, after `victim` has returned with its directory of the stage `copied`.
-fn restored_cluster(replica_acks: u64, victim: MachineId, copied: Stage, last: Stage) -> World {
+fn restored_cluster(replica_acks: u64, victim: MachineId, copied: Stage, last: Stage, down_ms: u64) -> World {
     let mut world = cluster(victim as u64, 1, 0, &settings_of(replica_acks));
     for stage in STAGES.into_iter().filter(|stage| *stage <= last) {
         enter(&mut world, stage);
@@ -54,6 +54,7 @@ fn restored_cluster(replica_acks: u64, victim: MachineId, copied: Stage, last: S
         }
     }
     world.restore_directory(victim);
+    world.run(down_ms);
     world.start(victim);
     world.run(HEALING_MS / 4);
     world
@@ -66,25 +67,25 @@ fn primary_of(world: &World, shard: MachineId) -> (MachineId, &ClusterState) {
 
 #[test]
 fn with_replica_acks_a_restore_neither_opens_nor_closes_a_slot() {
-    for victim in VICTIMS {
+    for (victim, down_ms) in VICTIMS.into_iter().flat_map(|victim| [0, 30, 150].map(|down_ms| (victim, down_ms))) {
         for (copied, last) in STAGES.into_iter().flat_map(|one| STAGES.map(|other| (one, other))) {
             if copied >= last {
                 continue;
             }
-            let world = restored_cluster(1, victim, copied, last);
+            let world = restored_cluster(1, victim, copied, last, down_ms);
             let marks = [0, 1].map(|shard| {
                 let state = primary_of(&world, shard).1;
                 (state.migrating_to(first_slot()).is_some(), state.importing_from(first_slot()).is_some())
             });
             let expected = [(last == Stage::Migrating, false), (false, last != Stage::Finished)];
-            assert_eq!(marks, expected, "machine {victim} returns from {copied:?} in {last:?}");
+            assert_eq!(marks, expected, "machine {victim} returns from {copied:?} in {last:?} after {down_ms} ms");
         }
     }
 }
 
 #[test]
 fn a_source_whose_directory_is_older_than_the_end_of_its_move_merges_no_key() {
-    let mut world = restored_cluster(0, 0, Stage::Migrating, Stage::Finished);
+    let mut world = restored_cluster(0, 0, Stage::Migrating, Stage::Finished, 0);
     let (id, state) = primary_of(&world, 0);
     assert_eq!((state.importing_from(first_slot()), world.value_at(id, 0)), (None, None));
     assert_settled(&mut world);
@@ -102,6 +103,8 @@ fn restore_in_atomic_move(seed: u64) {
     world.run(pause_ms);
     log_fault(&world, &format!("{victim} returns from step {before_copy}, {before_restore} steps later"));
     world.restore_directory(victim);
+    let down_ms = world.rng.below(200);
+    world.run(down_ms);
     world.start(victim);
     assert_settled(&mut world);
 }
