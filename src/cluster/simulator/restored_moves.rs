@@ -106,6 +106,8 @@ fn restore_in_atomic_move(seed: u64) {
     let down_ms = world.rng.below(200);
     world.run(down_ms);
     world.start(victim);
+    // If the move is forgotten, its keys are stray. A new primary looks for such keys once per second.
+    world.run(3000);
     assert_settled(&mut world);
 }
 
