@@ -478,7 +478,7 @@ impl<'e> Importer<'e> {
             open_slots: Vec::new(),
             imports: Vec::new(),
             now_ms: clock::unix_ms(),
-            keep_expired: engine.config.load().import_mode,
+            keep_expired: engine.config.load().import_mode || engine.is_replica(),
             library_codes: None,
             stats: ImportStats::default(),
         }

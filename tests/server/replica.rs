@@ -340,6 +340,20 @@ fn scans_of_a_replica_remove_no_expired_keys() {
 }
 
 #[test]
+fn a_replica_loads_the_expired_keys_of_its_snapshot() {
+    for appendonly in ["no", "yes"] {
+        let directory = DataDirectory::new();
+        let server = Server::start_on(&directory, &["--appendonly", "no", "--import-mode", "yes"]);
+        check(&mut server.client(), "CLIENT IMPORT-SOURCE ON\nSET key value PXAT 1000\nSAVE");
+        let silent_primary = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = silent_primary.local_addr().unwrap().port().to_string();
+        let replica =
+            server.kill_and_restart(&directory, &["--appendonly", appendonly, "--replicaof", "127.0.0.1", &port]);
+        check(&mut replica.client(), "EXISTS key => :0\nDBSIZE => :1");
+    }
+}
+
+#[test]
 fn rename_and_copy_send_no_values_to_replicas() {
     let (primary, replica) = (Server::start_with(OPTIONS), Server::start_with(OPTIONS));
     let (mut writer, mut reader) = (primary.client(), replica.client());
