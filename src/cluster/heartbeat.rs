@@ -273,10 +273,12 @@ impl ClusterState {
         }
         if self.my_primary() == Some(sender) {
             if link.is_inbound {
+                // The same heartbeat may have made this node a replica.
+                self.hand_moves_to_primary();
                 if !is_bare(header, extensions) && !self.may_have_old_directory(sender) {
                     self.read_open_slots(header, &extensions.open_slots);
+                    self.read_records_of_primary(header, &extensions.move_records);
                 }
-                self.read_records_of_primary(header, &extensions.move_records);
             }
             self.read_handover(header, extensions);
         }
@@ -411,7 +413,7 @@ impl ClusterState {
 }
 
 /// Returns true for the first message of a Cairn node after its start, which has no extensions. This does not mean that
-/// its names or its open slots are empty.
+/// it has no names, open slots or moves.
 fn is_bare(header: &Header, extensions: &Extensions) -> bool {
     header.is_cairn && extensions.shard_id.is_none()
 }

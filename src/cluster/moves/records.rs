@@ -250,7 +250,7 @@ impl ClusterState {
         self.enter(at, phase);
     }
 
-    fn hand_moves_to_primary(&mut self) {
+    pub(in crate::cluster) fn hand_moves_to_primary(&mut self) {
         for at in 0..self.moves.running.len() {
             if !matches!(self.moves.running[at].phase, Phase::Inherited(_) | Phase::Ended) {
                 self.hand_move_to_primary(at);
@@ -272,8 +272,6 @@ impl ClusterState {
         if self.moves.running.is_empty() && listed.is_empty() {
             return;
         }
-        // The same heartbeat may have made this node a replica.
-        self.hand_moves_to_primary();
         if !header.has(cairn_flag::MOVE_RECORDS) {
             // Such a primary does not continue the imports of its predecessor. See `peer_imports` for its own.
             return self.end_inherited_imports(|record| record.peer != header.sender);

@@ -149,7 +149,7 @@ impl World {
         let (machine, now_ms) = (&self.machines[id], self.now_ms);
         let Some(old) = machine.data.primary.filter(|_| !is_forced).map(|old| &self.machines[old]) else { return };
         let resumes_role = |state: &ClusterState| state.promoted_ms == 0;
-        if machine.state.as_ref().is_some_and(resumes_role) {
+        if machine.data.has_lost_writes && machine.state.as_ref().is_some_and(resumes_role) {
             // The directory is older than a promotion. The node takes its role back without an election.
             return;
         }

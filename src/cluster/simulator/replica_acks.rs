@@ -6,6 +6,7 @@ use super::scenarios::{first_slot, is_replica, settings};
 use super::world::{MachineId, World};
 use crate::cluster::Settings;
 use crate::cluster::admin::FailoverMode;
+use crate::cluster::moves::by_key::slot_change::SlotChange;
 
 const SEEDS: u64 = 6;
 /// Each round has some faults, and then the cluster heals.
@@ -319,6 +320,22 @@ fn a_primary_that_has_lost_writes_hands_over_also_after_a_second_start() {
         assert_all_served(&mut world, 10_000);
         assert!(is_replica(&world, 0));
     }
+}
+
+#[test]
+fn a_primary_opens_no_slot_until_it_has_proven_its_data() {
+    let mut world = cluster(4, 1, 15_000);
+    let target = world.administer(1, |state| state.myself().id);
+    let open_slot = |world: &mut World| {
+        world.administer(0, |state| state.set_slot(first_slot(), SlotChange::MigratingTo(target), true))
+    };
+    [3, 0].into_iter().for_each(|id| world.kill(id));
+    world.start(0);
+    assert_first_key_refused(&mut world, 4000);
+    assert!(open_slot(&mut world).unwrap_err().contains("older data"));
+    world.start(3);
+    assert_first_key_served(&mut world, 10_000);
+    open_slot(&mut world).unwrap();
 }
 
 #[test]
