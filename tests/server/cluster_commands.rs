@@ -39,6 +39,8 @@ fn keys_of_all_databases_move() {
         SELECT 2                                              => +OK
         GET bar                                               => "two"
         CLUSTER SLOT-STATS SLOTSRANGE 5060 5061               => [[:5061 ["key-count" :2]]]
+        CLUSTER SLOT-STATS ORDERBY memory-bytes SAMPLES -1    => -ERR SAMPLES must be a positive number, or 0 for all keys.
+        CLUSTER SLOT-STATS ORDERBY memory-bytes SAMPLES x     => -ERR SAMPLES must be a positive number, or 0 for all keys.
         "#,
     );
     let moved = format!("MOVED 5061 127.0.0.1:{target_port}");

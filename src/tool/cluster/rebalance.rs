@@ -122,10 +122,13 @@ fn find_primary(primaries: &[NodeView], id: &str) -> Result<usize, String> {
 
 /// Returns the value of a metric for each slot of a primary.
 pub fn read_metric(primary: &NodeView, credentials: &Credentials, metric: &str) -> Result<Vec<(u16, u64)>, String> {
-    let mut client = Client::connect(&primary.address, credentials)?;
-    match read_in_large_requests(&mut client, primary, metric) {
+    read_metric_with(&mut Client::connect(&primary.address, credentials)?, primary, metric)
+}
+
+fn read_metric_with(client: &mut Client, primary: &NodeView, metric: &str) -> Result<Vec<(u16, u64)>, String> {
+    match read_in_large_requests(client, primary, metric) {
         // A server closes the connection if a reply exceeds `client-output-buffer-limit`.
-        Err(_) if client.is_broken() => read_in_small_requests(&mut client, primary, metric),
+        Err(_) if client.is_broken() => read_in_small_requests(client, primary, metric),
         rows => rows,
     }
 }
@@ -136,22 +139,15 @@ pub fn read_slot_sizes(
     credentials: &Credentials,
     exact: &SlotSet,
 ) -> Result<HashMap<u16, u64>, String> {
-    let metric = "memory-bytes";
-    let mut sizes: HashMap<u16, u64> = read_metric(primary, credentials, metric)?.into_iter().collect();
-    let mut client = Client::connect(&primary.address, credentials)?;
-    for (slot, key_count) in read_metric(primary, credentials, "key-count")? {
+    let (metric, mut client) = ("memory-bytes", Client::connect(&primary.address, credentials)?);
+    let mut sizes: HashMap<u16, u64> = read_metric_with(&mut client, primary, metric)?.into_iter().collect();
+    for (slot, key_count) in read_metric_with(&mut client, primary, "key-count")? {
         if key_count > MEMORY_SAMPLES && SlotId::new(slot).is_some_and(|slot| exact.contains(slot)) {
             let slot = slot.to_string();
-            match read_rows(
-                &mut client,
-                primary,
-                metric,
-                &["ORDERBY", metric, "SLOTSRANGE", &slot, &slot, "SAMPLES", "0"],
-            ) {
-                // Redis and older versions of Cairn do not have these options.
-                Err(error) if error.contains("syntax error") => break,
-                rows => sizes.extend(rows?),
-            }
+            let options = ["ORDERBY", metric, "SLOTSRANGE", &slot, &slot, "SAMPLES", "0"];
+            // Redis and older versions of Cairn do not have these options. After an error, the estimates remain.
+            let Ok(rows) = read_rows(&mut client, primary, metric, &options) else { break };
+            sizes.extend(rows);
         }
     }
     Ok(sizes)
