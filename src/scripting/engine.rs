@@ -163,7 +163,7 @@ fn run_in_state(
                 match errors {
                     Some(errors) => {
                         errors.iter().for_each(|(code, count)| (0..*count).for_each(|_| host.count_error(code)));
-                        ScriptResult::Replied
+                        ScriptResult::Replied { has_errors: !errors.is_empty() }
                     }
                     None => failed(format!("ERR Cannot reply: {TOO_LARGE}").into_bytes()),
                 }

@@ -12,6 +12,11 @@ pub const ALLOW_CROSS_SLOT: ScriptFlags = 1 << 4;
 /// Set for scripts without a `#!` line. Such a script declares no flags, so each command is checked when it is called.
 pub const EVAL_COMPAT_MODE: ScriptFlags = 1 << 5;
 
+/// Returns true if a script with these flags must not start while memory is full.
+pub fn needs_memory(flags: ScriptFlags) -> bool {
+    flags & (NO_WRITES | ALLOW_OOM | EVAL_COMPAT_MODE) == 0
+}
+
 /// The flags with their names, in the order in which FUNCTION LIST shows them.
 pub const FLAG_NAMES: &[(ScriptFlags, &str)] = &[
     (NO_WRITES, "no-writes"),

@@ -63,8 +63,8 @@ pub enum CallResult {
 
 /// Result of a script.
 pub enum ScriptResult {
-    /// The script ended, and the client has its reply.
-    Replied,
+    /// The script ended, and the client has its reply. `has_errors` is true if it contains errors that the script has made.
+    Replied { has_errors: bool },
     /// The script failed or returned an error. `is_counted` is true if the error came from a command, which has already
     /// counted it.
     Failed { text: Vec<u8>, is_counted: bool },

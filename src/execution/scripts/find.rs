@@ -54,8 +54,7 @@ pub fn declares_writes(worker: &Worker, command: &Command, args: &[&[u8]]) -> bo
 
 /// Returns true if the script declares flags and these forbid it to run while memory is full.
 pub fn declares_need_for_memory(worker: &Worker, command: &Command, args: &[&[u8]]) -> bool {
-    let exceptions = flags::NO_WRITES | flags::ALLOW_OOM | flags::EVAL_COMPAT_MODE;
-    flags_of_call(worker, command, args).is_some_and(|flags| flags & exceptions == 0)
+    flags_of_call(worker, command, args).is_some_and(flags::needs_memory)
 }
 
 /// Returns the flags of the script or function, or `None` if there is nothing to run.

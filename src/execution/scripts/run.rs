@@ -10,7 +10,7 @@ use super::context::ScriptContext;
 use super::find::is_read_only;
 use crate::engine::effect::Effect;
 use crate::engine::persistence_state::restriction;
-use crate::engine::script::flags::{ALLOW_OOM, ALLOW_STALE, EVAL_COMPAT_MODE, NO_CLUSTER, NO_WRITES, ScriptFlags};
+use crate::engine::script::flags::{ALLOW_STALE, EVAL_COMPAT_MODE, NO_CLUSTER, NO_WRITES, ScriptFlags, needs_memory};
 use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
 use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
@@ -55,7 +55,7 @@ fn check_declared_flags(cx: &Cx<'_>, flags: ScriptFlags) -> CommandResult {
     if !must_obey && cx.engine().is_replica() && config.replica_read_only {
         return Err(ReplyError::new(READ_ONLY_REPLICA));
     }
-    if is_memory_full(cx) && flags & ALLOW_OOM == 0 {
+    if is_memory_full(cx) && needs_memory(flags) {
         return Err(ReplyError::new("OOM command not allowed when used memory > 'maxmemory'."));
     }
     if !must_obey && cx.engine().persistence.restrictions() & restriction::SAVE_FAILED != 0 {
@@ -110,7 +110,8 @@ pub fn run_script(
         cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
     }
     match result {
-        ScriptResult::Replied => {
+        ScriptResult::Replied { has_errors } => {
+            cx.worker.stats.commands[command.id.index()].failed_calls.add(u64::from(has_errors));
             share_script_reply(cx, reply_start, keys);
             Ok(())
         }
