@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
 use super::copy_check;
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::scripts;
 use super::spec::{
     ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
@@ -359,11 +360,10 @@ impl Admission<'_> {
         if command.spec.accepts(args.len()) {
             check(command, args)?;
         }
-        let queue = session.transaction.iter().flat_map(|transaction| &transaction.queue);
-        queue.filter(|_| command.has(RUNS_QUEUE)).try_for_each(|queued| {
-            let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-            check(registry::by_id(CommandId(queued.command)), &args)
-        })
+        if command.has(RUNS_QUEUE) {
+            queue::requests(session).try_for_each(|(command, args)| check(command, &args))?;
+        }
+        Ok(())
     }
 
     #[cold]
@@ -454,10 +454,7 @@ fn needs_memory(worker: &Worker, session: &Session, command: &Command, args: &[&
     };
     let Some(transaction) = &session.transaction else { return is_denied(command, args) };
     if command.has(RUNS_QUEUE) {
-        return transaction.queue.iter().any(|queued| {
-            let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-            is_denied(registry::by_id(CommandId(queued.command)), &args)
-        });
+        return queue::requests(session).any(|(command, args)| is_denied(command, &args));
     }
     is_denied(command, args) || !command.has(NEVER_QUEUED) && transaction.queue_bytes > FULL_MEMORY_QUEUE_BYTES_MAX
 }
@@ -472,8 +469,7 @@ pub fn transaction_log_bytes(session: &Session, transaction: &Transaction) -> us
 /// Returns true if the command may change the data set. For EXEC, this depends on the queued commands.
 pub fn is_write(session: &Session, command: &Command) -> bool {
     if command.has(RUNS_QUEUE) {
-        let mut queue = session.transaction.iter().flat_map(|transaction| &transaction.queue);
-        return queue.any(|queued| registry::by_id(CommandId(queued.command)).has(WRITE));
+        return queue::commands(session).any(|command| command.has(WRITE));
     }
     command.has(WRITE)
 }

@@ -4,8 +4,9 @@
 use std::sync::atomic::Ordering;
 
 use super::dispatch::{BatchRunner, NotRun};
+use super::queue;
 use super::redirect;
-use super::registry::{self, Command, CommandId};
+use super::registry::Command;
 use super::request::Request;
 use super::required_slots::RequiredSlots;
 use super::scripts;
@@ -81,10 +82,7 @@ impl BatchRunner<'_> {
             PauseKind::All if session.is_connected_replica() => self.is_paused(PauseKind::Write, session, request),
             PauseKind::All => true,
             PauseKind::Write if request.command.has(RUNS_QUEUE) => {
-                session.transaction.iter().flat_map(|transaction| &transaction.queue).any(|queued| {
-                    let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-                    may_write(self.worker, registry::by_id(CommandId(queued.command)), &args)
-                })
+                queue::requests(session).any(|(command, args)| may_write(self.worker, command, &args))
             }
             PauseKind::Write => may_write(self.worker, request.command, request.args),
         }

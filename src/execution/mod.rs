@@ -25,6 +25,7 @@ mod name_index;
 pub mod panic_guard;
 pub mod parallel_apply;
 pub mod prefetch;
+mod queue;
 pub mod reach;
 pub mod rebuild_commands;
 pub mod redirect;

@@ -8,7 +8,8 @@
 use smallvec::SmallVec;
 
 use super::keys::{self, KeyPositions, KeyRefs, NOT_KEY};
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::scripts;
 use super::spec::{ASKING, PUBSUB, RUNS_QUEUE, RUNS_SCRIPT, WRITE};
 use crate::base::clock;
@@ -175,18 +176,13 @@ fn check_request(
 ) -> Result<Option<SlotId>, ReplyError> {
     let engine = &worker.engine;
     let Some(topology) = engine.cluster.topology() else { return Ok(None) };
-    let queue = session.transaction.as_ref().map_or(&[][..], |queued| &queued.queue);
     let mut routed = RoutedKeys::new(engine, session);
-    let queued_args: Vec<Vec<&[u8]>> = match command.has(RUNS_QUEUE) {
-        true => queue.iter().map(|queued| queued.arguments.iter().map(Vec::as_slice).collect()).collect(),
-        false => Vec::new(),
-    };
+    let queued: Vec<_> = if command.has(RUNS_QUEUE) { queue::requests(session).collect() } else { Vec::new() };
     let declares_writes =
         |command: &Command, args: &[&[u8]]| command.has(RUNS_SCRIPT) && scripts::declares_writes(worker, command, args);
     routed.add(command, args);
     routed.writes |= declares_writes(command, args);
-    for (queued, args) in queue.iter().zip(&queued_args) {
-        let command = registry::by_id(CommandId(queued.command));
+    for (command, args) in &queued {
         routed.add(command, args);
         routed.writes |= declares_writes(command, args);
     }

@@ -6,7 +6,8 @@
 use std::sync::atomic::Ordering;
 
 use super::copy_check;
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::spec::RUNS_QUEUE;
 use crate::base::number::parse_i64;
 use crate::engine::clients::flag;
@@ -35,7 +36,7 @@ pub(super) fn before_request(worker: &Worker, session: &Session, command: &Comma
 
 fn selected_database(queued: &QueuedCommand) -> Option<DbIndex> {
     let [_, number] = &queued.arguments[..] else { return None };
-    let is_select = registry::by_id(CommandId(queued.command)).full_name == "select";
+    let is_select = queue::command_of(queued).full_name == "select";
     DbIndex::try_from(parse_i64(number).filter(|_| is_select)?).ok()
 }
 

@@ -4,7 +4,8 @@ use smallvec::SmallVec;
 
 use super::keys::{self, KeyPositions};
 use super::prefetch::Prefetcher;
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::request::Request;
 use super::scripts::{self, ScriptRef};
 use super::spec::{MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
@@ -129,9 +130,7 @@ fn slots_of_transaction(worker: &Worker, session: &Session) -> RequiredSlots {
     let mut slots: SmallVec<[SlotId; 16]> =
         session.watched_keys().iter().map(|watched| SlotId::of_key(&watched.key)).collect();
     let mut needs_serial_lock = false;
-    for queued in session.transaction.iter().flat_map(|transaction| &transaction.queue) {
-        let command = registry::by_id(CommandId(queued.command));
-        let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
+    for (command, args) in queue::requests(session) {
         if command.has(SCANS_SLOTS) || command.needs_all_slots(&args) || changes_data_outside_slots(command) {
             return RequiredSlots::All;
         }

@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 use super::context::Cx;
 use super::delays::{Access, HANDOVER};
 use super::dispatch::{BatchRunner, NotRun};
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::request::Request;
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use super::{import_checks, keys, redirect, scripts};
@@ -207,11 +208,9 @@ impl<'e> BatchRunner<'e> {
             return Ok(());
         }
         check_refused_slots(self.engine, cx.command, args).map_err(NotRun::Rejected)?;
-        cx.session.transaction.iter().flat_map(|transaction| &transaction.queue).try_for_each(|queued| {
-            let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-            check_refused_slots(self.engine, registry::by_id(CommandId(queued.command)), &args)
-                .map_err(NotRun::Rejected)
-        })
+        queue::requests(cx.session)
+            .try_for_each(|(command, args)| check_refused_slots(self.engine, command, &args))
+            .map_err(NotRun::Rejected)
     }
 }
 

@@ -4,7 +4,7 @@
 use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
-use super::registry::{self, CommandId};
+use super::queue;
 use super::spec::{ADMIN, WRITE};
 use super::statistics::{self, Traffic};
 use super::{copy_check, effects};
@@ -81,8 +81,8 @@ fn run_queue(cx: &mut Cx<'_>, transaction: &Transaction) {
     cx.in_exec = true;
     cx.reply.array(transaction.queue.len());
     for queued in &transaction.queue {
-        let args: Vec<&[u8]> = queued.arguments.iter().map(Vec::as_slice).collect();
-        cx.command = registry::by_id(CommandId(queued.command));
+        let (command, args) = queue::request_of(queued);
+        cx.command = command;
         cx.keyspace.effect = Effect::default();
         let admission = Admission { worker: cx.worker };
         if let Err(error) = admission.admit(Caller::Exec, cx.session, cx.command, &args) {

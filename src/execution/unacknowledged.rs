@@ -3,7 +3,8 @@
 
 use super::context::Cx;
 use super::dispatch::NotRun;
-use super::registry::{self, Command, CommandId};
+use super::queue;
+use super::registry::Command;
 use super::spec::{READONLY, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::engine::session::BlockedOn;
 use crate::replication::acks::Dependency;
@@ -13,8 +14,7 @@ use crate::replication::acks::Dependency;
 #[inline(never)]
 pub(super) fn term_of(cx: &Cx<'_>) -> Option<u64> {
     let uses_data = |command: &Command| command.has(READONLY | WRITE | RUNS_SCRIPT);
-    let mut queue = cx.session.transaction.iter().flat_map(|transaction| &transaction.queue);
-    let mut queue_uses_data = || queue.any(|queued| uses_data(registry::by_id(CommandId(queued.command))));
+    let queue_uses_data = || queue::commands(cx.session).any(uses_data);
     // EXEC counts on a replica, too, because its transaction can promote this replica.
     let applies = !cx.session.must_obey()
         && (uses_data(cx.command) && !cx.engine().is_replica() || cx.command.has(RUNS_QUEUE) && queue_uses_data());
