@@ -129,11 +129,14 @@ impl ClusterState {
     }
 
     fn ping_silent_node(&mut self) {
+        // Gossip renews the time of the pong, but does not carry the slots of a node. So it counts only for a while.
+        let heard_ms =
+            |node: &Node| node.pong_received_ms.min(node.answered_ping_ms + self.settings.node_timeout_ms / 2);
         let candidates: Vec<(u64, LinkId)> = self
             .nodes
             .values()
             .filter(|node| node.is_connected && node.ping_sent_ms == 0 && !node.has(flag::MYSELF | flag::HANDSHAKE))
-            .filter_map(|node| Some((node.pong_received_ms, node.link?)))
+            .filter_map(|node| Some((heard_ms(node), node.link?)))
             .collect();
         if !candidates.is_empty() {
             let drawn = (0..PING_CANDIDATES).map(|_| candidates[self.rng.below(candidates.len() as u64) as usize]);

@@ -105,3 +105,21 @@ fn a_node_without_answers_does_not_report_ok_for_long() {
     world.run(200);
     assert!(world.accepts_writes(0) && state(&world, 0).serves_clients(world.clock_ms(0)));
 }
+
+/// With some timings of the pings, gossip renews the time of the last pong in each second.
+#[test]
+fn gossip_does_not_replace_all_pings_to_a_node() {
+    const NODE_TIMEOUT_MS: u64 = 15_000;
+    let mut world = World::new(1, 3, &settings(NODE_TIMEOUT_MS));
+    world.create_cluster(3, 0);
+    let key = state(&world, 0).find(&world.id_of(1)).expect("a known node");
+    for _ in 0..10 {
+        let began_ms = world.clock_ms(0);
+        for _ in 0..NODE_TIMEOUT_MS / 10 {
+            let now_ms = world.clock_ms(0);
+            world.machines[0].state.as_mut().expect("a running process").node_mut(key).pong_received_ms = now_ms;
+            world.run(10);
+        }
+        assert!(state(&world, 0).node(key).answered_ping_ms >= began_ms);
+    }
+}

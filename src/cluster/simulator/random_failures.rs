@@ -232,6 +232,7 @@ pub fn failures_on_all_cores(numbers: Range<u64>, run: impl Fn(u64) + Sync + Ref
     let next = || numbers.lock().next().filter(|_| failed.lock().len() < FAILURES_MAX);
     let work = || {
         for number in std::iter::from_fn(next).filter(|number| catch_unwind(|| run(*number)).is_err()) {
+            eprintln!("The run with the number {number} has failed.");
             failed.lock().push(number);
         }
     };
