@@ -142,7 +142,13 @@ def reshard(test, choose_victim=None):
     test.event(f"{victim} is back")
     wait_until(f"all nodes know that {victim} is back", FAILOVER_TIMEOUT_S,
                lambda: not any("fail" in entry[2] for node in test.cluster.nodes for entry in node.view()))
-    run("redis-cli", "--cluster", "fix", observer.where, "--cluster-yes")
+    try:
+        run("redis-cli", "--cluster", "fix", observer.where, "--cluster-yes")
+    except RuntimeError as error:
+        # A source that is killed during MIGRATE can leave two copies. redis-cli needs DEBUG to compare them.
+        if victim is not source or "Target key exists" not in str(error):
+            raise
+        run(test.cluster.server.with_name("cairn"), "cluster", "finish-moves", observer.where)
     test.event("redis-cli --cluster fix has ended")
 
 
