@@ -123,7 +123,7 @@ impl ClusterState {
     }
 
     /// Returns true if another node of a shard with `replica-acks` has not proven its data since its start. Its open slots
-    /// and moves may be as old as its data.
+    /// and moves may then be outdated, too.
     pub(super) fn may_have_old_directory(&self, key: NodeKey) -> bool {
         let node = self.node(key);
         let claim = node.data_claim.as_ref().map(|received| &received.claim);

@@ -129,7 +129,8 @@ impl ClusterState {
     }
 
     fn ping_silent_node(&mut self) {
-        // Gossip renews the time of the pong, but does not carry the slots of a node. So it counts only for a while.
+        // Gossip updates `pong_received_ms`, but does not contain the slots of a node. So gossip can replace a direct
+        // answer for at most half of the node timeout.
         let heard_ms =
             |node: &Node| node.pong_received_ms.min(node.answered_ping_ms + self.settings.node_timeout_ms / 2);
         let candidates: Vec<(u64, LinkId)> = self
@@ -415,8 +416,8 @@ impl ClusterState {
     }
 }
 
-/// Returns true for the first message of a Cairn node after its start, which has no extensions. This does not mean that
-/// it has no names, open slots or moves.
+/// Returns true for the first message of a Cairn node after its start, which has no extensions. The node can still
+/// have names, open slots and moves.
 fn is_bare(header: &Header, extensions: &Extensions) -> bool {
     header.is_cairn && extensions.shard_id.is_none()
 }

@@ -106,7 +106,7 @@ fn a_node_without_answers_does_not_report_ok_for_long() {
     assert!(world.accepts_writes(0) && state(&world, 0).serves_clients(world.clock_ms(0)));
 }
 
-/// With some timings of the pings, gossip renews the time of the last pong in each second.
+/// Gossip can update `pong_received_ms` in each second. The node must still get direct pings.
 #[test]
 fn gossip_does_not_replace_all_pings_to_a_node() {
     const NODE_TIMEOUT_MS: u64 = 15_000;

@@ -106,7 +106,7 @@ fn restore_in_atomic_move(seed: u64) {
     let down_ms = world.rng.below(200);
     world.run(down_ms);
     world.start(victim);
-    // If the move is forgotten, its keys are stray. A new primary looks for such keys once per second.
+    // If a node forgets the move, keys can remain outside their owner. A new primary looks for them once per second.
     world.run(3000);
     assert_settled(&mut world);
 }

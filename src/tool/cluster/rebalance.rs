@@ -145,7 +145,7 @@ pub fn read_slot_sizes(
         if key_count > MEMORY_SAMPLES && SlotId::new(slot).is_some_and(|slot| exact.contains(slot)) {
             let slot = slot.to_string();
             let options = ["ORDERBY", metric, "SLOTSRANGE", &slot, &slot, "SAMPLES", "0"];
-            // Redis and older versions of Cairn do not have these options. After an error, the estimates remain.
+            // Redis and older versions of Cairn do not have these options. After an error, keep the estimated sizes.
             let Ok(rows) = read_rows(&mut client, primary, metric, &options) else { break };
             sizes.extend(rows);
         }
