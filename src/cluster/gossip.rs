@@ -5,7 +5,7 @@ use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
-/// Minimum number of gossip entries in a heartbeat. Entries for all suspected nodes are added to these.
+/// Minimum number of gossip entries in a heartbeat. The failure reports are added to these.
 const ENTRIES_MIN: usize = 3;
 /// A message to a node of Redis or Valkey contains one tenth of all nodes. Then these nodes need to send fewer pings.
 const ENTRIES_SHARE: usize = 10;
@@ -13,11 +13,12 @@ const ENTRIES_SHARE: usize = 10;
 const CLOCK_DIFFERENCE_MS: u64 = 500;
 
 impl ClusterState {
-    /// Returns news for a message to `receiver`: the next nodes in turn, and all suspected nodes.
+    /// Returns news for a message to `receiver`: the next nodes in turn, and all nodes that need a report.
     pub(super) fn gossip_entries(&mut self, receiver: Option<NodeKey>) -> Vec<GossipEntry> {
         let is_candidate = |(key, node): &(&NodeKey, &Node)| {
             Some(**key) != receiver
-                && !node.has(flag::MYSELF | flag::HANDSHAKE | flag::NO_ADDRESS | flag::SUSPECTED)
+                && !node.has(flag::MYSELF | flag::HANDSHAKE | flag::NO_ADDRESS)
+                && !needs_report(node)
                 && (node.is_connected || node.slot_count > 0)
         };
         let is_cairn = receiver.is_some_and(|key| self.node(key).is_cairn);
@@ -28,8 +29,8 @@ impl ClusterState {
             // Advance by a random step. With a fixed step, a receiver could always get news about the same nodes.
             self.gossip_cursor = NodeKey(keys[self.rng.below(keys.len() as u64) as usize].0 + 1);
         }
-        if self.has_suspects {
-            keys.extend(self.keys_of(|node| node.is_suspected() && !node.has(flag::HANDSHAKE)));
+        if self.has_suspects || self.has_failed_voters {
+            keys.extend(self.keys_of(needs_report));
         }
         keys.into_iter().map(|key| gossip_entry(self.node(key))).collect()
     }
@@ -82,6 +83,12 @@ impl ClusterState {
         node.address = entry.address.clone();
         self.add_node(node);
     }
+}
+
+/// Returns true if each heartbeat reports that the node does not answer. The message FAIL is sent only once. A node that
+/// has missed it needs the reports of a majority, so they continue until the slots have a new owner.
+fn needs_report(node: &Node) -> bool {
+    (node.is_suspected() || node.is_failed() && node.is_voter()) && !node.has(flag::HANDSHAKE)
 }
 
 fn gossip_entry(node: &Node) -> GossipEntry {

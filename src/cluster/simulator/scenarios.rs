@@ -1,5 +1,6 @@
 //! Tests of single scenarios with several nodes.
 
+use super::large_clusters::start_cluster;
 use super::world::{MachineId, World};
 use crate::base::key_slot::SlotId;
 use crate::cluster::admin::FailoverMode;
@@ -142,6 +143,26 @@ fn a_primary_that_loses_its_disk_is_replaced() {
         let mut others = world.machines[1..].iter().filter_map(|machine| machine.state.as_ref());
         others.clone().count() == 5 && others.all(|state| state.is_ok())
     });
+}
+
+#[test]
+fn a_replica_that_has_missed_the_fail_message_takes_over() {
+    for (node_count, loses_disk) in [(30, false), (6, true)] {
+        let mut world = start_cluster(node_count, false, &settings(2000));
+        let replica = node_count / 2;
+        world.run_until(20_000, |world| world.machines[replica].data.is_synced());
+        world.run(2000);
+        world.network.cut.extend((1..node_count).flat_map(|other| [(replica, other), (other, replica)]));
+        if loses_disk {
+            world.lose_disk(0);
+            world.start(0);
+        } else {
+            world.kill(0);
+        }
+        world.run(10_000);
+        world.repair_network();
+        world.run_until(6000, |world| world.writer(first_slot()) == Some(replica));
+    }
 }
 
 #[test]
