@@ -186,7 +186,7 @@ impl World {
                     let _ = self.administer(id, |state| state.forget_node(&lost));
                 }
             } else if let Some(id) = follower.filter(|_| is_forced) {
-                self.machines[id].may_lose_data = true;
+                (self.machines[id].may_lose_data, self.has_forced_failover) = (true, true);
                 self.administer(id, |state| state.fail_over(FailoverMode::Takeover)).expect("a replica");
             }
         }
