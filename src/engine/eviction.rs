@@ -10,6 +10,7 @@ mod sampler;
 mod slot_weights;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
@@ -41,6 +42,9 @@ const IMPORT_EXCESS_DIVISOR: u64 = 8;
 /// With a `volatile` policy, writes may exceed `maxmemory` by an eighth while the only keys with an expiry are in locked
 /// slots. Without this limit, a long script with one such key would let the other keys grow freely.
 const LOCKED_EXCESS_DIVISOR: u64 = 8;
+/// Above that limit, a run waits this long for the locked slots. Usually only a short command holds them.
+const LOCKED_WAIT_NS: u64 = 100_000_000;
+const LOCKED_RETRY: Duration = Duration::from_micros(100);
 
 /// Result of an eviction run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +107,8 @@ pub struct Evictor {
     sampler: Sampler,
     /// Free bytes below `maxmemory` at the start of the last run.
     pub(super) free_bytes: u64,
+    /// True if a run has waited in vain for locked slots. The next runs do not wait again.
+    is_locked_out: bool,
 }
 
 /// Why a candidate was not evicted.
@@ -138,6 +144,7 @@ impl Evictor {
         let excess = used_bytes.saturating_sub(config.maxmemory);
         self.free_bytes = config.maxmemory.saturating_sub(used_bytes);
         if excess == 0 {
+            self.is_locked_out = false;
             engine.memory.over_limit_timer.stop(engine);
             return EvictionResult::UnderLimit;
         }
@@ -175,6 +182,7 @@ impl Evictor {
         let (mut freed, mut evicted, mut result) = (0, 0u32, EvictionResult::UnderLimit);
         let mut events = BackgroundEvents::new(run.engine, run.config);
         let (mut failures, spare_bytes) = (0, spare_bytes(run.config.maxmemory));
+        let must_evict = run.is_volatile() && excess > run.config.maxmemory / LOCKED_EXCESS_DIVISOR;
         while freed < excess + spare_bytes {
             let bytes = match self.sampler.choose_key(run).map(|victim| run.evict_key(victim, &mut events)) {
                 Ok(Ok(bytes)) => bytes,
@@ -190,14 +198,21 @@ impl Evictor {
                     };
                     break;
                 }
+                Err(EvictionResult::Running) if must_evict && evicted == 0 => {
+                    self.is_locked_out |= clock::ticks().nanos_since(started) > LOCKED_WAIT_NS;
+                    if self.is_locked_out {
+                        result = EvictionResult::Failed;
+                        break;
+                    }
+                    std::thread::sleep(LOCKED_RETRY);
+                    continue;
+                }
                 Err(no_key_result) => {
-                    let is_far_over = excess > run.config.maxmemory / LOCKED_EXCESS_DIVISOR;
-                    let is_stuck = run.is_volatile() && evicted == 0 && is_far_over;
-                    result = if is_stuck { EvictionResult::Failed } else { no_key_result };
+                    result = no_key_result;
                     break;
                 }
             };
-            failures = 0;
+            (failures, self.is_locked_out) = (0, false);
             freed += bytes;
             evicted += 1;
             if evicted.is_multiple_of(EVICTIONS_PER_CHECK) {

@@ -143,7 +143,7 @@ mod tests {
     use crate::config::Config;
     use crate::engine::Engine;
     use crate::engine::background_events::BackgroundEvents;
-    use crate::engine::eviction::Evictor;
+    use crate::engine::eviction::{Evictor, LOCKED_WAIT_NS};
     use crate::execution::testing::TestServer;
 
     /// Evicts up to `count` keys, and returns their number.
@@ -182,6 +182,35 @@ mod tests {
         assert_eq!(result_of(MaxmemoryPolicy::VolatileLru, 1000), EvictionResult::Running);
         assert_eq!(result_of(MaxmemoryPolicy::VolatileLru, 1001), EvictionResult::Failed);
         assert_eq!(result_of(MaxmemoryPolicy::AllkeysLru, 1001), EvictionResult::Running);
+    }
+
+    #[test]
+    fn far_above_the_limit_a_run_waits_for_a_slot_that_a_short_command_holds() {
+        let config = Config { maxmemory_policy: MaxmemoryPolicy::VolatileLru, maxmemory: 8, ..Config::default() };
+        let evicts_after_short_lock = || {
+            let mut server = TestServer::new();
+            server.run("SET key value EX 1000");
+            let (engine, now_ms) = (&*server.engine, clock::unix_ms());
+            let clock = engine.keyspace.access_clock(now_ms);
+            let slot = engine.keyspace.lock(SlotId::of_key(b"key"));
+            let start = std::sync::Barrier::new(2);
+            std::thread::scope(|scope| {
+                let eviction = scope.spawn(|| {
+                    let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+                    start.wait();
+                    let started = clock::ticks();
+                    let result = Evictor::default().free_memory(&run, 2);
+                    assert!(result != EvictionResult::Failed || clock::ticks().nanos_since(started) > LOCKED_WAIT_NS);
+                    result == EvictionResult::UnderLimit
+                });
+                start.wait();
+                std::thread::sleep(std::time::Duration::from_millis(10));
+                drop(slot);
+                eviction.join().unwrap()
+            })
+        };
+        // On a busy machine, this thread can hold the slot for longer than the run waits.
+        assert!((0..20).any(|_| evicts_after_short_lock()));
     }
 
     #[test]
