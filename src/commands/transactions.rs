@@ -128,6 +128,15 @@ mod tests {
         assert_eq!(server.effects(), ["SET a 1"]);
     }
 
+    #[test]
+    fn a_refused_exec_counts_with_the_code_of_its_reply() {
+        let mut server = TestServer::new();
+        server.run("MULTI");
+        server.run("EXEC x");
+        let stats = server.call(&[b"INFO", b"errorstats"]);
+        assert!(stats.ends_with(b"# Errorstats\r\nerrorstat_EXECABORT:count=1\r\n\r\n"), "{}", stats.escape_ascii());
+    }
+
     /// The removal of an expired key must come after earlier effects of the transaction in the same slot.
     #[test]
     fn expired_keys_have_effects_in_order() {

@@ -450,10 +450,11 @@ impl<'e> BatchRunner<'e> {
                 self.abort_transaction(session);
             }
         }
-        self.engine.statistics.count_error(error.code());
+        let is_abort = command.is_ok_and(|command| command.has(RUNS_QUEUE)) && !redirect::is_redirect(error);
+        self.engine.statistics.count_error(if is_abort { "EXECABORT" } else { error.code() });
         copy_check::note_failure(session, command.ok(), args, error, false);
         let mut reply = ReplyWriter::new(out, session.protocol);
-        if command.is_ok_and(|command| command.has(RUNS_QUEUE)) && !redirect::is_redirect(error) {
+        if is_abort {
             let text = error.text();
             let reason = text.trim_start_matches("ERR ");
             reply.error_text(&format!("EXECABORT Transaction discarded because of: {reason}"));

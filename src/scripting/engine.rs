@@ -162,8 +162,8 @@ fn run_in_state(
                 });
                 match errors {
                     Some(errors) => {
-                        errors.iter().for_each(|(code, count)| (0..*count).for_each(|_| host.count_error(code)));
-                        ScriptResult::Replied { has_errors: !errors.is_empty() }
+                        errors.own.iter().for_each(|(code, count)| (0..*count).for_each(|_| host.count_error(code)));
+                        ScriptResult::Replied { failed_calls: errors.failed_calls() }
                     }
                     None => failed(format!("ERR Cannot reply: {TOO_LARGE}").into_bytes()),
                 }

@@ -17,13 +17,26 @@ const HEADER_BYTES: usize = 16;
 
 type ReplyOutput<'o, 'r> = Output<'o, ReplyWriter<'r>>;
 
-/// The number of errors in a reply for each code, without those that the statistics already include.
-pub type NewErrors = BTreeMap<Vec<u8>, usize>;
+/// The errors in a reply.
+#[derive(Default)]
+pub struct ReplyErrors {
+    /// The number of errors that the script has made, for each code.
+    pub own: BTreeMap<Vec<u8>, usize>,
+    /// The number of errors that commands have made. The error statistics already include them.
+    from_commands: u64,
+}
+
+impl ReplyErrors {
+    /// Returns what the reply adds to `failed_calls`. As in Redis, the script's own errors count once together.
+    pub fn failed_calls(&self) -> u64 {
+        self.from_commands + u64::from(!self.own.is_empty())
+    }
+}
 
 /// State of the conversion of one result.
 struct Conversion {
     protocol: Protocol,
-    errors: RefCell<NewErrors>,
+    errors: RefCell<ReplyErrors>,
 }
 
 /// If `value` is an error table, returns its text and a flag. The flag is true if the error statistics already include
@@ -58,14 +71,14 @@ pub fn write_reply(
     reply: &mut ReplyWriter<'_>,
     value: &Value,
     protocol: Protocol,
-) -> Result<NewErrors, NativeError> {
+) -> Result<ReplyErrors, NativeError> {
     let (start, conversion) = (reply.len(), Conversion { protocol, errors: RefCell::default() });
     let written = output::build(
         lua,
         reply,
         |reply, _| {
             reply.truncate(start);
-            conversion.errors.borrow_mut().clear();
+            conversion.errors.take();
         },
         |out| write_value(out, value, &conversion, 0),
     );
@@ -145,8 +158,11 @@ fn write_header(out: &mut ReplyOutput<'_, '_>, table: &Table, conversion: &Conve
         let text = text.as_bytes();
         out.add(HEADER_BYTES + text.len(), |reply| {
             reply.error_bytes(&text);
-            if !is_counted(table) {
-                *conversion.errors.borrow_mut().entry(ReplyError::code_of(&text).to_vec()).or_default() += 1;
+            let mut errors = conversion.errors.borrow_mut();
+            if is_counted(table) {
+                errors.from_commands += 1;
+            } else {
+                *errors.own.entry(ReplyError::code_of(&text).to_vec()).or_default() += 1;
             }
         });
     } else if let Value::String(text) = field("ok") {

@@ -63,9 +63,8 @@ pub enum CallResult {
 
 /// Result of a script.
 pub enum ScriptResult {
-    /// The script ended, and the client has its reply.
-    /// `has_errors` is true if the reply contains an error that the script itself has created.
-    Replied { has_errors: bool },
+    /// The script ended, and the client has its reply. Errors inside the reply count as `failed_calls`.
+    Replied { failed_calls: u64 },
     /// The script failed or returned an error. `is_counted` is true if the error came from a command, which has already
     /// counted it.
     Failed { text: Vec<u8>, is_counted: bool },

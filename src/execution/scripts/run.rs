@@ -110,8 +110,8 @@ pub fn run_script(
         cx.keyspace.propagate().map_err(|_| effects::log_stopped_error(cx))?;
     }
     match result {
-        ScriptResult::Replied { has_errors } => {
-            cx.worker.stats.commands[command.id.index()].failed_calls.add(u64::from(has_errors));
+        ScriptResult::Replied { failed_calls } => {
+            cx.worker.stats.commands[command.id.index()].failed_calls.add(failed_calls);
             share_script_reply(cx, reply_start, keys);
             Ok(())
         }
