@@ -129,8 +129,8 @@ impl ClusterState {
     }
 
     fn ping_silent_node(&mut self) {
-        // Gossip updates `pong_received_ms`, but does not contain the slots of a node. So gossip can replace a direct
-        // answer for at most half of the node timeout.
+        // Gossip updates `pong_received_ms`, but does not contain the slots of a node. So a node whose last direct
+        // answer is older than half of the node timeout counts as silent here.
         let heard_ms =
             |node: &Node| node.pong_received_ms.min(node.answered_ping_ms + self.settings.node_timeout_ms / 2);
         let candidates: Vec<(u64, LinkId)> = self
