@@ -5,7 +5,7 @@ use super::message::GossipEntry;
 use super::node::{Node, NodeKey, flag};
 use super::state::ClusterState;
 
-/// Minimum number of gossip entries in a heartbeat. The failure reports are added to these.
+/// Minimum number of gossip entries in a heartbeat. Reports of suspected and failed nodes are additional.
 const ENTRIES_MIN: usize = 3;
 /// A message to a node of Redis or Valkey contains one tenth of all nodes. Then these nodes need to send fewer pings.
 const ENTRIES_SHARE: usize = 10;
@@ -13,7 +13,7 @@ const ENTRIES_SHARE: usize = 10;
 const CLOCK_DIFFERENCE_MS: u64 = 500;
 
 impl ClusterState {
-    /// Returns news for a message to `receiver`: the next nodes in turn, and all nodes that need a report.
+    /// Returns news for a message to `receiver`: about the next few nodes, and about each node with [`needs_report`].
     pub(super) fn gossip_entries(&mut self, receiver: Option<NodeKey>) -> Vec<GossipEntry> {
         let is_candidate = |(key, node): &(&NodeKey, &Node)| {
             Some(**key) != receiver
@@ -85,8 +85,8 @@ impl ClusterState {
     }
 }
 
-/// Returns true if each heartbeat reports that the node does not answer. The message FAIL is sent only once. A node that
-/// has missed it needs the reports of a majority, so they continue until the slots have a new owner.
+/// Returns true if each heartbeat must report this node: it is suspected, or it has failed and still has slots.
+/// The message FAIL is sent only once. A replica that misses this message learns of the failure only from these reports.
 fn needs_report(node: &Node) -> bool {
     (node.is_suspected() || node.is_failed() && node.is_voter()) && !node.has(flag::HANDSHAKE)
 }

@@ -107,7 +107,7 @@ pub struct Evictor {
     sampler: Sampler,
     /// Free bytes below `maxmemory` at the start of the last run.
     pub(super) free_bytes: u64,
-    /// True if a run has waited in vain for locked slots. The next runs do not wait again.
+    /// True if the slots were still locked after a run had waited. The next runs then fail without waiting.
     is_locked_out: bool,
 }
 

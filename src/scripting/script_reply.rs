@@ -27,7 +27,7 @@ pub struct ReplyErrors {
 }
 
 impl ReplyErrors {
-    /// Returns what the reply adds to `failed_calls`. As in Redis, the script's own errors count once together.
+    /// Returns what the reply adds to `failed_calls`. As in Redis, all errors in `own` together add only 1.
     pub fn failed_calls(&self) -> u64 {
         self.from_commands + u64::from(!self.own.is_empty())
     }

@@ -209,7 +209,7 @@ mod tests {
                 eviction.join().unwrap()
             })
         };
-        // On a busy machine, this thread can hold the slot for longer than the run waits.
+        // On a busy machine, the eviction can give up before this thread unlocks the slot. So try several times.
         assert!((0..20).any(|_| evicts_after_short_lock()));
     }
 
