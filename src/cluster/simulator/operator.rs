@@ -167,29 +167,41 @@ impl World {
     /// Does what an operator does after failures: closes open slots, and replaces nodes that have lost their disk. If
     /// `is_forced` is true, also replaces failed primaries that no replica could replace by itself.
     pub fn repair_cluster(&mut self, is_forced: bool) {
+        // Like `redis-cli --cluster fix`, the operator changes no slot while the replica of a lost owner has not taken over.
+        let can_fix = !self.lost_nodes.iter().any(|lost| self.is_owner(lost) && self.follower_of(lost).is_some());
         for id in 0..self.machines.len() {
-            self.close_slots(id);
+            if can_fix {
+                self.close_slots(id);
+            }
             self.add_new_node(id);
         }
-        if is_forced {
+        if is_forced && can_fix {
             self.add_missing_slots();
         }
         for lost in self.lost_nodes.clone() {
-            let owns_slots = |state: &ClusterState| state.find(&lost).is_some_and(|key| state.node(key).slot_count > 0);
-            let is_follower =
-                |state: &ClusterState| state.my_primary().is_some_and(|primary| state.node(primary).id == lost);
-            let follower = self.running().find(|(_, state)| is_follower(state)).map(|(id, _)| id);
+            let follower = self.follower_of(&lost);
             let is_orphaned = is_forced && follower.is_none();
-            if is_orphaned || !self.running().any(|(_, state)| owns_slots(state)) {
+            if is_orphaned || !self.is_owner(&lost) {
                 for id in 0..self.machines.len() {
                     // Nodes that have already removed the lost node return an error.
                     let _ = self.administer(id, |state| state.forget_node(&lost));
                 }
             } else if let Some(id) = follower.filter(|_| is_forced) {
-                (self.machines[id].may_lose_data, self.has_forced_failover) = (true, true);
+                self.machines[id].may_lose_data = true;
                 self.administer(id, |state| state.fail_over(FailoverMode::Takeover)).expect("a replica");
             }
         }
+    }
+
+    /// Returns true if a running node lists slots for the node `id`.
+    fn is_owner(&self, id: &NodeId) -> bool {
+        self.running().any(|(_, state)| state.find(id).is_some_and(|key| state.node(key).slot_count > 0))
+    }
+
+    /// Returns a running replica of the node `primary`.
+    fn follower_of(&self, primary: &NodeId) -> Option<MachineId> {
+        let is_follower = |state: &ClusterState| state.my_primary().is_some_and(|key| state.node(key).id == *primary);
+        self.running().find(|(_, state)| is_follower(state)).map(|(id, _)| id)
     }
 
     /// Gives the slots that no node claims to a primary, as `redis-cli --cluster fix` does. Their data is lost.

@@ -122,7 +122,7 @@ pub struct World {
     pub moves: BTreeMap<SlotId, u64>,
     /// The ids of nodes that have lost their disk.
     pub lost_nodes: Vec<NodeId>,
-    /// True after CLUSTER FAILOVER FORCE or TAKEOVER. They do not wait until the old primary has stopped writes.
+    /// True after CLUSTER FAILOVER FORCE. It does not wait until the old primary has stopped writes.
     pub has_forced_failover: bool,
     /// True if the nodes trust their stored positions. This shows that the checks notice the loss.
     pub skips_proofs: bool,
