@@ -122,13 +122,13 @@ impl ClusterState {
         self.must_refuse_replicas() || self.needs_acks() && self.stored_claim.is_some()
     }
 
-    /// Returns true if another node of a shard with `replica-acks` has not proven its data since its start. Its open slots
-    /// and moves may then be outdated, too.
+    /// Returns true if another node lacks writes, or has not proven its data for `replica-acks` since its start. Its open
+    /// slots and moves may then be outdated, too.
     pub(super) fn may_have_old_directory(&self, key: NodeKey) -> bool {
         let node = self.node(key);
         let claim = node.data_claim.as_ref().map(|received| &received.claim);
         let is_unproven = matches!(claim, Some(DataClaim::Pending | DataClaim::Outdated | DataClaim::Stored(_)));
-        self.in_sync_set(node).is_some() && (is_unproven || node.has_announced(cairn_flag::LACKS_WRITES))
+        self.in_sync_set(node).is_some() && is_unproven || node.has_announced(cairn_flag::LACKS_WRITES)
     }
 
     /// Returns true if no node should wait for this replica, or offer it a handover.
@@ -196,7 +196,10 @@ impl ClusterState {
 
     /// Returns what an operator can do, if the shard is down because this node may lack acknowledged writes.
     pub(super) fn advice(&self) -> Option<String> {
-        let set = self.in_sync_set(self.myself()).filter(|_| !self.has_just_started())?;
+        if self.has_just_started() {
+            return None;
+        }
+        let Some(set) = self.in_sync_set(self.myself()) else { return self.advice_for_successor() };
         let primary = self.my_primary().map(|key| self.node(key));
         let is_waiting = match primary {
             Some(primary) => primary.is_failed() && self.stored_claim.is_some() && !self.can_prove_data(),

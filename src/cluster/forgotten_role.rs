@@ -1,6 +1,6 @@
 //! A primary can return with an old copy of nodes.conf. This copy can lack its promotion, its epoch, and moves of slots.
-//! Its replicas still follow it, so the shard has no primary unless this node takes its role back. With `replica-acks`, it
-//! then hands over. Without this directive, it learns only of a forgotten promotion, and continues with its old data.
+//! Its replicas still follow it, so the shard has no primary unless this node takes its role back. It then serves
+//! neither clients nor replicas, and hands over. Without `replica-acks`, it learns only of a forgotten promotion.
 //!
 //! | source | what the node learns |
 //! |---|---|
@@ -9,7 +9,7 @@
 //!
 //! The node must take the epoch and the slots together. With only the epoch, it would take back slots that have moved away.
 
-use super::message::Header;
+use super::message::{Header, cairn_flag};
 use super::node::{Node, NodeKey};
 use super::own_data::OwnData;
 use super::state::ClusterState;
@@ -41,6 +41,31 @@ impl ClusterState {
         set.primary == myself.id && set.version.epoch <= header.config_epoch && (lacks_promotion || may_lack_move)
     }
 
+    /// Returns true if this primary has forgotten its promotion in a shard without `replica-acks`. Its replicas have all
+    /// writes since the copy of its directory, so one of them must take over.
+    pub(super) fn awaits_successor(&self) -> bool {
+        self.has_resumed_role && self.settings.replica_acks == 0 && self.has_slots_or_imports()
+    }
+
+    /// Returns the replicas that may have the writes since the promotion that this primary has forgotten.
+    pub(super) fn replicas_with_later_writes(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
+        let may_have_writes = |node: &Node| {
+            let has_gap = node.has_announced(cairn_flag::LACKS_WRITES);
+            !node.is_failed() && !has_gap && !node.has_announced(cairn_flag::DECLINES_TAKEOVER)
+        };
+        self.replicas_of(self.myself).filter(move |(_, node)| self.awaits_successor() && may_have_writes(node))
+    }
+
+    /// Returns what an operator can do, if no replica takes over from this primary by itself.
+    pub(super) fn advice_for_successor(&self) -> Option<String> {
+        let (_, replica) = self.replicas_with_later_writes().next()?;
+        Some(format!(
+            "The shard is down, because the directory of this node is older than its promotion. Send CLUSTER FAILOVER \
+             FORCE to a replica, such as {}.",
+            replica.id
+        ))
+    }
+
     /// Makes this node a doubtful primary, if the header shows that its directory is an old copy. The caller must store
     /// the sets of the heartbeat first.
     pub(super) fn resume_forgotten_role(&mut self, header: &Header) {
@@ -58,6 +83,7 @@ impl ClusterState {
         }
         self.reset_manual_failover();
         self.set_own_data(OwnData::Doubtful);
+        self.has_resumed_role = true;
         // The moves of the old copy may have ended long ago.
         self.key_moves.open.clear();
         self.key_moves.open_on_primary.clear();

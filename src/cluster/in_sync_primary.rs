@@ -82,10 +82,10 @@ impl ClusterState {
         if self.is_withholding_slots() { 0 } else { self.write_permission_until_ms() }
     }
 
-    /// Returns true if this primary must not serve its slots: its replicas may lack its data, or a replica may have
-    /// replaced it.
+    /// Returns true if this primary must not serve its slots: its replicas may lack its data or have newer data,
+    /// or a replica may have replaced it.
     pub(super) fn is_withholding_slots(&self) -> bool {
-        self.needs_acks() && (!self.has_acknowledged() || self.has_open_vote(self.myself()))
+        self.needs_acks() && (!self.has_acknowledged() || self.has_open_vote(self.myself())) || self.awaits_successor()
     }
 
     /// Returns true if the in-sync replicas have all data that this primary had when the period began.

@@ -148,7 +148,7 @@ impl ClusterState {
         if self.node(sender).primary != Some(self.myself) || !self.myself().is_primary() {
             return;
         }
-        if self.must_refuse_replicas() {
+        if self.must_refuse_replicas() && self.needs_acks() {
             // The heartbeat tells the replica that it need not catch up.
             self.broadcast_pong(|key, _| key == sender);
         } else if self.manual_failover.paused_for().is_some_and(|replica| replica != sender) {
@@ -156,7 +156,7 @@ impl ClusterState {
                 "The replica {} wants to replace this node, but another replica was first.",
                 self.node(sender).id
             );
-        } else if self.is_linked(sender) {
+        } else if self.is_linked(sender) || self.awaits_successor() {
             self.pause_for(sender);
         } else if !self.manual_failover.pauses_writes() {
             tracing::info!("The replica {} wants to replace this node, and needs a sync first.", self.node(sender).id);
@@ -212,11 +212,13 @@ impl ClusterState {
         }
         let (id, offset) = (extensions.announcement.replication_id, header.offset);
         let has_lost_writes = header.has(cairn_flag::LACKS_WRITES) && header.primary.is_none() && id.is_some();
+        let is_paused = header.message_flags & message_flag::PAUSED != 0;
         match self.manual_failover.phase {
-            Phase::WaitingForOffset if has_lost_writes && self.is_in_sync(self.myself()) == Some(true) => {
+            // Without `replica-acks`, only the pause shows that such a primary accepts no writes.
+            Phase::WaitingForOffset if has_lost_writes && self.is_in_sync(self.myself()).unwrap_or(is_paused) => {
                 self.manual_failover.phase = Phase::CanStart { id };
             }
-            Phase::WaitingForOffset if header.message_flags & message_flag::PAUSED != 0 => {
+            Phase::WaitingForOffset if is_paused => {
                 tracing::info!("The primary has paused writes at offset {offset}.");
                 self.manual_failover.phase = Phase::CatchingUp { id, offset };
             }

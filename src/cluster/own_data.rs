@@ -9,7 +9,8 @@
 //! ```
 //! A node is **doubtful** if it may have lost acknowledged writes. A doubtful replica does not ask for votes. A
 //! doubtful primary with `replica-acks` serves neither clients nor replicas, and hands over to an in-sync replica. If
-//! all in-sync replicas are doubtful too, the primary continues with its own data.
+//! all in-sync replicas are doubtful too, the primary continues with its own data. Without this directive, a primary
+//! hands over only if it has forgotten its promotion (`forgotten_role`).
 //!
 //! A stored position can come from an old copy of the directory. So it also needs the proof of `data_claims`.
 
@@ -43,7 +44,7 @@ impl ClusterState {
 
     /// Returns true if this node is a doubtful primary. A sync could remove acknowledged writes from a replica.
     pub(super) fn must_refuse_replicas(&self) -> bool {
-        self.needs_acks() && !self.own_data.is_complete()
+        self.needs_acks() && !self.own_data.is_complete() || self.awaits_successor()
     }
 
     /// Returns true if nodes.conf must say that this node lacks writes. Otherwise the next process could trust the
@@ -65,6 +66,7 @@ impl ClusterState {
     pub(super) fn set_own_data(&mut self, own_data: OwnData) {
         let is_changed = (self.own_data == OwnData::Doubtful) != (own_data == OwnData::Doubtful);
         self.own_data = own_data;
+        self.has_resumed_role &= !own_data.is_complete();
         self.changes.commitment |= is_changed && self.in_sync_set(self.myself()).is_some();
     }
 
@@ -89,7 +91,7 @@ impl ClusterState {
             OwnData::Complete | OwnData::Missing if !self.environment.has_lost_data => OwnData::Complete,
             OwnData::Complete => OwnData::Missing,
             OwnData::Doubtful if !is_replica && self.may_continue_as_primary() => {
-                if self.needs_acks() {
+                if self.must_refuse_replicas() {
                     tracing::warn!("No in-sync replica has kept its data. This primary continues with its own.");
                 }
                 OwnData::Complete
@@ -112,22 +114,24 @@ impl ClusterState {
     }
 
     fn may_continue_as_primary(&self) -> bool {
-        let is_needed =
-            self.settings.replica_acks == 0 || self.acks_period.is_some() && self.data_holders().next().is_none();
+        let knows_holders = self.settings.replica_acks == 0 || self.acks_period.is_some();
+        let is_needed = knows_holders && self.data_holders().next().is_none();
         // Without the permission to write, this node may have been replaced. Then it needs the data of its successor.
         is_needed && self.environment.now_ms < self.write_permission_until_ms()
     }
 
-    /// Returns the in-sync replicas that may have writes which this primary has lost.
+    /// Returns the replicas that may have writes which this primary has lost, and for which it must wait.
     fn data_holders(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
-        let members = self.own_set().into_iter().flat_map(|set| set.replicas()).filter_map(|id| self.find(&id));
-        members.map(|key| (key, self.node(key))).filter(|(_, node)| {
+        let set = self.own_set().filter(|_| self.settings.replica_acks > 0);
+        let members = set.into_iter().flat_map(|set| set.replicas()).filter_map(|id| self.find(&id));
+        let in_sync = members.map(|key| (key, self.node(key))).filter(|(_, node)| {
             let has_left = node.shard_id != self.myself().shard_id;
             !has_left && !node.lacks_in_sync_sets() && !node.has_announced(cairn_flag::LACKS_WRITES)
-        })
+        });
+        in_sync.chain(self.replicas_with_later_writes())
     }
 
-    /// Asks an in-sync replica to take over. The choice is random, because a replica may be unable to win.
+    /// Asks a replica with the lost writes to take over. The choice is random, because a replica may be unable to win.
     fn offer_slots(&mut self) {
         let is_ready = |node: &Node| {
             let is_known = node.has_announced(cairn_flag::IN_SYNC_SETS) && node.primary == Some(self.myself);

@@ -123,6 +123,8 @@ pub struct ClusterState {
     pub(super) open_votes: Vec<OpenVote>,
     pub(super) acks_period: Option<AcksPeriod>,
     pub(super) own_data: OwnData,
+    /// True from the return to a forgotten role until the data is complete. See `forgotten_role`.
+    pub(super) has_resumed_role: bool,
     /// The position from the start of this node, until it is proven.
     pub(super) stored_claim: Option<StoredClaim>,
     /// Earliest time of the next warning that this node waits for a proof.
@@ -187,6 +189,7 @@ impl ClusterState {
             open_votes: Vec::new(),
             acks_period: None,
             own_data: OwnData::Complete,
+            has_resumed_role: false,
             stored_claim: None,
             next_advice_ms: 0,
             promoted_ms: 0,

@@ -180,20 +180,51 @@ fn a_restored_primary_forgets_no_move() {
     }
 }
 
+/// Returns a cluster without `replica-acks`, and writes that all replicas have. The machine `shards` is the primary of
+/// the first shard. It is down, and has a directory from the time before its promotion.
+fn restored_before_promotion(shards: usize, replicas: usize, has_log: bool) -> (World, Content) {
+    let mut world = cluster_with(4, shards, replicas, &Settings { has_log, ..settings(TIMEOUT_MS) });
+    let restored = shards;
+    world.copy_directory(restored);
+    world.administer(restored, |state| state.fail_over(FailoverMode::Default)).unwrap();
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(restored) && world.machines[0].data.is_synced());
+    world.run(1000);
+    let replicated = write(&mut world);
+    world.run(1000);
+    world.restore_directory(restored);
+    (world, replicated)
+}
+
 #[test]
-fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_keeps_its_role() {
+fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_hands_over() {
     for (shards, replicas) in [(3, 1), (3, 2), (1, 1)] {
-        let mut world = cluster_with(4, shards, replicas, &settings(TIMEOUT_MS));
-        let restored = shards;
-        world.copy_directory(restored);
-        world.administer(restored, |state| state.fail_over(FailoverMode::Default)).unwrap();
-        world.run_until(RECOVERY_MS, |world| world.accepts_writes(restored) && world.machines[0].data.is_synced());
-        world.run(1000);
-        world.restore_directory(restored);
-        world.start(restored);
-        world.run(RECOVERY_MS);
-        assert!(world.agreed_owners().is_ok() && world.writer(first_slot()).is_some(), "{shards} shards");
+        for has_log in [true, false] {
+            let (mut world, replicated) = restored_before_promotion(shards, replicas, has_log);
+            world.start(shards);
+            assert_recovers(&mut world, replicated);
+            world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, shards));
+        }
     }
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_continues_if_its_replica_has_lost_its_data() {
+    let (mut world, _) = restored_before_promotion(3, 1, false);
+    world.kill(0);
+    [0, 3].into_iter().for_each(|id| world.start(id));
+    world.run_until(RECOVERY_MS, |world| world.accepts_writes(3) && world.agreed_owners().is_ok());
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_waits_for_a_replica_that_needs_an_operator() {
+    let (mut world, replicated) = restored_before_promotion(3, 1, false);
+    let settings = Settings { no_failover: true, ..world.machines[0].settings.clone() };
+    world.administer(0, |state| state.set_settings(settings));
+    world.start(3);
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    assert!(world.machines[3].state.as_ref().unwrap().advice().is_some_and(|text| text.contains("CLUSTER FAILOVER")));
+    world.administer(0, |state| state.fail_over(FailoverMode::Force)).unwrap();
+    assert_recovers(&mut world, replicated);
 }
 
 #[test]
