@@ -44,6 +44,8 @@ const IMPORT_EXCESS_DIVISOR: u64 = 8;
 const LOCKED_EXCESS_DIVISOR: u64 = 8;
 /// Above that limit, a run waits this long for the locked slots. Usually only a short command holds them.
 const LOCKED_WAIT_NS: u64 = 100_000_000;
+/// If the slots are still locked after that wait, runs fail at once for this time.
+const LOCKED_OUT_NS: u64 = 1_000_000_000;
 const LOCKED_RETRY: Duration = Duration::from_micros(100);
 
 /// Result of an eviction run.
@@ -107,8 +109,8 @@ pub struct Evictor {
     sampler: Sampler,
     /// Free bytes below `maxmemory` at the start of the last run.
     pub(super) free_bytes: u64,
-    /// True if the slots were still locked after a run had waited. The next runs then fail without waiting.
-    is_locked_out: bool,
+    /// The last time that the slots were still locked after a wait.
+    locked_out_at: Option<Ticks>,
 }
 
 /// Why a candidate was not evicted.
@@ -144,7 +146,6 @@ impl Evictor {
         let excess = used_bytes.saturating_sub(config.maxmemory);
         self.free_bytes = config.maxmemory.saturating_sub(used_bytes);
         if excess == 0 {
-            self.is_locked_out = false;
             engine.memory.over_limit_timer.stop(engine);
             return EvictionResult::UnderLimit;
         }
@@ -182,7 +183,8 @@ impl Evictor {
         let (mut freed, mut evicted, mut result) = (0, 0u32, EvictionResult::UnderLimit);
         let mut events = BackgroundEvents::new(run.engine, run.config);
         let (mut failures, spare_bytes) = (0, spare_bytes(run.config.maxmemory));
-        let must_evict = run.is_volatile() && excess > run.config.maxmemory / LOCKED_EXCESS_DIVISOR;
+        let mut waiting_since = None;
+        let required_bytes = excess.saturating_sub(run.config.maxmemory / LOCKED_EXCESS_DIVISOR);
         while freed < excess + spare_bytes {
             let bytes = match self.sampler.choose_key(run).map(|victim| run.evict_key(victim, &mut events)) {
                 Ok(Ok(bytes)) => bytes,
@@ -198,21 +200,19 @@ impl Evictor {
                     };
                     break;
                 }
-                Err(EvictionResult::Running) if must_evict && evicted == 0 => {
-                    self.is_locked_out |= clock::ticks().nanos_since(started) > LOCKED_WAIT_NS;
-                    if self.is_locked_out {
-                        result = EvictionResult::Failed;
-                        break;
+                Err(EvictionResult::Running) if run.is_volatile() && freed < required_bytes => {
+                    if self.wait_for_locked_slots(*waiting_since.get_or_insert_with(clock::ticks)) {
+                        continue;
                     }
-                    std::thread::sleep(LOCKED_RETRY);
-                    continue;
+                    result = EvictionResult::Failed;
+                    break;
                 }
                 Err(no_key_result) => {
                     result = no_key_result;
                     break;
                 }
             };
-            (failures, self.is_locked_out) = (0, false);
+            (failures, waiting_since) = (0, None);
             freed += bytes;
             evicted += 1;
             if evicted.is_multiple_of(EVICTIONS_PER_CHECK) {
@@ -228,6 +228,21 @@ impl Evictor {
         run.engine.statistics.totals.evicted_keys.add(u64::from(evicted));
         run.record_latency(started);
         if freed >= excess { EvictionResult::UnderLimit } else { result }
+    }
+
+    /// Sleeps briefly. Returns false instead if a wait that began at `started` must end.
+    #[cold]
+    fn wait_for_locked_slots(&mut self, started: Ticks) -> bool {
+        let now = clock::ticks();
+        if self.locked_out_at.is_some_and(|at| now.nanos_since(at) < LOCKED_OUT_NS) {
+            return false;
+        }
+        if now.nanos_since(started) > LOCKED_WAIT_NS {
+            self.locked_out_at = Some(now);
+            return false;
+        }
+        std::thread::sleep(LOCKED_RETRY);
+        true
     }
 }
 

@@ -185,6 +185,24 @@ mod tests {
     }
 
     #[test]
+    fn far_above_the_limit_a_run_fails_if_it_can_evict_only_a_small_key() {
+        let mut server = TestServer::new();
+        server.run("SET large value EX 1000");
+        server.run("SET small value EX 1000");
+        let engine = &*server.engine;
+        let _slot = engine.keyspace.lock(SlotId::of_key(b"large"));
+        let config = Config { maxmemory_policy: MaxmemoryPolicy::VolatileLru, maxmemory: 80_000, ..Config::default() };
+        let evict = || {
+            let now_ms = clock::unix_ms();
+            let clock = engine.keyspace.access_clock(now_ms);
+            let run = EvictionRun { engine, config: &config, propagator: None, now_ms, clock };
+            Evictor::default().free_memory(&run, 40_000)
+        };
+        assert_eq!(std::thread::scope(|scope| scope.spawn(evict).join().unwrap()), EvictionResult::Failed);
+        assert_eq!(engine.statistics.totals.evicted_keys.get(), 1);
+    }
+
+    #[test]
     fn far_above_the_limit_a_run_waits_for_a_slot_that_a_short_command_holds() {
         let config = Config { maxmemory_policy: MaxmemoryPolicy::VolatileLru, maxmemory: 8, ..Config::default() };
         let evicts_after_short_lock = || {
