@@ -552,7 +552,7 @@ impl<'e> BatchRunner<'e> {
                 RequiredSlots::Serial(slots) => self.lock_serial(&mut cx, args, slots, &mut lock_timeout),
                 RequiredSlots::All => self.lock_all_slots(&mut cx, request, shared_guard, &mut exclusive_guard),
             };
-            if !locked && !busy.load(Ordering::Acquire) {
+            if !locked && (!busy.load(Ordering::Acquire) || command.has(ALLOW_BUSY)) {
                 if let Some(location) = key_location.filter(|_| shared_guard.is_some()) {
                     cx.session.reserve_slots(&self.worker.engine).reserve_slots(location.slot, &[location.slot]);
                 }

@@ -8,7 +8,7 @@ use super::queue;
 use super::registry::Command;
 use super::request::Request;
 use super::scripts::{self, ScriptRef};
-use super::spec::{MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
+use super::spec::{ALLOW_BUSY, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
 use crate::engine::script::{Isolation, Runnable};
@@ -65,7 +65,8 @@ fn slots_of_command(worker: &Worker, session: &Session, command: &Command, args:
     let has_missed_slot =
         || session.slot_reservation.as_ref().is_some_and(|reservation| reservation.all_slots_ready().is_some());
     if command.needs_all_slots(args) || command.has(SCANS_SLOTS) && has_missed_slot() {
-        return RequiredSlots::All;
+        let skips_locks = command.has(ALLOW_BUSY) && worker.engine.scripting.busy.is_busy();
+        return if skips_locks { RequiredSlots::None } else { RequiredSlots::All };
     }
     if command.has(RUNS_QUEUE) {
         return slots_of_transaction(worker, session);

@@ -225,6 +225,28 @@ fn a_command_in_a_script_fails_if_its_reply_is_too_large() {
 }
 
 #[test]
+fn an_early_kill_waits_until_the_script_is_busy() {
+    // The client that kills must get another worker than the script.
+    let server = Server::start_with(&["--io-threads", "2", "--busy-reply-threshold", "500"]);
+    let mut clients = [(); 3].map(|()| server.client());
+    let [runner, killers @ ..] = &mut clients;
+    let body = "redis.log(redis.LOG_WARNING, 'the loop begins') while true do end";
+    let count_starts = || server.log().matches("the loop begins").count();
+    let library = format!("#!lua name=endless\nredis.register_function('endless', function() {body} end)");
+    assert_eq!(runner.command(&["FUNCTION", "LOAD", &library]).text(), "endless");
+    for (call, kill) in [(format!("EVAL \"{body}\" 0"), "SCRIPT KILL"), ("FCALL endless 0".into(), "FUNCTION KILL")] {
+        for killer in killers.iter_mut() {
+            let starts = count_starts();
+            runner.send_line(&call);
+            wait_until("the script runs", || count_starts() > starts);
+            assert_eq!(killer.run(kill), Reply::ok());
+            assert!(runner.reply().error().contains("killed by user"));
+            assert!(killer.run(kill).error().starts_with("NOTBUSY"));
+        }
+    }
+}
+
+#[test]
 fn a_reply_does_not_wait_for_the_end_of_a_later_busy_script() {
     for policy in ["everysec", "always"] {
         // Both clients need the same worker.

@@ -1,4 +1,6 @@
 //! Handlers of SCRIPT KILL and FUNCTION KILL. They stop scripts that have exceeded their time limit.
+//!
+//! Both commands need all slots unless a script is busy. So they wait until each running script has ended or is busy.
 
 use crate::engine::script::busy_scripts::KillError;
 use crate::execution::scripts::busy_error;

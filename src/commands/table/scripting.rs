@@ -80,7 +80,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(ALL_SHARDS)
                 .args(FLUSH_MODES),
             row("help", 2, LOADING | STALE, function::help).doc("7.0.0", "Lists the subcommands.", "O(1)"),
-            row("kill", 2, NOSCRIPT | ALLOW_BUSY, kill::kill_function)
+            row("kill", 2, NOSCRIPT | ALLOW_BUSY | ALL_SLOTS, kill::kill_function)
                 .doc("7.0.0", "Stops a function that has exceeded its time limit.", "O(1)")
                 .tips(ONE_SUCCEEDS),
             row("list", -2, NOSCRIPT, function::list)
@@ -122,7 +122,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .tips(ALL_NODES)
                 .args(SCRIPT_FLUSH_MODES),
             row("help", 2, LOADING | STALE, script_command::help).doc("5.0.0", "Lists the subcommands.", "O(1)"),
-            row("kill", 2, NOSCRIPT | ALLOW_BUSY, kill::kill_script)
+            row("kill", 2, NOSCRIPT | ALLOW_BUSY | ALL_SLOTS, kill::kill_script)
                 .doc("2.6.0", "Stops a script that has exceeded its time limit.", "O(1)")
                 .tips(ONE_SUCCEEDS),
             row("load", 3, NOSCRIPT | STALE, script_command::load)
