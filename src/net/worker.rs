@@ -19,6 +19,7 @@ use crate::acl::user::SharedUser;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
+use crate::engine::replicas::local_sender;
 use crate::engine::{Engine, Worker, expiry, lock_timeout};
 use crate::execution::{CommandLookup, Executor};
 use crate::replication::link_to_primary::LinkEnd;
@@ -148,6 +149,7 @@ pub fn start(
             WORKER_THREAD.set(Some(worker_thread.clone()));
             runtime.block_on(async {
                 tokio::task::spawn_local(retry_unserved_keys(worker_thread.clone()));
+                tokio::task::spawn_local(send_to_replicas(worker_thread.engine.clone(), index));
                 tokio::task::spawn_local(release_old_logs(worker_thread.clone()));
                 if worker_thread.engine.statistics.workers.len() > 1 {
                     tokio::task::spawn_local(help_with_expiry(worker_thread.clone()));
@@ -191,6 +193,10 @@ async fn serve_connections(worker_thread: Rc<WorkerThread>) {
     {
         worker_thread.spawn_connection(connection);
     }
+}
+
+async fn send_to_replicas(engine: Arc<Engine>, worker: usize) {
+    local_sender::run(&engine, &engine.statistics.workers[worker]).await;
 }
 
 /// Lets an idle worker drop a log that was replaced. The removed files of this log use disk space until all workers

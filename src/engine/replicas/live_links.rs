@@ -161,6 +161,7 @@ impl LiveLinks {
         self.can_delay_replies.store(true, Ordering::SeqCst);
         let unproven = || Standing::Unproven { offset: engine.feeds.replication_stream.written_offset() };
         link.standing = engine.cluster.is_enabled().then(unproven);
+        link.cursor.set_live(true);
         list.links.push(link);
         self.update(&mut list);
     }
@@ -170,6 +171,7 @@ impl LiveLinks {
         let mut list = self.list.lock();
         let at = list.links.iter().position(|link| link.client.id == replica.id)?;
         let mut link = list.links.swap_remove(at);
+        link.cursor.set_live(false);
         self.withdraw(&mut link, &mut list.withdrawals);
         self.update(&mut list);
         Some(link)
@@ -183,6 +185,13 @@ impl LiveLinks {
         let next = link.next_send();
         self.update(&mut list);
         next
+    }
+
+    /// Like [`LiveLinks::send_to`], for all links. The connection of a link is woken if it must act.
+    pub(super) fn send_on_all(&self, end: u64, stats: &WorkerStats) {
+        let mut list = self.list.lock();
+        list.links.iter_mut().filter(|link| link.is_healthy()).for_each(|link| link.send(end, stats));
+        self.update(&mut list);
     }
 
     /// Sends the stream up to `offset` on all healthy links. If replies must still wait, returns the time of the next

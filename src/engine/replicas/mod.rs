@@ -5,6 +5,7 @@ mod acks;
 pub mod backlog_commands;
 pub mod full_sync;
 pub mod live_links;
+pub mod local_sender;
 mod older_replicas;
 pub mod replica_feed;
 mod replica_list;

@@ -37,6 +37,7 @@ pub use self::encode::{ReplicationCommands, SeparateCommands};
 pub use self::own_writes::{OpenWrite, StreamLane};
 use self::reservations::Reservations;
 use super::acks::Acks;
+use super::local_sender;
 use crate::engine::clients::ClientHandle;
 use crate::log::stream_file::{BlockRing, StreamFile, StreamMark, StreamWriter, WriteQueues};
 use crate::store::DbIndex;
@@ -120,6 +121,8 @@ struct CursorState {
     offset: u64,
     /// True if the next append must wake the client.
     wake_on_append: bool,
+    /// True if each worker can send these bytes, because `LiveLinks` has the cursor.
+    is_live: bool,
     client: Option<Arc<ClientHandle>>,
 }
 
@@ -213,8 +216,11 @@ impl BacklogState {
     fn wake_cursors(&mut self) {
         for place in &mut self.cursors {
             if let Some(client) = &place.client
-                && std::mem::take(&mut place.wake_on_append)
+                && place.wake_on_append
+                // The flag stays set meanwhile, because a long command can delay the sender of this thread.
+                && !(place.is_live && local_sender::wake())
             {
+                place.wake_on_append = false;
                 client.wake();
             }
         }
@@ -432,7 +438,7 @@ impl ReplicationStream {
     ) -> ReplicationCursor {
         state.last_cursor_id += 1;
         let id = state.last_cursor_id;
-        state.cursors.push(CursorState { id, offset, wake_on_append: false, client });
+        state.cursors.push(CursorState { id, offset, wake_on_append: false, is_live: false, client });
         ReplicationCursor { stream: self.clone(), id }
     }
 
@@ -461,6 +467,11 @@ impl ReplicationCursor {
 
     pub fn offset(&self) -> Option<u64> {
         self.with_state(|state, at| state.cursors[at].offset)
+    }
+
+    /// Selects who reads the new bytes: the thread that has appended them, or only the client of the cursor.
+    pub(super) fn set_live(&self, is_live: bool) {
+        self.with_state(|state, at| state.cursors[at].is_live = is_live);
     }
 
     /// Returns another cursor at the same offset, for a client.
