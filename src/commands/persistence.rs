@@ -35,7 +35,7 @@ pub fn bgsave(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // In Redis, SCHEDULE waits for an AOF rewrite to end. In Cairn, a snapshot can always start.
     reader.accept_word("SCHEDULE");
     reader.finish()?;
-    cx.engine().persistence.request_immediate_save().map_err(|AlreadyRunning| SAVE_IN_PROGRESS)?;
+    cx.engine().persistence.request(JobKind::Save).map_err(|AlreadyRunning| SAVE_IN_PROGRESS)?;
     if cx.denies_blocking() {
         cx.reply.simple(SAVE_STARTED);
     } else {

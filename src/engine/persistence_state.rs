@@ -71,7 +71,7 @@ pub struct JobStatus {
     pub consecutive_failures: u64,
     /// True if a client has cancelled the current job.
     pub is_cancelled: bool,
-    /// True if the current job is an immediate save, and a change could still get into its snapshot.
+    /// True if the current job has not fixed its content yet. Only a save does that.
     is_starting: bool,
 }
 
@@ -80,7 +80,7 @@ impl JobStatus {
         if self.started_ms.is_some() {
             return Err(AlreadyRunning);
         }
-        self.started_ms = Some(clock::unix_ms());
+        (self.started_ms, self.is_starting) = (Some(clock::unix_ms()), true);
         Ok(())
     }
 }
@@ -159,7 +159,6 @@ pub struct LogStatus {
 #[derive(Default)]
 struct PendingTasks {
     save: bool,
-    immediate_save: bool,
     rewrite: bool,
     reload: bool,
     /// The new value of CONFIG SET appendonly.
@@ -192,7 +191,6 @@ pub struct PersistenceState {
 /// A task for the background thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackgroundTask {
-    Save,
     Rewrite,
     Reload,
     /// Turns the log on or off.
@@ -285,7 +283,7 @@ impl PersistenceState {
         self.with_job_status(kind, |status| status.started_ms.is_some())
     }
 
-    /// Requests a job from the background thread. Returns an error if a job of this kind already exists.
+    /// Requests a job from the background threads. Returns an error if a job of this kind already exists.
     pub fn request(&self, kind: JobKind) -> Result<(), AlreadyRunning> {
         self.job(kind).status.lock().begin()?;
         let mut tasks = self.pending_tasks.lock();
@@ -298,22 +296,11 @@ impl PersistenceState {
         Ok(())
     }
 
-    /// Requests a save that does not wait for the other tasks.
-    pub fn request_immediate_save(&self) -> Result<(), AlreadyRunning> {
-        let mut status = self.save.status.lock();
-        status.begin()?;
-        status.is_starting = true;
-        drop(status);
-        self.pending_tasks.lock().immediate_save = true;
-        self.task_added.notify_all();
-        Ok(())
-    }
-
-    /// Waits for the request of an immediate save, and takes it. Returns false if the thread must stop.
-    pub fn wait_for_immediate_save(&self) -> bool {
+    /// Waits for the request of a save, and takes it. Returns false if the thread must stop.
+    pub fn wait_for_save(&self) -> bool {
         let mut tasks = self.pending_tasks.lock();
-        self.task_added.wait_while(&mut tasks, |tasks| !tasks.immediate_save && !tasks.stop);
-        std::mem::take(&mut tasks.immediate_save)
+        self.task_added.wait_while(&mut tasks, |tasks| !tasks.save && !tasks.stop);
+        std::mem::take(&mut tasks.save)
     }
 
     /// Records that no later change can get into the snapshot of the current save.
@@ -321,7 +308,7 @@ impl PersistenceState {
         self.save.status.lock().is_starting = false;
     }
 
-    /// Returns true if an immediate save is requested, and a change could still get into its snapshot.
+    /// Returns true if a save is requested, and a change could still get into its snapshot.
     pub fn is_save_starting(&self) -> bool {
         self.save.status.lock().is_starting
     }
@@ -443,9 +430,6 @@ impl PersistenceState {
         if std::mem::take(&mut tasks.reload) {
             return Some(BackgroundTask::Reload);
         }
-        if std::mem::take(&mut tasks.save) {
-            return Some(BackgroundTask::Save);
-        }
         let rewrites = tasks.rewrite && !self.is_running(JobKind::Save);
         tasks.rewrite &= !rewrites;
         rewrites.then_some(BackgroundTask::Rewrite)
@@ -463,7 +447,7 @@ mod tests {
         assert_eq!(persistence.request(JobKind::Save), Err(AlreadyRunning));
         assert_eq!(persistence.request(JobKind::Rewrite), Ok(()));
         assert!(persistence.is_rewrite_scheduled());
-        assert_eq!(persistence.next_task(Duration::ZERO), Some(BackgroundTask::Save));
+        assert!(persistence.wait_for_save());
         assert_eq!(persistence.next_task(Duration::ZERO), None);
         persistence.finish_job(JobKind::Save, Err("a test".into()));
         assert!(persistence.with_job_status(JobKind::Save, |status| !status.last_ok && status.success_count == 0));

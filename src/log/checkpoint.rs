@@ -567,7 +567,7 @@ mod tests {
             // The segment is on a disk of its own, because these tests do not test the journal.
             let disk = SimulatedDisk::new(0, 1 << 18);
             let file = SegmentFile::create(&disk, self.last_segment, 1 << 18).unwrap();
-            file.preallocate(1 << 18, 1 << 18).unwrap();
+            file.preallocate(1 << 18, crate::log::segment::Preallocation::Reserve).unwrap();
             let mut writer = SegmentWriter::start_segment(file, 0, 0, 0, 0);
             for (slot, command) in commands {
                 let arguments: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();

@@ -7,13 +7,15 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
-use rustix::fs::{AtFlags, Dir, FallocateFlags, FileType, Mode, OFlags};
+use rustix::fs::{Advice, AtFlags, Dir, FallocateFlags, FileType, Mode, OFlags};
+use rustix::io::Errno;
 
 use super::storage::{Mapping, PageAccess, Storage, StorageFile, UNLIMITED_BYTES};
 use super::store_faults;
@@ -21,6 +23,8 @@ use crate::base::{directory, process, write_back};
 
 /// Unit of `st_blocks`. It does not depend on the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
+/// The usual limit of Linux for reading ahead. It ignores the rest of a longer advice.
+const ADVISED_BYTES_MAX: u64 = 128 << 10;
 
 /// A directory of the file system.
 pub struct Disk {
@@ -167,6 +171,20 @@ impl StorageFile for DiskFile {
         self.file.write_all_at(bytes, at)
     }
 
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        match rustix::fs::fallocate(&self.file, FallocateFlags::ZERO_RANGE, range.start, range.end - range.start) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => Err(io::ErrorKind::Unsupported),
+            allocated => Ok(allocated?),
+        }?;
+        // This advice loads single pages. A page fault would load large units, and each sync writes a unit as a whole.
+        for at in range.clone().step_by(ADVISED_BYTES_MAX as usize) {
+            let len = NonZeroU64::new(ADVISED_BYTES_MAX.min(range.end - at));
+            // After an error, the first store loads the pages.
+            let _ = rustix::fs::fadvise(&self.file, at, len, Advice::WillNeed);
+        }
+        Ok(())
+    }
+
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {
         let (start, len) = DiskFile::offsets(&range);
         write_back::write_range(&self.file, start, len)
@@ -225,6 +243,7 @@ fn populate(address: *mut u8, len: usize, access: PageAccess) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::log::segment::{PREALLOCATE_STEP_BYTES, Preallocation};
 
     #[test]
     fn a_mapping_shares_the_bytes_of_the_file() {
@@ -263,6 +282,23 @@ mod tests {
         assert!(only.create("new").is_err() && only.remove("two").is_err() && only.rename("two", "one").is_err());
         disk.remove("two").unwrap();
         fs::remove_dir(&path).unwrap();
+    }
+
+    #[test]
+    fn a_reserved_range_has_zeros_and_disk_space_also_over_old_content() {
+        const STEP: usize = PREALLOCATE_STEP_BYTES;
+        // The second folder is in memory. Its file system cannot allocate zeros.
+        for folder in [std::env::temp_dir(), "/dev/shm".into()] {
+            let path = folder.join(format!("cairn-reserve-{}", std::process::id()));
+            let file = Disk::open(&path).unwrap().create("one").unwrap();
+            file.write_at(&vec![7; STEP + 5000], 0).unwrap();
+            Preallocation::Reserve.fill(&*file, STEP..2 * STEP).unwrap();
+            let mut bytes = vec![1; 2 * STEP];
+            file.read_at(&mut bytes, 0).unwrap();
+            assert!(bytes == [[7; STEP], [0; STEP]].concat());
+            assert!(file.disk_bytes().unwrap() >= 2 * STEP as u64);
+            fs::remove_dir_all(&path).unwrap();
+        }
     }
 
     #[test]

@@ -368,6 +368,7 @@ mod tests {
     #[test]
     fn no_round_begins_after_a_failure() {
         let core = JournalCore {
+            is_growing_fast: false.into(),
             storage: Arc::new(SimulatedDisk::new(1, 4096)),
             options: JournalOptions::new(0),
             health: JournalHealth::default(),

@@ -163,6 +163,7 @@ impl Journal {
             preallocator: PreallocatorSignal::default(),
             fsync_rounds: FsyncRounds::new(options.fsync_policy, options.last_fsync_round),
             last_segment: AtomicU64::new(options.first_segment.max(1) - 1),
+            is_growing_fast: AtomicBool::new(false),
             free_bytes: AtomicU64::new(storage.free_bytes()?),
             largest_slot_bytes: AtomicU64::new(0),
             largest_slot_bytes_max: (disk_bytes / KEPT_SPACE_DIVISOR).min(KEPT_SPACE_BYTES_MAX),

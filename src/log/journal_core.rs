@@ -19,7 +19,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -30,8 +30,8 @@ use super::lane::PaddedLane;
 use super::lane::SEGMENT_OVERHEAD_BYTES;
 use super::preallocator::PreallocatorSignal;
 use super::segment::{
-    PREALLOCATE_STEP_BYTES, SEGMENT_HEADER_BYTES, SMALL_PREALLOCATE_STEP_BYTES, Segment, SegmentFile, SegmentWriter,
-    ZEROS, segment_file_name, spare_file_name,
+    PREALLOCATE_STEP_BYTES, Preallocation, SEGMENT_HEADER_BYTES, Segment, SegmentFile, SegmentWriter,
+    segment_file_name, spare_file_name,
 };
 use super::storage::Storage;
 use crate::base::clock;
@@ -51,6 +51,8 @@ pub struct JournalCore {
     pub preallocator: PreallocatorSignal,
     pub fsync_rounds: FsyncRounds,
     pub last_segment: AtomicU64,
+    /// Set by the preallocator.
+    pub is_growing_fast: AtomicBool,
     /// Free space of the disk, without the space that is left to checkpoints.
     pub free_bytes: AtomicU64,
     /// Length of the largest slot log.
@@ -93,12 +95,13 @@ impl JournalCore {
         live.segments.iter().fold(live.released_bytes, |bytes, segment| bytes.wrapping_add(segment.end() as u64))
     }
 
-    /// Returns how many bytes one write preallocates.
-    pub fn preallocate_step_bytes(&self) -> usize {
+    pub fn preallocation(&self) -> Preallocation {
         if self.fsync_rounds.policy() == FsyncPolicy::Always {
-            SMALL_PREALLOCATE_STEP_BYTES
+            Preallocation::SmallZeros
+        } else if self.is_growing_fast.load(Ordering::Relaxed) {
+            Preallocation::LargeZeros
         } else {
-            PREALLOCATE_STEP_BYTES
+            Preallocation::Reserve
         }
     }
 
@@ -136,7 +139,7 @@ impl JournalCore {
         if target.min(file.capacity()) > file.preallocated_bytes() {
             self.check_free_space(self.checkpoint_space_bytes() + self.unreleased_bytes() as usize)?;
         }
-        file.preallocate(target, self.preallocate_step_bytes())
+        file.preallocate(target, self.preallocation())
     }
 
     /// Returns how many bytes the journal leaves free for checkpoints: a base amount plus the length of the largest
@@ -156,7 +159,7 @@ impl JournalCore {
         let mut files = Vec::new();
         for _ in &self.lanes {
             let prepared = self.prepare_segment_file(0).and_then(|file| {
-                let filled = file.preallocate(wanted_bytes, self.preallocate_step_bytes());
+                let filled = file.preallocate(wanted_bytes, self.preallocation());
                 files.push(file);
                 filled
             });
@@ -190,13 +193,13 @@ impl JournalCore {
         }
         // The space that a rotation preallocates for each lane.
         let lane_bytes = (self.options.preallocate_bytes / 2 + SEGMENT_OVERHEAD_BYTES)
-            .next_multiple_of(self.preallocate_step_bytes())
+            .next_multiple_of(self.preallocation().step_bytes())
             .min(self.options.segment_bytes);
         let bytes = self.lanes.len() * lane_bytes;
         self.check_free_space(bytes + self.checkpoint_space_bytes())?;
         let file = self.storage.create(&spare_file_name(RESERVE_FILE_NUMBER))?;
         for from in (0..bytes).step_by(PREALLOCATE_STEP_BYTES) {
-            file.write_at(&ZEROS[..PREALLOCATE_STEP_BYTES.min(bytes - from)], from as u64)?;
+            Preallocation::Reserve.fill(&*file, from..bytes.min(from + PREALLOCATE_STEP_BYTES))?;
         }
         self.spare_files.lock().has_reserve_file = true;
         Ok(())

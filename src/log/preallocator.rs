@@ -12,6 +12,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -24,6 +25,10 @@ use crate::base::clock;
 const CHECK_PERIOD_MS: u64 = 1000;
 /// Delay until the thread retries. Used after an error, and while released segments still have readers.
 const RETRY_MS: u64 = 100;
+/// From this growth of the journal on, page faults cost more than writing zeros.
+const FAST_BYTES_PER_MS: u64 = 12_000;
+/// Minimum time over which the growth is measured.
+const GROWTH_PERIOD_MS: u64 = 100;
 
 /// Wakes and stops the preallocator.
 #[derive(Default)]
@@ -68,7 +73,14 @@ pub fn run(core: &JournalCore) {
     let (mut last_check, mut checked_bytes) = (None, None);
     // Numbers of the sealed segments whose pages were removed since the last regular check.
     let mut released = Vec::new();
+    let (mut measured_at, mut measured_bytes) = (clock::ticks(), 0);
     loop {
+        let passed_ms = clock::ticks().nanos_since(measured_at) / 1_000_000;
+        if passed_ms >= GROWTH_PERIOD_MS {
+            let before = std::mem::replace(&mut measured_bytes, core.appended_bytes());
+            core.is_growing_fast.store(measured_bytes - before >= passed_ms * FAST_BYTES_PER_MS, Ordering::Relaxed);
+            measured_at = clock::ticks();
+        }
         let is_due = last_check.is_none_or(|at| clock::ticks().nanos_since(at) >= CHECK_PERIOD_MS * 1_000_000);
         if is_due {
             last_check = Some(clock::ticks());

@@ -31,11 +31,9 @@ use super::storage::{Mapping, Storage, StorageFile};
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 pub const VERSION: u32 = 1;
 pub const MAGIC: [u8; 8] = *b"CAIRNJNL";
-/// Bytes that one write preallocates. Large steps make preallocation cheap, but small steps are better for frequent
-/// syncs. The reason: the page cache treats the pages of one write as a unit. After one new record, a sync writes the
-/// whole unit.
+/// Bytes that one step of preallocation adds to a file.
 pub const PREALLOCATE_STEP_BYTES: usize = 256 << 10;
-pub const SMALL_PREALLOCATE_STEP_BYTES: usize = 16 << 10;
+const SMALL_PREALLOCATE_STEP_BYTES: usize = 16 << 10;
 const NAME_PREFIX: &str = "journal-";
 const SPARE_PREFIX: &str = "spare-";
 const CHECKSUM_OFFSET: usize = 60;
@@ -43,7 +41,7 @@ const CHECKSUM_OFFSET: usize = 60;
 /// record tells where the next one begins.
 const SCAN_PREFETCH_BYTES: usize = 4096;
 
-pub(super) static ZEROS: [u8; PREALLOCATE_STEP_BYTES] = [0; PREALLOCATE_STEP_BYTES];
+static ZEROS: [u8; PREALLOCATE_STEP_BYTES] = [0; PREALLOCATE_STEP_BYTES];
 
 /// Returns the file name of segment `number`.
 pub fn segment_file_name(number: u64) -> String {
@@ -131,6 +129,35 @@ impl SegmentHeader {
 
 // ---- space -------------------------------------------------------------------------------------------------------
 
+/// How a file gets its disk space. The page cache treats the pages of one write as a unit. After one new record, a sync
+/// writes the whole unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Preallocation {
+    /// Writes nothing, so the disk gets each byte once. The lane has a page fault for each page.
+    Reserve,
+    /// Writes zeros in large units, which cause few page faults. For many writes.
+    LargeZeros,
+    /// Writes zeros in small units. A sync then writes few bytes, and changes no metadata. For frequent syncs.
+    SmallZeros,
+}
+
+impl Preallocation {
+    pub(super) fn step_bytes(self) -> usize {
+        if self == Preallocation::SmallZeros { SMALL_PREALLOCATE_STEP_BYTES } else { PREALLOCATE_STEP_BYTES }
+    }
+
+    /// Makes a range of at most one step zeros with disk space. Returns true if it has written the zeros.
+    pub(super) fn fill(self, file: &dyn StorageFile, range: Range<usize>) -> io::Result<bool> {
+        if self == Preallocation::Reserve {
+            match file.allocate(range.start as u64..range.end as u64) {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {}
+                allocated => return allocated.map(|()| false),
+            }
+        }
+        file.write_at(&ZEROS[..range.len()], range.start as u64).map(|()| true)
+    }
+}
+
 /// A mapped file with the name of a segment. Knows how far the file is preallocated.
 pub struct SegmentFile {
     number: u64,
@@ -194,17 +221,18 @@ impl SegmentFile {
 
     /// Fills the file with zeros, at least up to `target` or the end of the file. After an error, the space that was
     /// already preallocated stays preallocated.
-    pub fn preallocate(&self, target: usize, step_bytes: usize) -> io::Result<()> {
+    pub fn preallocate(&self, target: usize, method: Preallocation) -> io::Result<()> {
         let target = target.min(self.capacity());
         let Some(file) = &self.file else { return Ok(()) };
         while self.preallocated_bytes() < target {
             // Locked for each step, so that a writer that needs space waits for one step only.
             let _preallocation = self.preallocation_lock.lock();
             let from = self.preallocated_bytes();
-            let to = (from + 1).next_multiple_of(step_bytes).min(self.capacity());
+            let to = (from + 1).next_multiple_of(method.step_bytes()).min(self.capacity());
             if from < target {
-                file.write_at(&ZEROS[..to - from], from as u64)?;
-                self.mapping.populate_for_write(from..to)?;
+                if method.fill(&**file, from..to)? {
+                    self.mapping.populate_for_write(from..to)?;
+                }
                 self.preallocated_bytes.store(to, Ordering::Release);
             }
         }
@@ -602,9 +630,9 @@ mod tests {
         let mut file = SegmentFile::create(&disk, 1, 600 << 10).unwrap();
         for number in 1..3 {
             assert_eq!(file.number(), number);
-            file.preallocate(1, PREALLOCATE_STEP_BYTES).unwrap();
+            file.preallocate(1, Preallocation::Reserve).unwrap();
             assert_eq!(file.preallocated_bytes(), PREALLOCATE_STEP_BYTES);
-            file.preallocate(usize::MAX, PREALLOCATE_STEP_BYTES).unwrap();
+            file.preallocate(usize::MAX, Preallocation::LargeZeros).unwrap();
             assert_eq!(file.preallocated_bytes(), 600 << 10);
             let mut writer = SegmentWriter::start_segment(file, 0, 0, 1, 5);
             let segment = Arc::clone(writer.segment());

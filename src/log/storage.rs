@@ -51,6 +51,11 @@ pub trait StorageFile: Send + Sync {
     /// Writes all of `bytes` at offset `at`, and extends the file if necessary. Afterwards the range has disk space:
     /// stores into a mapping of this range cannot fail because of a full disk.
     fn write_at(&self, bytes: &[u8], at: u64) -> io::Result<()>;
+    /// Like `write_at` with zeros, but leaves nothing for a sync to write. Later stores make only their own pages dirty.
+    /// Fails with `Unsupported` if the file system cannot do this.
+    fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Writes the changed pages of `range` to the disk. This makes a later `sync` faster, but guarantees nothing.
     /// An error counts as a failed sync: Linux reports each write error only once, so the next `sync` may succeed.
     fn write_back(&self, range: Range<u64>) -> io::Result<()>;

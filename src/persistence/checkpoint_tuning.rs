@@ -9,16 +9,18 @@
 //!
 //! Checkpoints are most of the CPU time that the log adds to a SET, because they read each record in random order.
 //! Larger checkpoints cost less for each record, because more records are superseded. A small constant CPU share delays
-//! clients less than a large share for a short time.
+//! clients less than a large share for a short time. Even a small checkpoint writes a page in most slot logs, which is
+//! up to 64 MiB. So a light load gets no earlier checkpoints than a heavy one.
 
+use super::write_activity::WriteActivity;
 use crate::config::Config;
 use crate::engine::persistence_state::{LogStatus, SCARCE_BYTES_MIN};
 
 /// A checkpoint starts when the journal has this size, in percent of the live data.
 const JOURNAL_PERCENT: u64 = 30;
-/// If there are few writes, a checkpoint starts when the journal has this size. Then the log uses little extra space on
+/// After the writes have ended, a checkpoint starts if the journal has this size. Then the log uses little extra space on
 /// the disk, and the next start of the server is fast.
-pub const IDLE_BYTES: u64 = 4 << 20;
+const SILENT_START_BYTES: u64 = 4 << 20;
 /// A checkpoint starts when the journal uses this share of its available space, in percent. The remaining space is
 /// needed during the checkpoint: the checkpoint writes the changes again before it frees the journal, and clients
 /// continue to write.
@@ -59,8 +61,8 @@ pub(super) fn helper_count(cpu_percent: u64, workers: usize, free_bytes: u64) ->
 }
 
 impl CheckpointTuning {
-    /// Computes the settings. `is_idle` is true if there were few writes in the last seconds.
-    pub fn of(status: &LogStatus, config: &Config, is_idle: bool) -> CheckpointTuning {
+    /// Computes the settings.
+    pub fn of(status: &LogStatus, config: &Config, activity: WriteActivity) -> CheckpointTuning {
         let due_bytes = status.checkpoint_due_bytes;
         let wanted_bytes = (status.live_bytes * JOURNAL_PERCENT / 100).max(config.log_checkpoint_bytes);
         let disk_bytes = due_bytes.saturating_add(status.free_bytes) / 100 * DISK_PERCENT;
@@ -77,16 +79,17 @@ impl CheckpointTuning {
             _ => 1000,
         };
         let is_disk_low = status.free_bytes < FREE_BYTES_MIN;
+        let (is_busy, has_ended) = (activity == WriteActivity::Heavy, activity == WriteActivity::Ended);
         CheckpointTuning {
-            start_bytes: if is_idle { start_bytes.min(IDLE_BYTES) } else { start_bytes },
+            start_bytes: if has_ended { start_bytes.min(SILENT_START_BYTES) } else { start_bytes },
             cpu_percent: (CPU_PERCENT_MIN + behind_percent * (360 + behind_percent) / 2000).min(100),
             write_delay_ms: behind_ms.max(scarce_ms).min(WRITE_DELAY_MS_MAX),
-            kept_free_bytes: match (is_disk_low, is_idle) {
+            kept_free_bytes: match (is_disk_low, is_busy) {
                 (true, _) => 0,
-                (false, true) => status.live_bytes / 16,
-                (false, false) => (status.live_bytes / 8).max(KEPT_FREE_BYTES_MIN),
+                (false, false) => status.live_bytes / 16,
+                (false, true) => (status.live_bytes / 8).max(KEPT_FREE_BYTES_MIN),
             },
-            keep_spare_files: !is_idle && !is_disk_low,
+            keep_spare_files: is_busy && !is_disk_low,
         }
     }
 }
@@ -99,7 +102,7 @@ mod tests {
 
     fn tuning(due_bytes: u64, live_bytes: u64, free_bytes: u64) -> CheckpointTuning {
         let status = LogStatus { checkpoint_due_bytes: due_bytes, live_bytes, free_bytes, ..LogStatus::default() };
-        CheckpointTuning::of(&status, &Config::default(), false)
+        CheckpointTuning::of(&status, &Config::default(), WriteActivity::Heavy)
     }
 
     #[test]

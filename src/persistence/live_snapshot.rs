@@ -1,4 +1,4 @@
-//! Snapshots of the live data set: for BGSAVE, full syncs, servers without a log, and data sets with a large slot.
+//! Snapshots of the live data set: for saves and full syncs.
 //!
 //! A snapshot has the state at the time when its [`LiveReader`] became an observer of the keyspace.
 

@@ -1,33 +1,20 @@
-//! Writes the keys of the slot logs to a snapshot.
+//! Writes the keys that a log has to a snapshot: for an earlier moment, or for a server that is stopped.
 //!
-//! The writer holds one version of the slot logs. It replays the log of each slot in a scratch keyspace, and writes the
-//! resulting keys. So it does not touch the live data, and each of its threads needs memory only for the largest slot.
-//! For BGSAVE, or if a slot is large, the server uses `live_snapshot.rs` instead.
+//! The log of each slot is replayed in a scratch keyspace. So this needs memory only for the largest slot. Snapshots of
+//! the present come from `live_snapshot.rs`.
 
 use std::io::{self, Write};
-use std::path::Path;
-
-use parking_lot::Mutex;
 
 use super::slot_history::{LogHistory, read_slot_history};
-use super::snapshot::{SnapshotFile, SnapshotStats, SnapshotWriter, dialect_for, write_options};
-use super::snapshot_threads;
+use super::snapshot::SnapshotWriter;
 use crate::base::key_slot::SlotId;
 use crate::config::Config;
-use crate::engine::rdb_convert::to_rdb_value;
-use crate::engine::script::library::LibrarySet;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::Pacer;
 use crate::log::record::Record;
 use crate::log::slot_log_reader::SlotFault;
-use crate::log::tablespace::TablespaceVersion;
-use crate::rdb::{KeyBuffer, SavedKey};
 use crate::store::{DbIndex, EntryRef};
 
-/// Maximum number of snapshot threads. More threads would only wait for the file.
-const THREADS_MAX: usize = 8;
-/// A thread writes its keys to the file when they have this many bytes.
-const FLUSH_BYTES: usize = 64 << 10;
 /// The replay calls the pacer after this many bytes of records.
 const STEP_BYTES: usize = 1 << 10;
 const CANCELLED: &str = "it was cancelled";
@@ -45,62 +32,6 @@ impl From<SnapshotSlotError> for String {
         match error {
             SnapshotSlotError::Damaged(reason) => reason,
             SnapshotSlotError::File(error) => error.to_string(),
-        }
-    }
-}
-
-/// Writes one version of the slot logs, and these function libraries, to the snapshot file `path`. Each thread calls
-/// `new_pacer` with the number of threads.
-pub(super) fn write_snapshot<P: Pacer>(
-    version: &TablespaceVersion,
-    libraries: &LibrarySet,
-    path: &Path,
-    config: &Config,
-    used_memory_bytes: u64,
-    new_pacer: impl Fn(usize) -> P + Sync,
-) -> Result<SnapshotStats, String> {
-    let dialect = dialect_for(path, config);
-    let mut file = SnapshotFile::create(path, config, dialect, used_memory_bytes, libraries.codes())
-        .map_err(|error| format!("{}: {error}", path.display()))?;
-    let log_bytes = version.slot_logs().map(|(_, log)| log.bytes).sum();
-    let (writer, thread_count) = (Mutex::new(file.writer()), snapshot_threads::count_for(log_bytes).min(THREADS_MAX));
-    let slots = Mutex::new(version.slot_logs().map(|(slot, _)| slot));
-    let work = || {
-        let (keys, pacer) = (KeyBuffer::new(write_options(config, dialect)), &mut new_pacer(thread_count));
-        let next_slots = std::iter::from_fn(|| slots.lock().next());
-        // After an error, the other threads find no more slots.
-        add_slots(&writer, keys, version, next_slots, config, pacer)
-            .inspect_err(|_| slots.lock().by_ref().for_each(drop))
-    };
-    let written = snapshot_threads::run(thread_count, work);
-    file.end(written)
-}
-
-/// Does the work of one thread: encodes the keys of `slots` into `keys`, and passes them to `writer`.
-fn add_slots(
-    writer: &Mutex<&mut SnapshotWriter<impl Write>>,
-    mut keys: KeyBuffer,
-    version: &TablespaceVersion,
-    mut slots: impl Iterator<Item = SlotId>,
-    config: &Config,
-    pacer: &mut dyn Pacer,
-) -> Result<(), String> {
-    let (mut scratch, mut buffer) = (ScratchKeyspace::new(config), Vec::new());
-    loop {
-        let next = slots.next();
-        if let Some(slot) = next {
-            let history = version.read_log(slot, &mut buffer).map(|records| records.map(|stored| Ok(stored?.record)));
-            replay_slot(&mut scratch, slot, history, pacer, |db, entry| {
-                keys.push(db, &SavedKey::new(entry.key(), to_rdb_value(entry), entry.expiry_ms()))
-            })?;
-        }
-        if next.is_none() || keys.encoded_bytes() >= FLUSH_BYTES || pacer.is_cancelled() {
-            let check = || if pacer.is_cancelled() { Err(io::Error::other(CANCELLED)) } else { Ok(()) };
-            keys.flush(|bytes, count| writer.lock().add_encoded(bytes, count, check))
-                .map_err(SnapshotSlotError::File)?;
-        }
-        if next.is_none() {
-            return Ok(());
         }
     }
 }

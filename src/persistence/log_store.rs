@@ -16,9 +16,7 @@ use crate::base::key_slot::SlotId;
 use crate::base::lock_order::{LockRank, OrderedMutex};
 use crate::engine::Engine;
 use crate::execution::replay::{CommandClassifier, ScratchKeyspace};
-use crate::log::checkpoint::{
-    CheckpointOptions, CheckpointOutcome, Checkpointer, JournalSource, LiveSlots, NoPacer, Pacer,
-};
+use crate::log::checkpoint::{CheckpointOptions, CheckpointOutcome, Checkpointer, JournalSource, NoPacer, Pacer};
 use crate::log::compaction::LiveKeyCounter;
 use crate::log::extents::FILE_UNITS_MAX;
 use crate::log::fsync::FsyncPolicy;
@@ -94,7 +92,6 @@ pub struct LogStore {
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
-    large_slot_bytes: u64,
     /// Locked while the log is open.
     pub directory: LockedDirectory,
 }
@@ -201,7 +198,6 @@ impl LogStore {
             engine: engine.clone(),
             dropped_records: Mutex::new(dropped),
             skipped_bytes: AtomicU64::new(0),
-            large_slot_bytes: options.sizes.large_slot_bytes,
             directory: directory.clone(),
         };
         log.update_largest_slot();
@@ -345,12 +341,6 @@ impl LogStore {
     /// before the server started.
     pub fn checkpoint_due_bytes(&self) -> u64 {
         self.journal.unreleased_bytes().saturating_sub(self.skipped_bytes.load(Ordering::Relaxed))
-    }
-
-    /// Returns true if a slot is large, in `version` or in memory.
-    pub fn has_large_slot(&self, version: &TablespaceVersion, pacer: &mut dyn Pacer) -> bool {
-        let (live, bytes) = (EngineSlots(self.engine.clone()), self.large_slot_bytes);
-        version.slot_logs().any(|(slot, log)| log.bytes > bytes || live.is_larger_than(slot, bytes, pacer))
     }
 
     pub fn usage(&self) -> TablespaceUsage {

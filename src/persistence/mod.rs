@@ -38,6 +38,7 @@ mod slot_history;
 pub mod slot_loader;
 pub mod snapshot;
 mod snapshot_threads;
+mod write_activity;
 
 pub use log_store::{LogOptions, LogStore};
 pub use service::PersistenceService;

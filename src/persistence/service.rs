@@ -1,9 +1,9 @@
 //! Persistence of a running server. Loads the data set at the start. Then background threads do the work:
 //!
 //! ```text
-//! persistence: runs the tasks of commands (SAVE, BGREWRITEAOF, CONFIG SET appendonly). Runs checkpoints, checks the
+//! persistence: runs the tasks of commands (BGREWRITEAOF, CONFIG SET appendonly). Runs checkpoints, checks the
 //!              save points, and updates the status of the log
-//! save-start:  starts the save of each BGSAVE
+//! save-start:  starts each save
 //! snapshot:    one or several threads write one snapshot file, then end
 //! sync-start:  starts each full sync when it is due
 //! full-sync:   makes one full sync for replicas, then ends
@@ -27,12 +27,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::load_full_sync::SyncOffer;
-use super::checkpoint_tuning::{self, CheckpointTuning, IDLE_BYTES};
+use super::checkpoint_tuning::{self, CheckpointTuning};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, CpuSharePacer};
+use super::write_activity::{ActivityWatch, WriteActivity};
 use super::{discarded_writes, functions, offline_log, restore};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
@@ -62,9 +63,7 @@ const SAVE_RETRY_MS: u64 = 5000;
 const LOG_RETRY_MS: std::ops::RangeInclusive<u64> = 10_000..=600_000;
 /// Minimum time between a failed checkpoint and the next one.
 const CHECKPOINT_RETRY_MS: u64 = 1000;
-/// The log is idle if it gets at most [`IDLE_BYTES`] in this time.
-const IDLE_MS: u64 = 5000;
-/// Minimum CPU share of a checkpoint while a save waits for it, in percent.
+/// Minimum CPU share of a checkpoint while a rewind waits for it, in percent.
 const AWAITED_CHECKPOINT_PERCENT: u64 = 50;
 /// CPU share of a snapshot on a busy core, in percent.
 const SNAPSHOT_PERCENT: u64 = 25;
@@ -109,11 +108,9 @@ struct ServiceState {
     compaction_took_ms: u64,
     /// Time of the oldest base of a large slot that waits for another checkpoint.
     waiting_base_ms: Option<u64>,
-    /// True if a save waits for the running checkpoint.
-    is_save_waiting: bool,
-    /// Total of appended bytes, and the time, when the log was last busy. See `is_idle`.
-    last_active_bytes: u64,
-    last_active_ms: u64,
+    /// True if a rewind waits for the running checkpoint.
+    is_checkpoint_awaited: bool,
+    activity: ActivityWatch,
 }
 
 pub fn fsync_policy(config: &Config) -> FsyncPolicy {
@@ -248,6 +245,7 @@ impl PersistenceService {
         discarded_writes::save(&self.engine, log.as_deref(), &self.directory, shared_offset, primary_id);
     }
 
+    #[cfg(test)]
     pub(crate) fn current_log(&self) -> Option<Arc<LogStore>> {
         self.log.lock().clone()
     }
@@ -256,7 +254,7 @@ impl PersistenceService {
     pub fn start(self: &Arc<PersistenceService>) -> std::io::Result<()> {
         let (service, saver, starter) = (self.clone(), self.clone(), self.clone());
         self.spawn("persistence", move || service.run())?;
-        self.spawn("save-start", move || saver.start_immediate_saves())?;
+        self.spawn("save-start", move || saver.start_saves())?;
         self.spawn("sync-start", move || starter.start_full_syncs())
     }
 
@@ -336,7 +334,6 @@ impl PersistenceService {
             }
             let work = || {
                 match task {
-                    Some(BackgroundTask::Save) => self.start_save(self.current_log()),
                     Some(BackgroundTask::Rewrite) => self.rewrite(),
                     Some(BackgroundTask::Reload) => self.reload(),
                     Some(BackgroundTask::SwitchLog(on)) => self.set_log_enabled(on),
@@ -353,7 +350,6 @@ impl PersistenceService {
     /// Marks the job of a task that panicked as failed. The panic hook has logged the reason.
     fn fail_task(&self, task: Option<BackgroundTask>) {
         let kind = match task {
-            Some(BackgroundTask::Save) => JobKind::Save,
             Some(BackgroundTask::Rewrite) => JobKind::Rewrite,
             Some(BackgroundTask::Reload) => JobKind::Reload,
             Some(BackgroundTask::SwitchLog(_)) => return self.finish_log_switch(Err("the thread panicked".into())),
@@ -374,12 +370,15 @@ impl PersistenceService {
             if log.journal.state() == JournalState::Full {
                 self.engine.feeds.replication_stream.free_ring_for_log();
             }
-            let is_idle = self.is_idle(log);
+            let appended_bytes = log.journal.appended_bytes();
+            let activity = self.state.lock().activity.update(appended_bytes, clock::steady_ms());
             self.update_log_status(Some(log));
-            let tuning = CheckpointTuning::of(&self.state.lock().log_status, &config, is_idle);
+            let tuning = CheckpointTuning::of(&self.state.lock().log_status, &config, activity);
             if let Some(compact_all) = self.due_checkpoint(log, tuning.start_bytes) {
-                // The error is in the status of the log.
-                let _ = self.checkpoint(log, compact_all);
+                // An error is in the status of the log.
+                if self.checkpoint(log, compact_all).is_ok() && activity == WriteActivity::Ended {
+                    self.state.lock().activity.note_final_checkpoint(clock::steady_ms());
+                }
             }
             if !tuning.keep_spare_files {
                 log.journal.delete_spare_files();
@@ -441,16 +440,6 @@ impl PersistenceService {
         let is_base_due = state.waiting_base_ms.is_some_and(|base_ms| base_ms < keep_from_ms);
         (state.log_status.checkpoint_due_bytes > start_bytes || log.journal.awaits_start() || is_base_due)
             .then_some(false)
-    }
-
-    /// Returns true if there were few writes in the last seconds.
-    fn is_idle(&self, log: &LogStore) -> bool {
-        let (now_ms, appended_bytes) = (clock::steady_ms(), log.journal.appended_bytes());
-        let mut state = self.state.lock();
-        if appended_bytes > state.last_active_bytes + IDLE_BYTES {
-            (state.last_active_bytes, state.last_active_ms) = (appended_bytes, now_ms);
-        }
-        now_ms >= state.last_active_ms + IDLE_MS
     }
 
     pub fn is_shutting_down(&self) -> bool {
@@ -519,7 +508,7 @@ impl PersistenceService {
             state.usage_updated_ms = now_ms;
         }
         self.engine.persistence.set_log_status(state.log_status.clone());
-        let percent_min = if state.is_save_waiting { AWAITED_CHECKPOINT_PERCENT } else { 0 };
+        let percent_min = if state.is_checkpoint_awaited { AWAITED_CHECKPOINT_PERCENT } else { 0 };
         self.adjust_throttling(&state.log_status, percent_min);
     }
 
@@ -527,7 +516,7 @@ impl PersistenceService {
     /// are still too slow.
     fn adjust_throttling(&self, status: &LogStatus, percent_min: u64) {
         let CheckpointTuning { cpu_percent, write_delay_ms, .. } =
-            CheckpointTuning::of(status, &self.engine.config.load(), false);
+            CheckpointTuning::of(status, &self.engine.config.load(), WriteActivity::Heavy);
         self.checkpoint_cpu_share.set(cpu_percent.max(percent_min));
         let was_delayed = self.engine.persistence.write_delay_ms() > 0;
         if write_delay_ms > 0 && !was_delayed {
@@ -620,14 +609,14 @@ impl PersistenceService {
         self.engine.persistence.finish_job(JobKind::Rewrite, outcome);
     }
 
-    /// Runs a checkpoint. Returns the slot logs, which then contain all changes from before this call.
-    fn checkpointed_version(&self, log: &LogStore) -> Result<Arc<crate::log::tablespace::TablespaceVersion>, String> {
+    /// Runs a checkpoint with a large CPU share. The slot logs then contain all changes from before this call.
+    fn checkpoint_quickly(&self, log: &LogStore) -> Result<(), String> {
         // During a rewind, no checkpoint runs.
         let _data_set = self.data_set_lock.lock_shared();
-        self.state.lock().is_save_waiting = true;
+        self.state.lock().is_checkpoint_awaited = true;
         let outcome = self.checkpoint(log, false);
-        self.state.lock().is_save_waiting = false;
-        outcome.map(|()| log.tablespace.current())
+        self.state.lock().is_checkpoint_awaited = false;
+        outcome
     }
 
     /// Makes the log durable. Returns true if it has all acknowledged changes, and false if it has failed or if there

@@ -34,4 +34,4 @@ pub use error::{RdbError, RdbFault};
 pub use format::{CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbDialect, SavedKey};
 pub use reader::{RdbEvent, RdbReadOptions, RdbReader};
 pub use value::RdbValue;
-pub use writer::{KeyBuffer, RdbWriteOptions, RdbWriter};
+pub use writer::{RdbWriteOptions, RdbWriter};

@@ -161,39 +161,6 @@ impl RdbWriteOptions {
     }
 }
 
-/// Collects keys of any databases for [`RdbWriter::write_encoded`].
-pub struct KeyBuffer {
-    encoder: RdbEncoder<Vec<u8>>,
-    db: DbIndex,
-    key_count: usize,
-}
-
-impl KeyBuffer {
-    pub fn new(options: RdbWriteOptions) -> KeyBuffer {
-        let mut encoder = RdbEncoder::new(Vec::new(), options.compression);
-        encoder.dialect = options.dialect;
-        KeyBuffer { encoder, db: 0, key_count: 0 }
-    }
-
-    pub fn encoded_bytes(&self) -> usize {
-        self.encoder.out.len()
-    }
-
-    pub fn push(&mut self, db: DbIndex, saved: &SavedKey<'_>) -> io::Result<()> {
-        switch_db(&mut self.encoder, std::mem::replace(&mut self.db, db), db)?;
-        self.key_count += 1;
-        write_key(&mut self.encoder, saved)
-    }
-
-    /// Passes the bytes and the number of keys to `write`, and empties the buffer.
-    pub fn flush(&mut self, write: impl FnOnce(&[u8], usize) -> io::Result<()>) -> io::Result<()> {
-        switch_db(&mut self.encoder, std::mem::take(&mut self.db), 0)?;
-        let written = write(&self.encoder.out, std::mem::take(&mut self.key_count));
-        self.encoder.out.clear();
-        written
-    }
-}
-
 fn select_db<W: Write>(encoder: &mut RdbEncoder<W>, db: u64) -> io::Result<()> {
     encoder.write_byte(opcode::SELECT_DB)?;
     encoder.write_length(db)

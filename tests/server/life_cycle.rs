@@ -34,9 +34,9 @@ const SLOWDOWN_MAX: u32 = 10;
 const SLOWDOWN_FLOOR: Duration = Duration::from_secs(5);
 /// A checkpoint starts when the journal has 256 MiB, which is the default. The journal still grows while it runs.
 const JOURNAL_BYTES_MAX: u64 = 450 << 20;
-/// If there are few writes, a checkpoint starts earlier.
+/// When the writes have ended, a checkpoint starts earlier.
 const QUIET_JOURNAL_BYTES_MAX: u64 = 64 << 20;
-/// Longest time until this checkpoint ends. It starts after five seconds with few writes, and uses only a part of a
+/// Longest time until this checkpoint ends. It starts after five seconds without writes, and uses only a part of a
 /// core.
 const SHRINK_MAX: Duration = Duration::from_secs(60);
 /// For the journal, the slot logs, spare files and a snapshot.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{IDLE_MS, PersistenceService, TICK_PERIOD, USAGE_PERIOD_MS};
+use super::{PersistenceService, TICK_PERIOD, USAGE_PERIOD_MS};
 use crate::base::clock;
 use crate::engine::idle::SLEEP_MAX;
 use crate::engine::persistence_state::JobKind;
@@ -24,7 +24,7 @@ impl PersistenceService {
         let state = self.state.lock();
         let status = &state.log_status;
         let ends_ms =
-            [state.last_active_ms + IDLE_MS, state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
+            [state.activity.settled_ms(), state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
         is_saving
             || state.log_retry_at_ms.is_some()
             || state.waiting_base_ms.is_some()

@@ -22,7 +22,7 @@ impl PersistenceService {
         let (engine, bytes) = (&self.engine, files.total_bytes()?);
         // The slot logs must have all earlier changes. Clients can still read while this checkpoint runs.
         let log = self.log.lock().clone();
-        let checkpointed = log.map_or(Ok(()), |log| self.checkpointed_version(&log).map(drop));
+        let checkpointed = log.map_or(Ok(()), |log| self.checkpoint_quickly(&log));
         let _rewind = self.rewind_lock.lock();
         if self.is_shutting_down() {
             return Err(RewindError::Cancelled);

@@ -1,8 +1,7 @@
-//! Starts saves, chooses their source, and records their results.
+//! Starts saves, and records their results.
 //!
-//! SAVE and save points replay the log if they can, so no command waits for them. But they must wait for a checkpoint
-//! first. BGSAVE must leave out each write that follows its reply, so it begins at once and reads the memory. Then FLUSHDB,
-//! FLUSHALL and SWAPDB must encode the unread keys first.
+//! A save reads the memory, and leaves out each write that follows its start. So FLUSHDB, FLUSHALL and SWAPDB must
+//! encode the unread keys first.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,17 +12,16 @@ use crate::base::clock;
 use crate::config::Config;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::log::checkpoint::{NoPacer, Pacer};
-use crate::persistence::log_store::LogStore;
+use crate::persistence::live_snapshot;
 use crate::persistence::pacer::{CpuShare, IdleCorePacer};
 use crate::persistence::snapshot::SnapshotStats;
-use crate::persistence::{live_snapshot, log_snapshot};
 
 impl PersistenceService {
-    /// Starts the save of each BGSAVE, until the service stops. This has its own thread, because a checkpoint can occupy
+    /// Starts each requested save, until the service stops. This has its own thread, because a checkpoint can occupy
     /// the thread `persistence` for minutes.
-    pub(super) fn start_immediate_saves(self: &Arc<PersistenceService>) {
-        while self.engine.persistence.wait_for_immediate_save() {
-            self.start_save(None);
+    pub(super) fn start_saves(self: &Arc<PersistenceService>) {
+        while self.engine.persistence.wait_for_save() {
+            self.start_save();
         }
     }
 
@@ -32,8 +30,8 @@ impl PersistenceService {
         PathBuf::from(config.dbfilename.as_path())
     }
 
-    /// Starts the requested save on a new thread. Without `log`, or if a slot is large, the save reads the memory.
-    pub(super) fn start_save(self: &Arc<PersistenceService>, log: Option<Arc<LogStore>>) {
+    /// Starts the requested save on a new thread.
+    fn start_save(self: &Arc<PersistenceService>) {
         if self.is_shutting_down() {
             return self.finish_save(Err("the server is shutting down".into()), 0);
         }
@@ -45,31 +43,7 @@ impl PersistenceService {
         // uncounted changes, and the snapshot will contain them.
         self.engine.global_lock.wait_for_batches();
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
-        // Only a snapshot of the memory can leave out slots.
-        let log = log.filter(|_| self.engine.unsaved_slots().is_empty());
-        let work: Box<dyn FnOnce() -> Result<SnapshotStats, String> + Send> = match log {
-            None => Box::new(move || service.write_background_snapshot()),
-            Some(log) => match self.checkpointed_version(&log) {
-                Err(error) => return self.finish_save(Err(error), changes),
-                Ok(version) => Box::new(move || {
-                    // The replay of a large slot would need much memory. A move may have begun during the checkpoint.
-                    if !service.engine.unsaved_slots().is_empty()
-                        || log.has_large_slot(&version, &mut SnapshotPacer::new(&service, SNAPSHOT_PERCENT))
-                    {
-                        drop((log, version));
-                        return service.write_background_snapshot();
-                    }
-                    drop(log);
-                    let config = service.engine.config.load();
-                    let used_bytes = service.engine.memory.used_bytes.load(Ordering::Relaxed);
-                    let path = service.snapshot_path(&config);
-                    let libraries = service.engine.scripting.libraries.current();
-                    let new_pacer =
-                        |threads: usize| SnapshotPacer::new(&service, SNAPSHOT_PERCENT.div_ceil(threads as u64));
-                    log_snapshot::write_snapshot(&version, &libraries, &path, &config, used_bytes, new_pacer)
-                }),
-            },
-        };
+        let work = move || service.write_live_snapshot(|| SnapshotPacer::new(&service));
         self.save_in_background(work, changes);
     }
 
@@ -100,10 +74,6 @@ impl PersistenceService {
         }
     }
 
-    fn write_background_snapshot(&self) -> Result<SnapshotStats, String> {
-        self.write_live_snapshot(|| SnapshotPacer::new(self, SNAPSHOT_PERCENT))
-    }
-
     fn is_save_cancelled(&self) -> bool {
         self.is_shutting_down() || self.engine.persistence.is_save_cancelled()
     }
@@ -119,8 +89,7 @@ impl PersistenceService {
         outcome
     }
 
-    /// Saves the last snapshot of a shutdown, and waits for it. Reads the data set from memory, not from the log. So it
-    /// needs no checkpoint, which would take long and drop old records. It also works if the log has failed.
+    /// Saves the last snapshot of a shutdown, and waits for it. It also works if the log has failed.
     pub(super) fn save_and_wait(self: &Arc<PersistenceService>) -> Result<(), String> {
         tracing::info!("Saving the final RDB snapshot before exiting.");
         let changes = self.engine.statistics.worker_total(|stats| stats.dirty.get());
@@ -172,9 +141,8 @@ struct SnapshotPacer<'s> {
 }
 
 impl SnapshotPacer<'_> {
-    /// `percent` is the share of a busy core.
-    fn new(service: &PersistenceService, percent: u64) -> SnapshotPacer<'_> {
-        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(percent)) }
+    fn new(service: &PersistenceService) -> SnapshotPacer<'_> {
+        SnapshotPacer { service, pacer: IdleCorePacer::new(CpuShare::new(SNAPSHOT_PERCENT)) }
     }
 }
 

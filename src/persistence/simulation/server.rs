@@ -27,6 +27,7 @@ use crate::log::simulated_disk::SimulatedDisk;
 use crate::persistence::checkpoint_tuning::CheckpointTuning;
 use crate::persistence::log_directory::LockedDirectory;
 use crate::persistence::log_store::{LogOptions, LogSizes, LogStore};
+use crate::persistence::write_activity::WriteActivity;
 
 pub const WORKERS: usize = 2;
 /// Maximum file size of the simulated disk. Tablespace files have at most `FILE_UNITS` units.
@@ -131,7 +132,7 @@ impl SimulatedServer {
             live_bytes: self.log.usage().live_bytes,
             ..LogStatus::default()
         };
-        (report.checkpoint_due_bytes, CheckpointTuning::of(&report, &self.engine.config.load(), true))
+        (report.checkpoint_due_bytes, CheckpointTuning::of(&report, &self.engine.config.load(), WriteActivity::Ended))
     }
 
     /// Checks that the journal gets small again when there are no faults and no writes. Then writes must have no delay,
