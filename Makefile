@@ -187,17 +187,16 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	@tests/setup.sh bench
 	cargo build --release --locked --example cairn-load
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
-	python3 benches/compare.py --server $(SERVER) --rounds $(ROUNDS) --only moves
 
-bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes under 15 minutes
+bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes about 45 minutes
 	@tests/setup.sh bench
 	cargo build --release --locked --example cairn-load
 	python3 benches/peers.py $(SERVER) --rounds 1
 
-bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write a report to benches/.work
+bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write docs/costs.md
 	@tests/setup.sh bench
 	cargo build --release --locked --example cairn-load
-	python3 benches/compare.py --server $(SERVER)
+	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS) --details
 
 clean: ## Remove the files of builds and tests, but not ./data
 	cargo clean

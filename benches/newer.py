@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import cpu
-from harness.peer_rows import data_bytes
+from harness.command_rows import data_bytes
 from harness.server import Program, Server, stop_all_at_exit
 
 PEERS = Path(__file__).resolve().parent.parent / "tests" / "clients" / ".work"

@@ -2,6 +2,7 @@
 """`make bench`: measures cairn-server beside Redis 8.8 and Valkey 9.1, and prints a table.
 
 A run of all rows with several rounds also writes this table to docs/benchmarks.md, and the picture docs/speed.svg.
+With --details, it measures the table of docs/costs.md.
 """
 
 import argparse
@@ -10,28 +11,30 @@ import re
 import resource
 import sys
 import tempfile
-from collections.abc import Sequence
+from collections import deque
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness import peer_report
+from harness import command_rows, detail_rows, ordinary_day, report
 from harness.load import Load
-from harness.peer_rows import LOAD_CORE, ROWS, SERVER_CORE, Row
+from harness.row import LOAD_CORE, SERVER_CORE, Row
 from harness.server import HarnessError, Program, Server, pin_self, stop_all_at_exit
 
 ROOT = Path(__file__).resolve().parent.parent
 INSTALLED = ROOT / "tests" / "clients" / ".work"
-PEERS = (
-    Program("Redis", str(INSTALLED / "redis8" / "bin" / "redis-server")),
-    Program("Valkey", str(INSTALLED / "valkey" / "bin" / "valkey-server")),
-)
+PEERS = {
+    "redis": Program("Redis", str(INSTALLED / "redis8" / "bin" / "redis-server")),
+    "valkey": Program("Valkey", str(INSTALLED / "valkey" / "bin" / "valkey-server")),
+}
 WORK = ROOT / "benches" / ".work"
-PORTS = itertools.count(22001)
+# The bus of a node adds 10,000 to its port, and must stay below the ports that the kernel gives to clients.
+PORTS = itertools.count(12001)
 
 
-def measure(row: Row, programs: Sequence[Program], load: Load, round_count: int) -> list[peer_report.Result]:
-    """Measures the programs in turn. Each round begins with another one."""
+def measure(row: Row, programs: dict[str, Program], load: Load, round_count: int) -> list[report.Result]:
+    """Measures the programs in turn. Each round begins with another one. The keys are the fields of a result."""
     with tempfile.TemporaryDirectory(dir=WORK) as folder, ExitStack() as stack:
 
         def start(
@@ -39,23 +42,26 @@ def measure(row: Row, programs: Sequence[Program], load: Load, round_count: int)
             has_log: bool = False,
             cpus: str = SERVER_CORE,
             after: Server | None = None,
-            workers: int = 1,
+            workers: int | None = 1,
+            directives: tuple[str, ...] = (),
         ) -> Server:
-            port, policy = next(PORTS), "everysec" if has_log else None
-            directory = after.directory if after else Path(folder) / str(port)
+            port, policy = after.port if after else next(PORTS), "everysec" if has_log else None
+            program, directory = replace(program, extra=directives), Path(folder) / str(port)
             server = Server(program, port, cpus, directory, workers, policy=policy, fresh=after is None)
-            stack.enter_context(server)
-            stack.callback(server.process.kill)
+            stack.callback(server.kill)
             return server
 
-        works = [row.work(partial(start, program), load) for program in programs]
-        rounds: list[list[tuple[float, ...]]] = [[] for _ in programs]
-        for number in range(1 if row.has_one_round else round_count * row.turns):
-            for step in range(len(programs)):
-                at = (number + step) % len(programs)
-                rounds[at].append(next(works[at]))
-    columns = [zip(*found, strict=True) for found in rounds]
-    return [peer_report.Result(figure, *values) for figure, *values in zip(row.figures, *columns, strict=True)]
+        works = {side: row.work(partial(start, program), load) for side, program in programs.items()}
+        rounds: dict[str, list[tuple[float, ...]]] = {side: [] for side in works}
+        sides = deque(works)
+        for _ in range(min(round_count, row.rounds_max or round_count) * row.turns):
+            for side in sides:
+                rounds[side].append(next(works[side]))
+            sides.rotate(-1)
+    return [
+        report.Result(figure, **{side: [one[at] for one in found] for side, found in rounds.items()})
+        for at, figure in enumerate(row.figures)
+    ]
 
 
 def main() -> None:
@@ -65,8 +71,11 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--match", default="", help="measure only the rows whose names match this expression")
     parser.add_argument("--before", type=Path, help="an earlier build, which is measured too")
+    parser.add_argument("--details", action="store_true", help="measure replication, clusters and stalls")
     arguments = parser.parse_args()
-    builds = [Program("Cairn", str(path.resolve())) for path in (arguments.server, arguments.before) if path]
+    paths = {"cairn": arguments.server, "earlier_cairn": arguments.before}
+    builds = {side: Program("Cairn", str(path.resolve())) for side, path in paths.items() if path}
+    rows = detail_rows.ROWS if arguments.details else (*ordinary_day.ROWS, *command_rows.ROWS)
     load = Load(arguments.load or arguments.server.parent / "examples" / "cairn-load", LOAD_CORE)
     # The subscribers need more open files than the usual soft limit.
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -74,14 +83,14 @@ def main() -> None:
     stop_all_at_exit()
     pin_self(LOAD_CORE)
     results = []
-    print(peer_report.HEAD)
-    for row in ROWS:
+    print(report.HEAD)
+    for row in rows:
         if any(re.search(arguments.match, figure.name) for figure in row.figures):
-            for result in measure(row, [*PEERS, *builds], load, arguments.rounds):
+            for result in measure(row, PEERS | builds if row.has_peers else builds, load, arguments.rounds):
                 print(result.line(), flush=True)
                 results.append(result)
     if not arguments.match and not arguments.before and arguments.rounds > 1:
-        peer_report.write(results, arguments.rounds, ROOT / "docs")
+        report.write(results, arguments.rounds, ROOT / "docs" / ("costs.md" if arguments.details else "benchmarks.md"))
 
 
 if __name__ == "__main__":

@@ -21,9 +21,6 @@ pkg-config --exists openssl 2>/dev/null || packages+=(libssl-dev)
 if [[ $purpose == bench ]]; then
     need redis-server redis-server
     need python3 python3
-    # The benchmarks can use either of the two Pythons. One of them must have matplotlib.
-    python3 -c 'import matplotlib' 2>/dev/null || /usr/bin/python3 -c 'import matplotlib' 2>/dev/null \
-        || packages+=(python3-matplotlib)
 fi
 if [[ $purpose == peers ]]; then
     need redis-server redis-server

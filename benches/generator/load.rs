@@ -48,6 +48,7 @@ enum KeyOrderArgument {
 enum ValueArgument {
     Text,
     Digits,
+    Random,
 }
 
 /// Closed-loop load for a RESP server on this machine.
@@ -371,6 +372,7 @@ fn new_workload(arguments: &LoadArguments, mix: &str, seed: u64) -> io::Result<W
     let kind = match arguments.value_kind {
         ValueArgument::Text => ValueContent::Text,
         ValueArgument::Digits => ValueContent::Digits,
+        ValueArgument::Random => ValueContent::Random,
     };
     let value = value_of(arguments.value_bytes, kind);
     Workload::new(mix, &arguments.prefix, arguments.keys, order, &value, seed).map_err(io::Error::other)

@@ -4,6 +4,7 @@
 //! needs little time. Every key has 16 bytes: a prefix of four bytes and twelve digits.
 
 use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
 
 const KEY_DIGITS: usize = 12;
 const KEY_BYTES: usize = 16;
@@ -55,6 +56,8 @@ pub enum ValueContent {
     Text,
     /// Digits, so that INCR works.
     Digits,
+    /// Bytes that a server cannot compress.
+    Random,
 }
 
 #[derive(Debug)]
@@ -175,6 +178,7 @@ pub fn value_of(bytes: usize, kind: ValueContent) -> Vec<u8> {
     let alphabet: &[u8] = match kind {
         ValueContent::Text => b"cairnstonepilevw",
         ValueContent::Digits => b"1234567",
+        ValueContent::Random => return (0..bytes).map(|index| RandomState::new().hash_one(index) as u8).collect(),
     };
     (0..bytes).map(|index| alphabet[index % alphabet.len()]).collect()
 }

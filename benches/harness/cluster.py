@@ -5,16 +5,14 @@ The nodes have the default directives, except for those that `Server` sets.
 """
 
 import binascii
-import shutil
 import subprocess
 import time
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 from . import cpu
 from .load import Load, LoadOptions
-from .server import HarnessError, Program, Server
+from .server import HarnessError, Server
 
 # Twice the default node timeout, so that all nodes ping each other several times.
 IDLE_S = 30.0
@@ -29,36 +27,21 @@ VALUE = "x" * 100
 RESHARD_LOAD = LoadOptions(mix="get,set", prefix="{b}:", clients=1, pipeline=1, keys=10_000, seconds=120.0)
 
 
-def with_cluster_mode(program: Program) -> Program:
-    return replace(program, extra=(*program.extra, "--cluster-enabled", "yes"))
-
-
 def take_all_slots(node: Server) -> None:
     node.command("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
     _wait_until_healthy([node], 0)
 
 
 class Cluster:
-    """A running cluster. `start` starts the node with a number. With the argument True it uses an empty directory."""
+    """A running cluster. `start` starts a new node, or the given one again."""
 
-    def __init__(self, start: Callable[[int, bool], Server], primaries: int, replicas: int):
+    def __init__(self, start: Callable[[Server | None], Server], primaries: int, replicas: int):
         self._start = start
         self._replica_count = primaries * replicas
-        self.nodes = [start(number, True) for number in range(primaries + self._replica_count)]
+        self.nodes = [start(None) for _ in range(primaries + self._replica_count)]
         addresses = [f"127.0.0.1:{node.port}" for node in self.nodes]
         _redis_cli("create", *addresses, "--cluster-replicas", str(replicas))
         _wait_until_healthy(self.nodes, self._replica_count)
-
-    def __enter__(self) -> "Cluster":
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        # After SIGTERM, each primary would first hand over to its replica.
-        for node in self.nodes:
-            node.process.kill()
-        for node in self.nodes:
-            node.stop()
-            shutil.rmtree(node.directory)
 
     def idle_load(self) -> dict[str, float]:
         """Returns what one node needs in a second without clients. The bytes include the headers of TCP and IP."""
@@ -89,7 +72,7 @@ class Cluster:
             time.sleep(POLL_S)
         took_s = time.monotonic() - began
         self.nodes[killed].stop()
-        self.nodes[killed] = self._start(killed, False)
+        self.nodes[killed] = self._start(self.nodes[killed])
         _wait_until_healthy(self.nodes, self._replica_count)
         return took_s
 

@@ -27,7 +27,6 @@ from .server import HarnessError, Server
 Request = Callable[[range], tuple[bytes, int]]
 
 MEMBERS = 10_000_000
-QUICK_MEMBERS = 1_000_000
 # Number of members in one command.
 COMMAND_MEMBERS = 100
 # Number of commands in one pipeline.

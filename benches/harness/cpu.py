@@ -85,6 +85,12 @@ def resident_bytes(pid: int, kind: str = "VmRSS") -> int:
     raise RuntimeError(f"process {pid} has no {kind}")
 
 
+def written_bytes(pid: int) -> int:
+    """Returns the bytes that a process and its ended children have given the kernel to write to a disk."""
+    fields = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
+    return int(fields["write_bytes"])
+
+
 def private_bytes(pid: int) -> int:
     """Returns the memory that a process does not share with others, or 0 if it has ended. This is slow, because the
     kernel reads all page tables of the process.

@@ -5,15 +5,16 @@ sends one small command each millisecond.
 """
 
 import os
+import shutil
 import socket
 import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from statistics import median
-from typing import Any
 
 from .background import Memory
+from .load import Load
+from .row import BOTH_CORES, Figure, Rounds, Row, Start
 from .server import HarnessError, Server
 
 KEYS = 2_000_000
@@ -53,20 +54,27 @@ CASES = (
 )
 
 
-def measure(case: Case, rounds: int, start: Callable[[str], Server]) -> dict[str, float]:
-    """Returns the median time, and the worst wait and memory. `start` starts an empty server with this label."""
-    found = []
-    with start("primary") as primary:
+def _row(case: Case) -> Row:
+    def work(start: Start, _load: Load) -> Rounds:
+        primary = start(True, BOTH_CORES, workers=None)
         primary.command("CONFIG", "SET", "repl-diskless-sync-delay", "0", "auto-aof-rewrite-percentage", "0")
         send_all(primary, map(case.fill, range(case.items)))
-        primary.wait_until_quiet()
-        for _ in range(min(rounds, case.rounds_max)):
+        while True:
+            primary.wait_until_quiet()
             os.sync()
-            with start("replica") as replica:
-                found.append(_one_sync(case, primary, replica))
-                replica.process.kill()
-    worst = {name: max(one[name] for one in found) for name in found[0]}
-    return worst | {"seconds": median(one["seconds"] for one in found)}
+            replica = start(True, BOTH_CORES, workers=None)
+            found = _one_sync(case, primary, replica)
+            replica.kill()
+            shutil.rmtree(replica.directory)
+            yield found
+
+    figures = (
+        Figure(f"full sync of {case.name}", "s", 0.4 if case is CASES[0] else None),
+        Figure("longest wait of a writer", "ms", 20, is_absolute=True),
+        Figure("more memory on the primary", "MB", None),
+        Figure("memory of the replica above its data", "MB", None),
+    )
+    return Row(figures, work, case.rounds_max)
 
 
 def send_all(server: Server, commands: Iterable[list[bytes]]) -> None:
@@ -83,9 +91,8 @@ def _encode(words: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
-def _one_sync(case: Case, primary: Server, replica: Server) -> dict[str, float]:
+def _one_sync(case: Case, primary: Server, replica: Server) -> tuple[float, ...]:
     primary.command(*case.write)
-    data_bytes = int(primary.info("memory")["used_memory"])
     waits_s: list[float] = []
     is_done = threading.Event()
 
@@ -112,30 +119,8 @@ def _one_sync(case: Case, primary: Server, replica: Server) -> dict[str, float]:
     if replica.key_count() != primary.key_count():
         raise HarnessError(f"{replica.program.name} has {replica.key_count()} of {primary.key_count()} keys")
     replica_data_bytes = int(replica.info("memory")["used_memory"])
-    return {
-        "seconds": seconds,
-        "longest_wait_ms": max(waits_s) * 1e3,
-        "data_mb": data_bytes / 1e6,
-        "primary_extra_mb": of_primary.growth()["extra_anonymous_bytes"] / 1e6,
-        "replica_extra_mb": max(of_replica.growth()["extra_anonymous_bytes"] - replica_data_bytes, 0) / 1e6,
-    }
+    primary_bytes, replica_bytes = (memory.growth()["extra_anonymous_bytes"] for memory in (of_primary, of_replica))
+    return (seconds, max(waits_s) * 1e3, primary_bytes / 1e6, max(replica_bytes - replica_data_bytes, 0) / 1e6)
 
 
-def page(results: dict[str, Any]) -> str:
-    """Returns the section of the report."""
-    if "full_sync" not in results:
-        return ""
-    lines = [
-        "## Full sync",
-        "Time from REPLICAOF until the link of an empty replica is up. Both servers have their log on, and share cores "
-        f"{results['settings']['worker_cpus']}. `repl-diskless-sync-delay` is 0. One client writes to the primary each "
-        "millisecond. Memory is the largest anonymous memory above the data, with child processes.\n",
-        "| data | server | time | longest wait | data in memory | more on the primary | more on the replica |",
-        "|---|---|---|---|---|---|---|",
-    ]
-    for row in results["full_sync"]:
-        for one in (row["first"], row["third"], row["second"]):
-            memory = " | ".join(f"{one[name]:.0f} MB" for name in ("data_mb", "primary_extra_mb", "replica_extra_mb"))
-            times = f"{one['seconds']:.2f} s | {one['longest_wait_ms']:.1f} ms"
-            lines.append(f"| {row['case']} | {one['server']} | {times} | {memory} |")
-    return "\n".join(lines) + "\n"
+ROWS = tuple(map(_row, CASES))

@@ -9,8 +9,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
-from statistics import median
-from typing import Any
 
 from . import cluster
 from .background import Memory
@@ -115,7 +113,7 @@ class Mover:
 
     def _begin(self, source: Server, target: Server) -> None:
         slots = self._case.ranges.split()
-        if source.program.name == "redis-server":
+        if source.program.name == "Redis":
             target.command("CLUSTER", "MIGRATION", "IMPORT", *slots)
         else:
             source.command(
@@ -129,29 +127,3 @@ class Mover:
         if not reply.startswith((b":", b"-MOVED")):
             raise HarnessError(f"{self._source.program.name} has refused a write during a move: {reply!r}")
         return reply.startswith(b":")
-
-
-def medians(rounds: list[dict[str, float]]) -> dict[str, float]:
-    return {name: median(one[name] for one in rounds) for name in rounds[0]}
-
-
-def page(results: dict[str, Any]) -> str:
-    """Returns the section of the report."""
-    if "moves" not in results:
-        return ""
-    lines = [
-        "## Atomic moves",
-        f"All nodes have their log on, and share cores {results['settings']['worker_cpus']}. "
-        "One client writes to a moving slot each millisecond. Four other clients use a slot that stays on the source. "
-        "The figures are medians.\n",
-        "| data | server | time | longest wait of the writer | of the others "
-        "| their p99, over before | more memory on the source |",
-        "|---|---|---|---|---|---|---|",
-    ]
-    for row in results["moves"]:
-        for side in ("first", "third", "second"):
-            one, name = row[side], "Redis 8" if side == "first" else results[f"{side}_name"]
-            waits = f"{one['writer_wait_ms']:.1f} ms | {one['others_wait_ms']:.1f} ms | {one['p99_ratio']:.2f} x"
-            seconds, memory = f"{one['seconds']:.2f} s", f"{one['source_extra_mb']:.0f} MB"
-            lines.append(f"| {row['case']} | {name} | {seconds} | {waits} | {memory} |")
-    return "\n".join(lines) + "\n"

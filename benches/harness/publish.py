@@ -2,7 +2,6 @@
 
 import subprocess
 import time
-from statistics import median
 
 from . import cpu
 from .server import HarnessError, Server
@@ -28,10 +27,6 @@ def measure(nodes: list[Server], pipeline: int) -> dict[str, float]:
             time.sleep(POLL_S)
     took_s = time.monotonic() - began
     return {"per_s": count / took_s, "cpu_us": (_cpu_ns(nodes) - cpu_before_ns) / count / 1e3}
-
-
-def medians(rounds: list[dict[str, float]]) -> dict[str, float]:
-    return {field: median(one[field] for one in rounds) for field in rounds[0]}
 
 
 def _cpu_ns(nodes: list[Server]) -> int:

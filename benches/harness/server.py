@@ -15,7 +15,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import cpu, priority
+from . import cpu
 
 START_TIMEOUT_S = 120.0
 START_POLL_S = 0.002
@@ -60,8 +60,7 @@ class Server:
         port: int,
         cpus: str,
         directory: Path,
-        workers: int = 1,
-        high_priority: bool = False,
+        workers: int | None = 1,
         policy: str | None = None,
         fresh: bool = True,
     ):
@@ -78,9 +77,8 @@ class Server:
             command = ["setpriv", "--pdeathsig", "KILL", *command]
         command += ["--port", str(port), "--bind", "127.0.0.1", "--save", ""]
         command += ["--appendonly", "yes", "--appendfsync", policy] if policy else ["--appendonly", "no"]
-        command += ["--io-threads", str(workers), "--dir", str(directory), *program.extra]
-        if high_priority:
-            command = [*priority.prefix(), *command]
+        command += ["--io-threads", str(workers)] if workers else []
+        command += ["--dir", str(directory), *program.extra]
         _refuse_taken_port(port)
         with self.log_path.open("wb") as log:
             started = time.monotonic()
@@ -88,8 +86,6 @@ class Server:
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         _running.append(self)
-        if high_priority:
-            priority.raise_group(self.pid)
         self._wait_until_it_answers()
         # Time from the start of the process until all data was loaded.
         self.ready_s = time.monotonic() - started
@@ -160,6 +156,10 @@ class Server:
                 self.process.wait()
         if self in _running:
             _running.remove(self)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.stop()
 
     def wait_for(self, section: str, field: str, value: str, limit_s: float = 300.0) -> None:
         """Polls INFO until a field has this value."""

@@ -1,6 +1,6 @@
 """Writes docs/speed.svg, the picture in README.md: the CPU time per command, compared with the better peer.
 
-Unlike the plots of the report, the picture has a light and a dark version in one file. So it is written as text.
+The picture has a light and a dark version in one file. So it is written as text.
 """
 
 from pathlib import Path
@@ -38,11 +38,11 @@ def write(percents: dict[str, int], path: Path) -> None:
     lines = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" '
         'role="img" aria-labelledby="title">',
-        f"  <title id=\"title\">CPU time per command, as a share of the better peer's: {title}</title>",
+        f"  <title id=\"title\">CPU time per command and bytes written, as a share of the better peer's: {title}</title>",
         STYLE,
         f'  <rect class="background" x="0.5" y="0.5" width="{WIDTH - 1}" height="{height - 1}" rx="6"/>',
-        '  <text class="heading" x="20" y="30">CPU time per command: Cairn beside Redis 8.8 and Valkey 9.1</text>',
-        '  <text class="note" x="20" y="52">Clients send 32 commands at a time, but only one for large values. A shorter bar is better.</text>',
+        '  <text class="heading" x="20" y="30">CPU time and disk writes: Cairn beside Redis 8.8 and Valkey 9.1</text>',
+        '  <text class="note" x="20" y="52">An ordinary day is a light load without pipelines. Most other rows send 32 commands at a time. A shorter bar is better.</text>',
         *_bars(percents),
         f'  <text class="note" x="20" y="{notes_y}">All results and the method are in docs/benchmarks.md.</text>',
         "</svg>",

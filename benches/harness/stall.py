@@ -9,7 +9,6 @@ with existing keys, so that the slot does not grow.
 """
 
 from dataclasses import replace
-from statistics import median
 
 from . import cpu
 from .load import Load, Measurement, LoadOptions
@@ -45,16 +44,6 @@ def one_round(load: Load, server: Server) -> dict:
         "growth_seconds": growth.seconds,
         "stolen_ms": cpu.stolen_ms() - stolen_before,
     }
-
-
-def summary(rounds: list[dict]) -> dict:
-    """Returns medians of all rounds, and the longest latency of each round."""
-    result: dict = {"keys": KEYS, "rounds": rounds}
-    for phase in ("idle", "steady", "growth"):
-        waits = [one[phase] for one in rounds]
-        result[phase] = {name: median(wait[name] for wait in waits) for name in waits[0]}
-        result[phase]["longest_each_us"] = [wait["longest_us"] for wait in waits]
-    return result
 
 
 def _waits(run: Measurement) -> dict:

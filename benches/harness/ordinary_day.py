@@ -1,0 +1,67 @@
+"""The rows of an ordinary day: a primary with its log and one replica gets a light load without pipelines."""
+
+from dataclasses import replace
+
+from . import cpu
+from .load import Load, LoadOptions
+from .row import BOTH_CORES, Figure, Rounds, Row, Start, Work, add_replica
+
+DATA = LoadOptions(value_bytes=200, value_kind="random")
+CONNECTIONS = 20
+ROUND_S = 120
+WARM_UP_S = 5
+DEFAULT_SAVE_POINTS = "3600 1 300 100 60 10000"
+
+
+def _day(writes_per_s: int, names: tuple[str, ...], save_points: str = "") -> Work:
+    """The clients read as often as they write. `names` selects the figures."""
+
+    def work(start: Start, load: Load) -> Rounds:
+        primary, rate = start(True, BOTH_CORES, workers=None), 2 * writes_per_s
+        load.fill(primary, DATA, DATA.keys)
+        servers = [primary, add_replica(start, primary, True, BOTH_CORES)]
+        options = replace(DATA, mix="get,set", pipeline=1, clients=CONNECTIONS, rate=rate, seconds=2 * ROUND_S)
+        while True:
+            for server in servers:
+                server.wait_until_quiet()
+            if save_points:
+                # The time of the save points counts from the last save.
+                primary.command("SAVE")
+                primary.command("CONFIG", "SET", "save", save_points)
+            load.run(primary, replace(options, operations=rate * WARM_UP_S))
+            written_before = cpu.written_bytes(primary.pid)
+            run = load.run(primary, replace(options, operations=rate * ROUND_S), until_quiet=True)
+            primary.command("CONFIG", "SET", "save", "")
+            found = {
+                "written": (cpu.written_bytes(primary.pid) - written_before) / 1e6,
+                "cpu": run.cpu_us + run.children_cpu_us,
+                **run.latency_us,
+            }
+            yield tuple(found[name] for name in names)
+
+    return work
+
+
+ROWS = (
+    Row(
+        (
+            Figure("ordinary day: written to the disk", "MB", 4.0, label="ordinary day: bytes written"),
+            Figure("ordinary day: CPU time", "µs", 0.9, label="ordinary day"),
+            Figure("ordinary day: p99", "µs of latency", 1.0),
+            Figure("ordinary day: p99.9", "µs of latency", 1.0),
+        ),
+        _day(2000, ("written", "cpu", "p99", "p999")),
+        rounds_max=3,
+    ),
+    Row((Figure("with save points: CPU time", "µs", 0.9),), _day(2000, ("cpu",), DEFAULT_SAVE_POINTS), rounds_max=1),
+    Row((Figure("50 writes a second: written to the disk", "MB", 4.0),), _day(50, ("written",)), rounds_max=1),
+    Row((Figure("20,000 writes a second: written to the disk", "MB", 4.0),), _day(20_000, ("written",)), rounds_max=1),
+    Row(
+        (
+            Figure("20,000 requests a second: p99", "µs of latency", 1.0),
+            Figure("20,000 requests a second: p99.9", "µs of latency", 1.0),
+        ),
+        _day(10_000, ("p99", "p999")),
+        rounds_max=1,
+    ),
+)
