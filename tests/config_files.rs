@@ -103,7 +103,8 @@ fn the_redis_conf_of_debian_loads() {
 #[test]
 fn defaults_agree_with_redis_server() {
     // These defaults differ on purpose, or the test sets the directive.
-    const DIFFERENT: [&str; 10] = [
+    const DIFFERENT: [&str; 11] = [
+        "active-defrag-ignore-bytes",
         "activedefrag",
         "appendonly",
         "propagation-error-behavior",

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::arguments::ArgumentReader;
 use super::generic::put_new_key;
-use super::object::is_lfu;
 use crate::base::number::DecimalText;
 use crate::config::choices::SnapshotDialect;
+use crate::engine::eviction::clock_format;
 use crate::engine::notify::GENERIC;
 use crate::engine::rdb_convert::{from_rdb_value, to_rdb_value};
 use crate::execution::context::{CommandResult, Cx};
@@ -15,6 +15,7 @@ use crate::rdb::RdbDialect;
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;
+use crate::store::access_clock::ClockFormat;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
 
@@ -79,15 +80,13 @@ impl RestoreOptions {
         reader.finish().map(|()| options)
     }
 
-    /// Returns the access data of the new key: an LRU clock or an LFU counter. Ignores FREQ if the eviction policy is
-    /// not LFU, and IDLETIME if the policy is LFU.
+    /// Returns the access data of the new key: an LRU clock or an LFU counter. Ignores FREQ and IDLETIME if the
+    /// eviction policy does not store them.
     fn access(&self, cx: &Cx<'_>) -> u32 {
         let clock = cx.keyspace.access_clock();
-        match (self.idle_seconds, self.frequency) {
-            (_, Some(frequency)) if is_lfu(cx.config().maxmemory_policy) => clock.with_counter(frequency),
-            (Some(idle_seconds), _) if !is_lfu(cx.config().maxmemory_policy) => {
-                clock.for_new_key().wrapping_sub(idle_seconds as u32)
-            }
+        match (clock_format(cx.config()), self.idle_seconds, self.frequency) {
+            (ClockFormat::Lfu(_), _, Some(frequency)) => clock.with_counter(frequency),
+            (ClockFormat::Lru, Some(idle_seconds), _) => clock.for_new_key().wrapping_sub(idle_seconds as u32),
             _ => clock.for_new_key(),
         }
     }

@@ -26,7 +26,6 @@ use crate::metrics::slow_log::LogKind;
 use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::DbIndex;
-use crate::store::access_clock::AccessClock;
 use crate::store::key_counts::DbCounts;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 
@@ -196,7 +195,7 @@ fn server(cx: &mut Cx<'_>, text: &mut InfoText) {
     }
     text.field("hz", config.hz);
     text.aliased_field(["configured_hz", "clients_hz"], config.hz);
-    text.field("lru_clock", AccessClock::at(cx.keyspace.wall_ms, None).for_new_key());
+    text.field("lru_clock", cx.engine().keyspace.access_clock(cx.keyspace.wall_ms).seconds());
     text.field("executable", process::executable_path());
     text.field("config_file", engine.config.file().map_or(String::new(), |path| path.to_string_lossy().into_owned()));
     text.field("io_threads_active", u8::from(engine.statistics.workers.len() > 1));

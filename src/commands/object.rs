@@ -1,14 +1,10 @@
 //! Handlers of OBJECT: the encoding, the reference count and the access data of a value.
 
 use super::command::write_help;
-use crate::config::choices::MaxmemoryPolicy;
+use crate::engine::eviction::clock_format;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
-
-/// Returns true if the eviction policy is LFU. With LFU, the access data of each key is a counter.
-pub fn is_lfu(policy: MaxmemoryPolicy) -> bool {
-    matches!(policy, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
-}
+use crate::store::access_clock::ClockFormat;
 
 /// OBJECT ENCODING key
 pub fn encoding(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
@@ -35,13 +31,18 @@ pub fn idletime(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.reply.null();
         return Ok(());
     };
-    if is_lfu(cx.worker.config().maxmemory_policy) {
-        return Err(ReplyError::new(
-            "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching between \
-             policies at runtime LRU and LFU data will take some time to adjust.",
-        ));
+    match clock_format(cx.worker.config()) {
+        ClockFormat::Lru => cx.reply.integer(i64::from(clock.idle_seconds(entry.lru()))),
+        ClockFormat::Lfu(_) => {
+            return Err(ReplyError::new(
+                "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching \
+                 between policies at runtime LRU and LFU data will take some time to adjust.",
+            ));
+        }
+        ClockFormat::Lhd { .. } => {
+            return Err(ReplyError::new("ERR An LHD maxmemory policy is selected, idle time not tracked."));
+        }
     }
-    cx.reply.integer(i64::from(clock.idle_seconds(entry.lru())));
     Ok(())
 }
 
@@ -52,7 +53,7 @@ pub fn freq(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.reply.null();
         return Ok(());
     };
-    if !is_lfu(cx.worker.config().maxmemory_policy) {
+    if !matches!(clock_format(cx.worker.config()), ClockFormat::Lfu(_)) {
         return Err(ReplyError::new(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when \
              switching between policies at runtime LRU and LFU data will take some time to adjust.",

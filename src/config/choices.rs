@@ -54,7 +54,7 @@ choices! {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
         VolatileTtl = "volatile-ttl", VolatileLrm = "volatile-lrm", AllkeysLru = "allkeys-lru",
         AllkeysLfu = "allkeys-lfu", AllkeysRandom = "allkeys-random", AllkeysLrm = "allkeys-lrm",
-        Noeviction = "noeviction",
+        Noeviction = "noeviction", VolatileLhd = "volatile-lhd", AllkeysLhd = "allkeys-lhd",
     }
     /// When the log is synced to disk.
     AppendFsync { Everysec = "everysec", Always = "always", No = "no" }

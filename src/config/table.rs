@@ -358,7 +358,7 @@ section "Memory" {
     /// If maxmemory is 0 at the start, it becomes this share of the memory of the machine or container.
     maxmemory_default_percent: u32 = 0, "maxmemory-default-percent", Integer(0, 100), [], Supported;
     /// What the server does when it reaches maxmemory: it removes keys by one of these policies. With `noeviction`, it
-    /// refuses commands that need more memory.
+    /// refuses commands that need more memory. The `lhd` policies exist only in Cairn, and usually have the fewest misses.
     maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::Noeviction, "maxmemory-policy",
         Enum(MaxmemoryPolicy::NAMES), [MUTABLE], Supported;
     /// Number of keys that the server compares to choose the one to remove. A larger number is more exact and slower.
@@ -415,7 +415,7 @@ section "Log of changes" {
         Supported;
     /// Only in Cairn: journal size that starts a checkpoint. A checkpoint moves changes from the journal to the log of
     /// each slot. For large data sets, 30 percent of the live data is the limit instead. At four times the limit, the
-    /// server delays writes. Checkpoints start earlier if there are few writes or if the disk is almost full.
+    /// server delays writes. Checkpoints start earlier if the writes have ended or the disk is almost full.
     log_checkpoint_bytes: u64 = 256 << 20, "log-checkpoint-bytes" | "log-settle-bytes", Memory(4096, LONG_MAX),
         [MUTABLE], Supported;
     /// Only in Cairn: seconds for which the log keeps every change. `cairn restore` can restore any time in this
@@ -791,7 +791,7 @@ section "Defragmentation" {
     /// It does not move the items of large sorted sets, of streams or of arrays. In Redis, the default is no.
     activedefrag: bool = true, "activedefrag", Bool, [MUTABLE], Supported;
     /// Minimum fragmentation in bytes that starts defragmentation.
-    active_defrag_ignore_bytes: u64 = 100 << 20, "active-defrag-ignore-bytes", Memory(1, LONG_MAX), [MUTABLE],
+    active_defrag_ignore_bytes: u64 = 10 << 20, "active-defrag-ignore-bytes", Memory(1, LONG_MAX), [MUTABLE],
         Supported;
     /// Minimum fragmentation in percent that starts defragmentation.
     active_defrag_threshold_lower: u32 = 10, "active-defrag-threshold-lower", Integer(0, 1000), [MUTABLE], Supported;

@@ -33,8 +33,8 @@ use super::effect::{self, Effect};
 use super::feeds::Propagator;
 use super::notify;
 use super::replica_role::LocalExpiries;
+use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::base::{clock, random};
 use crate::metrics::WorkerStats;
 use crate::resp::ReplyError;
 use crate::store::access_clock::AccessClock;
@@ -475,15 +475,15 @@ impl<'a> CommandKeyspace<'a> {
         replace: impl FnOnce(&mut Entry, V),
     ) -> Option<ValueType> {
         let (location, at) = self.find_no_touch(Intent::Write, key);
-        let (clock, is_use) = (self.access_clock, self.note_lookup(location));
+        let (clock, stats, is_use) = (self.access_clock, self.stats, self.note_lookup(location));
         let mut db = self.db_for_change(location);
         let mut old_type = None;
         match at {
             Some(at) => db.update(at, |entry| {
                 old_type = Some(entry.view().value_type());
                 // Read the access clock first, and write it last. A read of the header would wait for earlier writes.
-                let before = entry.view().lru();
-                let lru = if is_use { clock.after_access(before, random::below) } else { before };
+                let old = entry.view();
+                let lru = if is_use { key_uses::clock_after_use(clock, stats, old) } else { old.lru() };
                 replace(entry, value);
                 match expiry {
                     Expiry::Clear => entry.set_expiry(None),

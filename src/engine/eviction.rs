@@ -6,6 +6,7 @@
 
 mod draw;
 mod headroom;
+mod hit_density;
 mod sampler;
 mod slot_weights;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 pub(super) use self::headroom::Headroom;
+pub(super) use self::hit_density::HitDensity;
 use self::sampler::Sampler;
 pub use self::slot_weights::SharedSlotWeights;
 use super::background_events::BackgroundEvents;
@@ -27,7 +29,7 @@ use crate::base::clock::{self, Ticks};
 use crate::base::memory;
 use crate::config::Config;
 use crate::config::choices::MaxmemoryPolicy;
-use crate::store::access_clock::{AccessClock, LfuConfig};
+use crate::store::access_clock::{AccessClock, ClockFormat, LfuConfig};
 use crate::store::eviction_pool::EvictionCandidate;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 use crate::store::{DbRef, EntryRef, Keyspace};
@@ -73,19 +75,25 @@ pub(super) fn counted_bytes(engine: &Engine) -> u64 {
 /// Makes the access clocks of the keys store what the eviction policy needs.
 pub fn set_access_clocks(keyspace: &Keyspace, config: &Config) {
     let ignores_reads = matches!(config.maxmemory_policy, MaxmemoryPolicy::VolatileLrm | MaxmemoryPolicy::AllkeysLrm);
-    keyspace.set_access_clocks(lfu_config(config), ignores_reads);
+    keyspace.set_access_clocks(clock_format(config), ignores_reads);
 }
 
-/// Returns the settings of the access counter if the eviction policy is LFU.
-fn lfu_config(config: &Config) -> Option<LfuConfig> {
-    matches!(config.maxmemory_policy, MaxmemoryPolicy::VolatileLfu | MaxmemoryPolicy::AllkeysLfu)
-        .then_some(LfuConfig { log_factor: config.lfu_log_factor, decay_minutes: config.lfu_decay_time })
+/// Returns what the access clocks store with this eviction policy.
+pub fn clock_format(config: &Config) -> ClockFormat {
+    use MaxmemoryPolicy::*;
+    match config.maxmemory_policy {
+        VolatileLfu | AllkeysLfu => {
+            ClockFormat::Lfu(LfuConfig { log_factor: config.lfu_log_factor, decay_minutes: config.lfu_decay_time })
+        }
+        policy @ (VolatileLhd | AllkeysLhd) => ClockFormat::Lhd { is_volatile: is_volatile(policy) },
+        _ => ClockFormat::Lru,
+    }
 }
 
 /// Returns true if the policy evicts only keys that have an expiry.
 fn is_volatile(policy: MaxmemoryPolicy) -> bool {
     use MaxmemoryPolicy::*;
-    matches!(policy, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl | VolatileLrm)
+    matches!(policy, VolatileLru | VolatileLfu | VolatileRandom | VolatileTtl | VolatileLrm | VolatileLhd)
 }
 
 /// Returns how long one command may evict keys, in nanoseconds: 0 at tenacity 0, half a millisecond at 10, no limit at
@@ -154,7 +162,7 @@ impl Evictor {
         let mut result = if is_forbidden || sink.is_some_and(|sink| !sink.is_running()) {
             EvictionResult::Failed
         } else {
-            let clock = AccessClock::at(now_ms, lfu_config(config));
+            let clock = engine.keyspace.access_clock(now_ms);
             let propagator = Propagator::for_engine(engine, sink, lane, true);
             self.free_memory(&EvictionRun { engine, config, propagator, now_ms, clock }, excess)
         };
@@ -226,6 +234,9 @@ impl Evictor {
             }
         }
         run.engine.statistics.totals.evicted_keys.add(u64::from(evicted));
+        if let ClockFormat::Lhd { is_volatile } = run.clock.format {
+            run.engine.memory.hit_density.report(run.engine, &mut self.sampler.lhd_samples, evicted, is_volatile);
+        }
         run.record_latency(started);
         if freed >= excess { EvictionResult::UnderLimit } else { result }
     }
@@ -262,7 +273,13 @@ impl EvictionRun<'_> {
             MaxmemoryPolicy::VolatileTtl => Some(u64::MAX - entry.expiry_ms()?),
             _ if self.is_volatile() && entry.expiry_ms().is_none() => None,
             _ if self.is_random() => Some(0),
-            _ => Some(u64::from(self.clock.eviction_score(entry.lru()))),
+            _ => Some(match self.clock.format {
+                ClockFormat::Lru => u64::from(self.clock.idle_seconds(entry.lru())),
+                ClockFormat::Lfu(_) => u64::from(u8::MAX - self.clock.lfu_counter(entry.lru())),
+                ClockFormat::Lhd { .. } => {
+                    self.engine.memory.hit_density.score(self.clock.lhd.history(entry.lru()), entry.memory_bytes())
+                }
+            }),
         }
     }
 

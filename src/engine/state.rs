@@ -128,6 +128,7 @@ pub struct MemoryUsage {
     pub defrag_pass_ms: AtomicU64,
     pub over_limit_timer: OverLimitTimer,
     pub slot_weights: SharedSlotWeights,
+    pub(super) hit_density: Box<eviction::HitDensity>,
 }
 
 /// Switches of the command DEBUG.
@@ -188,6 +189,7 @@ impl Engine {
                 defrag_pass_ms: AtomicU64::new(0),
                 over_limit_timer: OverLimitTimer::default(),
                 slot_weights: SharedSlotWeights::default(),
+                hit_density: Box::default(),
             },
             shutdown: Shutdown::default(),
             debug: DebugOptions {

@@ -16,7 +16,7 @@ use super::tracking::BroadcastKeys;
 use crate::base::clock;
 use crate::config::Config;
 use crate::metrics::WorkerStats;
-use crate::store::access_clock::AccessClock;
+use crate::store::access_clock::{AccessClock, ClockFormat};
 use crate::store::blocked_clients::ReadyKey;
 
 /// Changed keys that still have blocked clients to serve. These clients need slots that a long command holds, so the
@@ -146,7 +146,11 @@ impl Worker {
     #[inline]
     pub fn refresh(&mut self) {
         self.now_ms = clock::unix_ms();
-        self.access_clock = self.engine.keyspace.access_clock(self.now_ms);
+        let keyspace = &self.engine.keyspace;
+        if let ClockFormat::Lhd { .. } = self.access_clock.format {
+            keyspace.lhd_time.advance(&self.stats.key_uses.lookups, || keyspace.counts.estimate().keys);
+        }
+        self.access_clock = keyspace.access_clock(self.now_ms);
         self.headroom.get_mut().is_from_this_batch = false;
         let generation = self.engine.config.generation();
         if generation != self.config_generation {

@@ -3,6 +3,7 @@
 pub mod counter;
 pub(crate) mod error_counts;
 pub mod histogram;
+pub mod key_uses;
 pub mod latency;
 pub mod rates;
 pub mod slot_usage;

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 
 use super::counter::{Counter, SharedCounter};
 use super::histogram::LatencyHistogram;
+use super::key_uses::KeyUseCounts;
 
 /// The counters of one worker. Only this worker writes them.
 pub struct WorkerStats {
@@ -23,6 +24,7 @@ pub struct WorkerStats {
     pub reads_processed: Counter,
     pub writes_processed: Counter,
     pub pipelines: PipelineCounts,
+    pub key_uses: Box<KeyUseCounts>,
     /// Counters of each command, indexed by command id.
     pub commands: Box<[CommandStats]>,
 }
@@ -71,6 +73,7 @@ impl WorkerStats {
             reads_processed: Counter::zero(),
             writes_processed: Counter::zero(),
             pipelines: PipelineCounts::default(),
+            key_uses: Box::default(),
             commands: (0..command_count).map(|_| CommandStats::default()).collect(),
         }
     }

@@ -4,9 +4,12 @@
 //! LRU   24 bits   Unix time in seconds, wraps around
 //! LFU   16 bits   Unix time in minutes when the counter last decayed, wraps around
 //!        8 bits   counter that grows with the logarithm of the accesses
+//! LHD   see `lhd_clock.rs`
 //! ```
 //! The eviction policy selects the format. After a change of the policy, a key keeps its clock in the old format until
 //! it is accessed.
+
+use super::lhd_clock::LhdClock;
 
 const CLOCK_MASK: u32 = 0x00ff_ffff;
 /// Counter of a new key. It is above 0, so that new keys are not evicted first.
@@ -21,44 +24,77 @@ pub struct LfuConfig {
     pub decay_minutes: u32,
 }
 
-impl LfuConfig {
-    /// Packs the settings into one word, which is never 0.
-    pub fn pack(self) -> u64 {
-        1 << 63 | u64::from(self.log_factor & 0x7fff_ffff) << 32 | u64::from(self.decay_minutes)
+/// What the access clocks store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClockFormat {
+    Lru,
+    Lfu(LfuConfig),
+    /// With `is_volatile`, only the uses of keys with an expiry are counted.
+    Lhd {
+        is_volatile: bool,
+    },
+}
+
+impl ClockFormat {
+    const LFU_BIT: u64 = 1 << 63;
+
+    pub(super) fn pack(self) -> u64 {
+        match self {
+            ClockFormat::Lru => 0,
+            ClockFormat::Lhd { is_volatile } => 1 + u64::from(is_volatile),
+            ClockFormat::Lfu(LfuConfig { log_factor, decay_minutes }) => {
+                Self::LFU_BIT | u64::from(log_factor) << 32 | u64::from(decay_minutes)
+            }
+        }
     }
 
-    pub fn unpack(word: u64) -> Option<LfuConfig> {
-        (word != 0).then_some(LfuConfig { log_factor: (word >> 32) as u32 & 0x7fff_ffff, decay_minutes: word as u32 })
+    #[inline]
+    pub(super) fn unpack(word: u64) -> ClockFormat {
+        match word {
+            0 => ClockFormat::Lru,
+            1 | 2 => ClockFormat::Lhd { is_volatile: word == 2 },
+            _ => {
+                let log_factor = ((word & !Self::LFU_BIT) >> 32) as u32;
+                ClockFormat::Lfu(LfuConfig { log_factor, decay_minutes: word as u32 })
+            }
+        }
     }
 }
 
-/// Computes the 24-bit LRU or LFU value of a key from the current time and the LFU settings.
+/// Reads and changes the access clocks of keys at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessClock {
     seconds: u32,
     minutes: u16,
-    lfu_config: Option<LfuConfig>,
+    pub format: ClockFormat,
+    pub lhd: LhdClock,
 }
 
 impl AccessClock {
     #[inline]
-    pub fn at(now_ms: u64, lfu_config: Option<LfuConfig>) -> AccessClock {
+    pub(super) fn at(now_ms: u64, format: ClockFormat, lhd: LhdClock) -> AccessClock {
         let seconds = (now_ms / 1000) as u32;
-        AccessClock { seconds: seconds & CLOCK_MASK, minutes: (now_ms / 60_000) as u16, lfu_config }
+        AccessClock { seconds: seconds & CLOCK_MASK, minutes: (now_ms / 60_000) as u16, format, lhd }
     }
 
-    /// Returns true for LFU.
+    /// Returns true if the number of accesses matters, and not only the last one.
     #[inline]
     pub fn counts_accesses(self) -> bool {
-        self.lfu_config.is_some()
+        !matches!(self.format, ClockFormat::Lru)
+    }
+
+    /// Returns the present time in LRU format.
+    pub fn seconds(self) -> u32 {
+        self.seconds
     }
 
     /// Returns the access clock of a key that is created now.
     #[inline]
     pub fn for_new_key(self) -> u32 {
-        match self.lfu_config {
-            None => self.seconds,
-            Some(_) => self.with_counter(INITIAL_COUNTER),
+        match self.format {
+            ClockFormat::Lru => self.seconds,
+            ClockFormat::Lfu(_) => self.with_counter(INITIAL_COUNTER),
+            ClockFormat::Lhd { .. } => self.lhd.for_new_key(),
         }
     }
 
@@ -66,11 +102,12 @@ impl AccessClock {
     /// random number below `n`.
     #[inline]
     pub fn after_access(self, lru: u32, random_below: impl FnOnce(u64) -> u64) -> u32 {
-        match self.lfu_config {
-            None => self.seconds,
-            Some(lfu_config) => {
+        match self.format {
+            ClockFormat::Lru => self.seconds,
+            ClockFormat::Lfu(lfu_config) => {
                 self.with_counter(increment_counter(self.lfu_counter(lru), lfu_config.log_factor, random_below))
             }
+            ClockFormat::Lhd { .. } => self.lhd.after_use(lru),
         }
     }
 
@@ -88,20 +125,11 @@ impl AccessClock {
     pub fn lfu_counter(self, lru: u32) -> u8 {
         let counter = lru as u8;
         let minutes = u32::from(self.minutes.wrapping_sub((lru >> 8) as u16));
-        match self.lfu_config {
-            Some(LfuConfig { decay_minutes: 1.., .. }) => {
-                let periods = minutes / self.lfu_config.map_or(1, |config| config.decay_minutes);
-                counter.saturating_sub(periods.min(255) as u8)
+        match self.format {
+            ClockFormat::Lfu(LfuConfig { decay_minutes: decay_minutes @ 1.., .. }) => {
+                counter.saturating_sub((minutes / decay_minutes).min(255) as u8)
             }
             _ => counter,
-        }
-    }
-
-    /// Returns the eviction score of a key with the access clock `lru`. Keys with a larger score are evicted first.
-    pub fn eviction_score(self, lru: u32) -> u32 {
-        match self.lfu_config {
-            None => self.idle_seconds(lru),
-            Some(_) => 255 - u32::from(self.lfu_counter(lru)),
         }
     }
 }
@@ -116,15 +144,20 @@ fn increment_counter(counter: u8, log_factor: u32, random_below: impl FnOnce(u64
 mod tests {
     use super::*;
     use crate::base::random::Rng;
+    use crate::store::lhd_clock::LhdTime;
 
     const MINUTE_MS: u64 = 60_000;
 
+    fn at(now_ms: u64, format: ClockFormat) -> AccessClock {
+        assert_eq!(ClockFormat::unpack(format.pack()), format);
+        AccessClock::at(now_ms, format, LhdTime::default().clock())
+    }
+
     #[test]
     fn clocks_of_time() {
-        let clock = |ms| AccessClock::at(ms, None);
+        let clock = |ms| at(ms, ClockFormat::Lru);
         let lru = clock(5000).for_new_key();
         assert_eq!(clock(65_000).idle_seconds(lru), 60);
-        assert_eq!(clock(65_000).eviction_score(lru), 60);
         assert_eq!(clock(7000).after_access(lru, |_| 0), clock(7000).for_new_key());
         let late = clock(u64::from(CLOCK_MASK) * 1000).for_new_key();
         assert_eq!(clock((u64::from(CLOCK_MASK) + 3) * 1000).idle_seconds(late), 3, "it wraps around");
@@ -133,9 +166,7 @@ mod tests {
     #[test]
     fn counters_grow_ever_slower_and_decay() {
         let lfu_config = LfuConfig { log_factor: 10, decay_minutes: 1 };
-        assert_eq!(LfuConfig::unpack(lfu_config.pack()), Some(lfu_config));
-        assert_eq!(LfuConfig::unpack(0), None);
-        let clock = AccessClock::at(7 * MINUTE_MS, Some(lfu_config));
+        let clock = at(7 * MINUTE_MS, ClockFormat::Lfu(lfu_config));
         let mut rng = Rng::from_seed(1);
         let mut lru = clock.for_new_key();
         let mut after = |uses: u32| {
@@ -149,9 +180,8 @@ mod tests {
         let lru = clock.with_counter(20);
         let later = |minutes: u64, decay_minutes| {
             let lfu_config = LfuConfig { log_factor: 10, decay_minutes };
-            AccessClock::at((7 + minutes) * MINUTE_MS, Some(lfu_config)).lfu_counter(lru)
+            at((7 + minutes) * MINUTE_MS, ClockFormat::Lfu(lfu_config)).lfu_counter(lru)
         };
         assert_eq!([later(0, 1), later(3, 1), later(30, 1), later(3, 2), later(30, 0)], [20, 17, 0, 19, 20]);
-        assert!(clock.eviction_score(clock.with_counter(5)) > clock.eviction_score(clock.with_counter(6)));
     }
 }

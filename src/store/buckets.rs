@@ -159,13 +159,13 @@ impl Word {
 
     /// Changes the access clock of the entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
-    pub fn update_lru(&mut self, change: impl FnOnce(u32) -> u32) -> EntryRef<'_> {
+    pub fn update_lru(&mut self, change: impl FnOnce(EntryRef<'_>) -> u32) -> EntryRef<'_> {
         assert!(is_live(self.0));
         // SAFETY: the word still owns the entry. `ManuallyDrop` prevents a second owner from freeing it, and `self` is
         // borrowed uniquely.
         let mut entry = std::mem::ManuallyDrop::new(unsafe { Entry::from_address((self.0 & ADDRESS_MASK) as usize) });
         let before = entry.view().lru();
-        let after = change(before);
+        let after = change(entry.view());
         // Avoids a write if the entry is read again within the same second.
         if after != before {
             entry.set_lru(after);

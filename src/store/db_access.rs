@@ -308,7 +308,7 @@ impl<'a> DbMut<'a, '_> {
 
     /// Changes the access clock of an entry, and returns the entry. The entry keeps its address.
     #[inline(always)]
-    pub fn update_lru(self, at: EntryPosition, change: impl FnOnce(u32) -> u32) -> EntryRef<'a> {
+    pub fn update_lru(self, at: EntryPosition, change: impl FnOnce(EntryRef<'_>) -> u32) -> EntryRef<'a> {
         self.slot.keys_mut(self.index).word(at).update_lru(change)
     }
 

@@ -161,6 +161,15 @@ impl KeyCounts {
         Ok(())
     }
 
+    /// Returns the sum of all databases without a wait. It can miss changes that run meanwhile.
+    pub fn estimate(&self) -> DbCounts {
+        let mut total = DbCounts::default();
+        self.0.iter().for_each(|stripe| stripe.sums.lock().by_db.iter().for_each(|counts| total.add(*counts)));
+        // The sum can have the removal of a key without its creation.
+        total.combine(DbCounts::default(), |count, _| count.cast_signed().max(0).cast_unsigned());
+        total
+    }
+
     /// Like [`KeyCounts::read`], but includes the caller's open changes. The caller must hold all slots.
     pub fn read_exclusive(&self, first: DbIndex, totals: &mut [DbCounts]) {
         self.0.iter().for_each(|stripe| stripe.sums.lock().add_to(first, totals));

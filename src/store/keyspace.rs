@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use super::access_clock::{AccessClock, LfuConfig};
+use super::access_clock::{AccessClock, ClockFormat};
 use super::db_slots::DbSlots;
 use super::entry_table::EntryPosition;
 use super::key_counts::KeyCounts;
+use super::lhd_clock::LhdTime;
 use super::occupied_slots::OccupiedSlots;
 use super::slot::{DbIndex, NO_EXPIRY_MS, Slot, SlotGuard, SlotRef};
 use crate::base::hash::KeyHasher;
@@ -31,8 +32,9 @@ pub struct Keyspace {
     /// True if there is an installed observer. Can be read without locking `observers`.
     has_observers: AtomicBool,
     observers: RwLock<Observers>,
-    /// The packed [`LfuConfig`] if access clocks count accesses, or 0 if they store the time of the last access.
-    lfu_config: AtomicU64,
+    /// The packed [`ClockFormat`] of the access clocks.
+    clock_format: AtomicU64,
+    pub lhd_time: Box<LhdTime>,
     /// True if only writes change access clocks (LRM).
     ignores_reads: AtomicBool,
     /// Bits of [`change_flag`]. Each bit requests extra work after a key changes. 0 if the log is on and no client
@@ -106,7 +108,8 @@ impl Keyspace {
             earliest_expiry_ms: AtomicU64::new(NO_EXPIRY_MS),
             has_observers: AtomicBool::new(false),
             observers: RwLock::default(),
-            lfu_config: AtomicU64::new(0),
+            clock_format: AtomicU64::new(ClockFormat::Lru.pack()),
+            lhd_time: Box::default(),
             ignores_reads: AtomicBool::new(false),
             change_flags: AtomicU8::new(change_flag::UNLOGGED),
         }
@@ -192,10 +195,9 @@ impl Keyspace {
         SlotId::all().map(|id| self.lock(id).sequence()).collect()
     }
 
-    /// Selects what access clocks store: the frequency of accesses (LFU) if there is a configuration, else the time of
-    /// the last access (LRU), or of the last write (LRM).
-    pub fn set_access_clocks(&self, lfu_config: Option<LfuConfig>, ignores_reads: bool) {
-        self.lfu_config.store(lfu_config.map_or(0, LfuConfig::pack), Ordering::Relaxed);
+    /// Selects what access clocks store. With `ignores_reads`, only writes change them (LRM).
+    pub fn set_access_clocks(&self, format: ClockFormat, ignores_reads: bool) {
+        self.clock_format.store(format.pack(), Ordering::Relaxed);
         self.ignores_reads.store(ignores_reads, Ordering::Relaxed);
     }
 
@@ -207,7 +209,7 @@ impl Keyspace {
     /// Returns the clock that gives entries their access time or updates their access counter.
     #[inline]
     pub fn access_clock(&self, now_ms: u64) -> AccessClock {
-        AccessClock::at(now_ms, LfuConfig::unpack(self.lfu_config.load(Ordering::Relaxed)))
+        AccessClock::at(now_ms, ClockFormat::unpack(self.clock_format.load(Ordering::Relaxed)), self.lhd_time.clock())
     }
 
     pub fn hasher(&self) -> &KeyHasher {

@@ -32,6 +32,7 @@ pub mod key_counts;
 pub mod keyspace;
 pub mod lazyfree;
 pub mod lcs;
+pub mod lhd_clock;
 pub mod list;
 pub mod listpack;
 pub mod member;

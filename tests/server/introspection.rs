@@ -558,7 +558,7 @@ fn config_get_and_set() {
         CONFIG GET maxmemory                         => ["maxmemory" "1073741824"]
         CONFIG SET maxmemory 0                       => +OK
         CONFIG SET maxmemory x                       => -ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a memory value
-        CONFIG SET maxmemory-policy nonsense         => -ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction
+        CONFIG SET maxmemory-policy nonsense         => -ERR CONFIG SET failed (possibly related to argument 'maxmemory-policy') - argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, volatile-ttl, volatile-lrm, allkeys-lru, allkeys-lfu, allkeys-random, allkeys-lrm, noeviction, volatile-lhd, allkeys-lhd
         CONFIG SET maxmemory-policy allkeys-lru      => +OK
         CONFIG GET maxmemory-policy                  => ["maxmemory-policy" "allkeys-lru"]
         CONFIG SET appendfsync always                => +OK

@@ -5,6 +5,7 @@ mod hit_rate;
 mod jobs;
 mod key_uses;
 mod large_slots;
+mod lhd;
 mod overhead;
 mod slow_readers;
 

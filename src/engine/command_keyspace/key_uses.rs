@@ -1,6 +1,6 @@
 //! Records the uses of keys in their access clocks, from which eviction chooses its victims.
 //!
-//! - With LRU and LFU, a command uses each key that it looks up, whatever it does afterwards. Commands such as TTL choose
+//! - With LRU, LFU and LHD, a command uses each key that it looks up, whatever it does afterwards. Commands such as TTL choose
 //!   a lookup that records nothing.
 //! - With LRM, a command uses each key that it changes.
 //!
@@ -10,13 +10,16 @@ use smallvec::SmallVec;
 
 use super::{CommandKeyspace, KeyLocation};
 use crate::base::random;
+use crate::metrics::WorkerStats;
+use crate::store::EntryRef;
+use crate::store::access_clock::{AccessClock, ClockFormat};
 use crate::store::entry_table::EntryPosition;
 
 /// Number of keys that [`CountedKeys`] remembers. The limit keeps a command with many keys fast.
 const COUNTED_KEYS_MAX: usize = 16;
 
 /// The first keys and the latest key that the running command has looked up. A handler may look up a key several times,
-/// but LFU counts one use.
+/// but LFU and LHD count one use.
 #[derive(Default)]
 pub(super) struct CountedKeys(SmallVec<[u64; COUNTED_KEYS_MAX]>);
 
@@ -31,6 +34,17 @@ impl CountedKeys {
         }
         is_new
     }
+}
+
+/// Returns the new access clock of a key that a command uses now.
+#[inline(always)]
+pub(super) fn clock_after_use(clock: AccessClock, stats: &WorkerStats, entry: EntryRef<'_>) -> u32 {
+    if let ClockFormat::Lhd { is_volatile } = clock.format
+        && (!is_volatile || entry.expiry_ms().is_some())
+    {
+        clock.lhd.count_use(entry.lru(), &stats.key_uses);
+    }
+    clock.after_access(entry.lru(), random::below)
 }
 
 impl CommandKeyspace<'_> {
@@ -48,7 +62,12 @@ impl CommandKeyspace<'_> {
     pub(super) fn note_lookup(&mut self, location: KeyLocation) -> bool {
         match self.access_clock.counts_accesses() {
             _ if !self.updates_lru => false,
-            true => self.counted_keys.insert(location.hash ^ u64::from(self.db)),
+            true => {
+                let is_new = self.counted_keys.insert(location.hash ^ u64::from(self.db));
+                let is_lhd = matches!(self.access_clock.format, ClockFormat::Lhd { .. });
+                self.stats.key_uses.lookups.add(u64::from(is_new && is_lhd));
+                is_new
+            }
             false => !self.shared_keyspace.access_clocks_ignore_reads(),
         }
     }
@@ -56,7 +75,7 @@ impl CommandKeyspace<'_> {
     #[inline(always)]
     pub(super) fn record_use(&mut self, location: KeyLocation, at: EntryPosition) {
         let (clock, db) = (self.access_clock, self.slots.slot(location.slot).db_mut(self.db));
-        db.update_lru(at, |before| clock.after_access(before, random::below));
+        db.update_lru(at, |entry| clock_after_use(clock, self.stats, entry));
     }
 
     /// Records for LRM that a key has changed. As in Redis, CLIENT NO-TOUCH does not prevent this.

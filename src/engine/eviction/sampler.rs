@@ -6,14 +6,16 @@
 use smallvec::SmallVec;
 
 use super::draw::Draw;
+use super::hit_density::Samples;
 use super::{EvictionResult, EvictionRun};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
 use crate::config::choices::MaxmemoryPolicy;
+use crate::store::access_clock::ClockFormat;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::eviction_pool::{EvictionCandidate, EvictionPool};
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, DbMut, PrefetchRange, SlotGuard};
+use crate::store::{DbIndex, DbMut, EntryRef, PrefetchRange, SlotGuard};
 
 const SLOTS_PER_BATCH: usize = 16;
 const DRAWS_PER_SLOT_MAX: usize = 4;
@@ -29,6 +31,7 @@ pub(super) struct Sampler {
     /// Number of sampled keys that no victim has used yet.
     unused_samples: u32,
     sampled_ms: u64,
+    pub lhd_samples: Box<Samples>,
 }
 
 impl Sampler {
@@ -97,7 +100,8 @@ impl Sampler {
         let mut sparse_tables = Vec::new();
         for (at, draw) in draws {
             let mut add = |(db, word, entry)| {
-                self.add(run.score(entry).map(|score| EvictionCandidate { score, slot: locked[at].0, db, word }));
+                let score = self.score_sample(run, entry);
+                self.add(score.map(|score| EvictionCandidate { score, slot: locked[at].0, db, word }));
             };
             match draw {
                 Draw::Bucket(index, db, bucket) => db.visit_bucket(bucket, |word, entry| add((index, word, entry))),
@@ -117,7 +121,7 @@ impl Sampler {
         let (hasher, mut found) = (run.engine.keyspace.hasher(), Vec::new());
         [random::below(CURSOR_END), 0].into_iter().find_map(|cursor| {
             db.scan_expiring(cursor, NO_EXPIRY_MS, hasher, |entry| {
-                found.extend(run.score(entry).map(|score| (score, entry.key().to_vec())));
+                found.extend(self.score_sample(run, entry).map(|score| (score, entry.key().to_vec())));
                 entry.next_expiry_ms()
             })
         });
@@ -125,6 +129,15 @@ impl Sampler {
             let word = db.find(hasher.hash(&key), &key).map(|at| db.view().word_of(at));
             self.add(word.map(|word| EvictionCandidate { score, slot: id, db: index, word }));
         }
+    }
+
+    #[inline]
+    fn score_sample(&mut self, run: &EvictionRun<'_>, entry: EntryRef<'_>) -> Option<u64> {
+        let score = run.score(entry)?;
+        if let ClockFormat::Lhd { .. } = run.clock.format {
+            self.lhd_samples.add_key(run.clock.lhd.history(entry.lru()));
+        }
+        Some(score)
     }
 
     #[inline]

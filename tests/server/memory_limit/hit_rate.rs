@@ -37,7 +37,7 @@ const ROUNDS: usize = 400;
 const ACCESSES_PER_ROUND: usize = 100;
 
 /// Leaves `bytes` for new keys.
-fn limit_memory(client: &mut Client, bytes: u64) {
+pub(super) fn limit_memory(client: &mut Client, bytes: u64) {
     let limit = super::used_bytes(client) + bytes;
     check(client, &format!("CONFIG SET maxmemory {limit} => +OK"));
 }
@@ -49,7 +49,7 @@ fn store(key: &str, bytes: usize) -> Vec<u8> {
 }
 
 /// Runs a round on one server. Returns the number of hits.
-fn run_round(client: &mut Client, accesses: &[(String, usize)]) -> usize {
+pub(super) fn run_round(client: &mut Client, accesses: &[(String, usize)]) -> usize {
     client.send(&accesses.iter().flat_map(|(key, _)| encode_command(&["STRLEN", key])).collect::<Vec<_>>());
     let misses: Vec<_> = accesses.iter().filter(|_| client.reply() == Reply::Integer(0)).collect();
     client.send(&misses.iter().flat_map(|(key, bytes)| store(key, *bytes)).collect::<Vec<_>>());
