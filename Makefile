@@ -185,17 +185,17 @@ sim-servers: setup-build ## Simulate crashes and disk errors of single servers a
 
 bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=...)
 	@tests/setup.sh bench
-	cargo build --release --locked --example cairn-load
+	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 
 bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes about 45 minutes
 	@tests/setup.sh bench
-	cargo build --release --locked --example cairn-load
+	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds 1
 
 bench-details: build ## Measure stalls, replication and clusters, which takes over an hour, and write docs/costs.md
 	@tests/setup.sh bench
-	cargo build --release --locked --example cairn-load
+	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS) --details
 
 clean: ## Remove the files of builds and tests, but not ./data

@@ -44,9 +44,11 @@ def measure(row: Row, programs: dict[str, Program], load: Load, round_count: int
             after: Server | None = None,
             workers: int | None = 1,
             directives: tuple[str, ...] = (),
+            binary: Path | None = None,
         ) -> Server:
             port, policy = after.port if after else next(PORTS), "everysec" if has_log else None
-            program, directory = replace(program, extra=directives), Path(folder) / str(port)
+            program = replace(program, binary=str(binary or program.binary), extra=directives)
+            directory = Path(folder) / str(port)
             server = Server(program, port, cpus, directory, workers, policy=policy, fresh=after is None)
             stack.callback(server.kill)
             return server

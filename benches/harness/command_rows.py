@@ -62,6 +62,13 @@ def _singles(mix: str, value_bytes: int = 64, keys: int = KEYS, operations: int 
     return LoadOptions(mix, 1, value_bytes, operations=operations, keys=keys)
 
 
+def _over_echo(start: Start, load: Load) -> Rounds:
+    echo, server = start(binary=load.binary.with_name("cairn-echo")), start()
+    _fill(load, server, _singles("get"), "set")
+    rounds = (cpu_rounds(load, one, _singles("get")) for one in (echo, server))
+    return ((own / floor,) for (floor,), (own,) in zip(*rounds, strict=True))
+
+
 def _full_cache(
     name: str, target: float | None, database_count: int = 1, prefix: str = "key:", policy: str = "lru"
 ) -> Row:
@@ -242,6 +249,7 @@ ROWS = (
     _command("PUBLISH to 10", 0.7, replace(_batches("publish"), subscribers=10), ""),
     _command("PUBLISH to 1,000", 0.7, replace(_batches("publish"), subscribers=1000), ""),
     _command("GET, pipeline 1", 0.9, _singles("get")),
+    Row((Figure("the same, over a bare echo server", "x", None),), _over_echo, turns=UNPIPELINED_TURNS),
     _command("SET, pipeline 1", 0.9, _singles("set")),
     _command("GET of 100 KB", 0.85, _singles("get", 100_000, 2000)),
     _command("SET of 100 KB", 0.85, _singles("set", 100_000, 2000)),

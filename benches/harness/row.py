@@ -5,6 +5,7 @@ The work is a generator. It starts and fills its servers. Then each step measure
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Protocol
 
 from .load import Load
@@ -23,10 +24,11 @@ class Start(Protocol):
         after: Server | None = None,
         workers: int | None = 1,
         directives: tuple[str, ...] = (),
+        binary: Path | None = None,
     ) -> Server:
-        """Starts the measured program. With `after`, it continues with the port and the data of that stopped server.
+        """Starts the measured program, or `binary`. If `workers` is None, the program has its default.
 
-        If `workers` is None, the program has its default.
+        With `after`, it continues with the port and the data of that stopped server.
         """
 
 
