@@ -36,18 +36,18 @@ impl ActivityWatch {
         if appended_bytes.abs_diff(self.heavy_bytes) > LIGHT_BYTES_MAX {
             (self.heavy_bytes, self.heavy_ms) = (appended_bytes, now_ms);
         }
-        if now_ms < self.heavy_ms + PERIOD_MS {
+        if now_ms < self.heavy_until_ms() {
             WriteActivity::Heavy
-        } else if now_ms < self.settled_ms().max(self.next_end_ms) {
+        } else if now_ms < (self.appended_ms + PERIOD_MS).max(self.next_end_ms) {
             WriteActivity::Light
         } else {
             WriteActivity::Ended
         }
     }
 
-    /// Returns the time at which the writes so far are no longer recent.
-    pub fn settled_ms(&self) -> u64 {
-        self.appended_ms + PERIOD_MS
+    /// Returns the time at which the writes so far no longer count as a heavy load.
+    pub fn heavy_until_ms(&self) -> u64 {
+        self.heavy_ms + PERIOD_MS
     }
 
     /// Records a checkpoint that has run because the writes had ended.

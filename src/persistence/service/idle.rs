@@ -24,7 +24,7 @@ impl PersistenceService {
         let state = self.state.lock();
         let status = &state.log_status;
         let ends_ms =
-            [state.activity.settled_ms(), state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
+            [state.activity.heavy_until_ms(), state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
         is_saving
             || state.log_retry_at_ms.is_some()
             || state.waiting_base_ms.is_some()

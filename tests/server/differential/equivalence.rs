@@ -157,6 +157,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         (b"PUBSUB", Reply::Array(_), Reply::Array(_)) => sorted(tested, 1) == sorted(oracle, 1),
         (b"CONFIG", _, _) if subcommand == b"GET" => sorted(tested, 2) == sorted(oracle, 2),
+        // Only Cairn has the last two eviction policies.
+        (b"CONFIG", Reply::Error(ours), Reply::Error(theirs)) if ours.ends_with(b"-lhd") => {
+            ours.strip_suffix(b", volatile-lhd, allkeys-lhd") == Some(&theirs[..])
+        }
         // `metadata.rs` compares the descriptions of all commands.
         (b"COMMAND", _, _) if command.len() <= 2 => !tested.is_error() && !oracle.is_error(),
         (b"COMMAND", Reply::Array(_), Reply::Array(_)) if subcommand == b"LIST" => {
