@@ -52,7 +52,7 @@ struct Learner {
     evictions_due: u64,
     /// The totals of the workers, and the time, at the last lesson.
     late_uses: UseTable<u64>,
-    proven_keys: u64,
+    proven_keys: Option<u64>,
     ticks: u32,
     observed: UseTable<Observation>,
 }
@@ -96,7 +96,7 @@ impl Default for HitDensity {
                 samples: Samples::default(),
                 evictions_due: 0,
                 late_uses: [[0; AGE_GROUPS]; USE_CLASSES],
-                proven_keys: 0,
+                proven_keys: None,
                 ticks: 0,
                 observed,
             }),
@@ -170,7 +170,8 @@ impl Learner {
         }
 
         let total = engine.statistics.worker_total(|stats| stats.key_uses.proven_keys.get());
-        let proofs = total.saturating_sub(std::mem::replace(&mut self.proven_keys, total));
+        // The proofs before the first lesson may be from a time without evictions.
+        let proofs = total.saturating_sub(self.proven_keys.replace(total).unwrap_or(total));
         let unproven: u64 = sampled[..FIRST_PROVEN_CLASS].iter().sum();
         proofs * SCAN_EVICTIONS_PER_PROOF < samples.evictions && unproven * SCAN_KEYS_DIVISOR > all_sampled
     }
