@@ -221,6 +221,7 @@ impl Evictor {
                 }
             };
             (failures, waiting_since) = (0, None);
+            self.sampler.victim_bytes = bytes;
             freed += bytes;
             evicted += 1;
             if evicted.is_multiple_of(EVICTIONS_PER_CHECK) {

@@ -18,6 +18,10 @@ use crate::store::slot::NO_EXPIRY_MS;
 use crate::store::{DbIndex, DbMut, EntryRef, PrefetchRange, SlotGuard};
 
 const SLOTS_PER_BATCH: usize = 16;
+/// After a large victim, LHD takes up to this many times `maxmemory-samples`.
+const SAMPLES_FACTOR_MAX: u64 = 8;
+/// The mean size of the samples follows about this many of them.
+const MEAN_SAMPLES: u64 = 256;
 const DRAWS_PER_SLOT_MAX: usize = 4;
 /// After this many batches without a key, the search gives up.
 const EMPTY_BATCHES_MAX: u32 = 8;
@@ -32,6 +36,9 @@ pub(super) struct Sampler {
     unused_samples: u32,
     sampled_ms: u64,
     pub lhd_samples: Box<Samples>,
+    /// For LHD: the mean size of recent samples times [`MEAN_SAMPLES`], and the size of the last victim.
+    recent_bytes: u64,
+    pub victim_bytes: u64,
 }
 
 impl Sampler {
@@ -45,7 +52,7 @@ impl Sampler {
         if self.pool.is_empty() || run.now_ms.abs_diff(self.sampled_ms) > SAMPLE_AGE_MS_MAX {
             self.unused_samples = 0;
         }
-        let wanted = if run.is_random() { 1 } else { run.config.maxmemory_samples };
+        let wanted = if run.is_random() { 1 } else { run.config.maxmemory_samples * self.samples_factor(run) };
         if self.unused_samples < wanted {
             self.sample(run, wanted);
         }
@@ -57,6 +64,13 @@ impl Sampler {
                 EvictionResult::Running
             }
         })
+    }
+
+    /// LHD takes samples for each freed byte, not for each victim. If large keys are rare, a small sample has none of
+    /// them, and many small keys would be evicted instead.
+    fn samples_factor(&self, run: &EvictionRun<'_>) -> u32 {
+        let ClockFormat::Lhd { .. } = run.clock.format else { return 1 };
+        (self.victim_bytes * MEAN_SAMPLES / self.recent_bytes.max(1)).clamp(1, SAMPLES_FACTOR_MAX) as u32
     }
 
     fn sample(&mut self, run: &EvictionRun<'_>, wanted: u32) {
@@ -136,6 +150,7 @@ impl Sampler {
         let score = run.score(entry)?;
         if let ClockFormat::Lhd { .. } = run.clock.format {
             self.lhd_samples.add_key(run.clock.lhd.history(entry.lru()));
+            self.recent_bytes = self.recent_bytes - self.recent_bytes / MEAN_SAMPLES + entry.memory_bytes() as u64;
         }
         Some(score)
     }
