@@ -73,6 +73,12 @@ impl DataClaim {
     }
 }
 
+impl ReceivedClaim {
+    pub(super) fn offset(&self) -> Option<u64> {
+        self.claim.history().map(|history| history.end.offset)
+    }
+}
+
 impl StoredClaim {
     /// Returns true if this claim has all data of the best claim. At least one claim of each group passes this test.
     fn is_best_of(&self, others: &[&StoredClaim]) -> bool {
@@ -280,7 +286,7 @@ impl ClusterState {
     }
 
     /// Returns true until one node timeout has passed since the start of this node.
-    fn has_just_started(&self) -> bool {
+    pub(super) fn has_just_started(&self) -> bool {
         !self.has_started() || self.environment.now_ms < self.started_ms + self.settings.node_timeout_ms
     }
 

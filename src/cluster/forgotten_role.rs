@@ -10,7 +10,7 @@
 //! The node must take the epoch and the slots together. With only the epoch, it would take back slots that have moved away.
 
 use super::message::{Header, cairn_flag};
-use super::node::{Node, NodeKey};
+use super::node::{Node, NodeKey, flag};
 use super::own_data::OwnData;
 use super::state::ClusterState;
 use super::step::Action;
@@ -47,21 +47,37 @@ impl ClusterState {
         self.has_resumed_role && self.settings.replica_acks == 0 && self.has_slots_or_imports()
     }
 
-    /// Returns the replicas that may have the writes since the promotion that this primary has forgotten.
+    /// Returns the nodes that may have the writes since the promotion that this primary has forgotten.
     pub(super) fn replicas_with_later_writes(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
-        let may_have_writes = |node: &Node| {
-            let has_gap = node.has_announced(cairn_flag::LACKS_WRITES);
-            !node.is_failed() && !has_gap && !node.has_announced(cairn_flag::DECLINES_TAKEOVER)
+        let may_have_writes = |node: &Node| match node.cairn_flags {
+            // This node has sent nothing yet, so its role is unknown.
+            None => node.shard_id == self.myself().shard_id && !node.has(flag::MYSELF | flag::SUSPECTED),
+            Some(_) => {
+                let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
+                node.primary == Some(self.myself) && !has_gap
+            }
         };
-        self.replicas_of(self.myself).filter(move |(_, node)| self.awaits_successor() && may_have_writes(node))
+        let nodes = self.awaits_successor().then(|| self.nodes()).into_iter().flatten();
+        nodes.filter(move |(_, node)| !node.is_failed() && may_have_writes(node))
+    }
+
+    /// Returns true if this primary waits for a successor, and another replica may have more data than `replica`. As in
+    /// an election, a replica that has synced since its start comes first.
+    pub(super) fn has_better_successor(&self, replica: &Node) -> bool {
+        let progress = |node: &Node| (node.offset, node.data_claim.as_ref().and_then(|claim| claim.offset()));
+        // The first heartbeats of a node have no claim.
+        let is_unknown =
+            |node: &Node| node.cairn_flags.is_none() || self.has_just_started() && progress(node) == (0, None);
+        let mut others = self.replicas_with_later_writes().filter(|(_, node)| node.id != replica.id);
+        others.any(|(_, other)| is_unknown(other) || progress(other) > progress(replica))
     }
 
     /// Returns what an operator can do, if no replica takes over from this primary by itself.
     pub(super) fn advice_for_successor(&self) -> Option<String> {
-        let (_, replica) = self.replicas_with_later_writes().next()?;
+        let (_, replica) = self.replicas_with_later_writes().find(|(_, node)| !self.has_better_successor(node))?;
         Some(format!(
             "The shard is down, because the directory of this node is older than its promotion. Send CLUSTER FAILOVER \
-             FORCE to a replica, such as {}.",
+             FORCE to the replica {}.",
             replica.id
         ))
     }

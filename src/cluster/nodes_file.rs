@@ -170,6 +170,8 @@ impl ClusterState {
             let read = if line[0] == "vars" { state.read_variables(&line[1..]) } else { state.read_relations(line) };
             read.ok_or_else(|| fail(at, "invalid primary, slot or variable"))?;
         }
+        // A shard without an in-sync set has no other reason to store a doubt.
+        state.has_resumed_role = state.own_data == OwnData::Doubtful && state.in_sync_set(state.myself()).is_none();
         if state.nodes().any(|(_, node)| node.has(flag::MYSELF) != (node.id == id)) {
             return Err("exactly one node must have the flag myself".into());
         }

@@ -50,7 +50,8 @@ impl ClusterState {
     /// Returns true if nodes.conf must say that this node lacks writes. Otherwise the next process could trust the
     /// valid position of an outdated log.
     pub(super) fn must_store_doubt(&self) -> bool {
-        (self.own_data == OwnData::Doubtful || !self.settings.has_log) && self.in_sync_set(self.myself()).is_some()
+        let is_doubtful = self.own_data == OwnData::Doubtful || !self.settings.has_log;
+        is_doubtful && self.in_sync_set(self.myself()).is_some() || self.awaits_successor()
     }
 
     /// Returns true if this node tells its primary that it lacks writes. Returns false during a full sync, which may
@@ -66,8 +67,8 @@ impl ClusterState {
     pub(super) fn set_own_data(&mut self, own_data: OwnData) {
         let is_changed = (self.own_data == OwnData::Doubtful) != (own_data == OwnData::Doubtful);
         self.own_data = own_data;
+        self.changes.commitment |= is_changed && (self.has_resumed_role || self.in_sync_set(self.myself()).is_some());
         self.has_resumed_role &= !own_data.is_complete();
-        self.changes.commitment |= is_changed && self.in_sync_set(self.myself()).is_some();
     }
 
     /// Call this after a sync, before the replica acknowledges anything. The primary then relies on this replica.
@@ -135,7 +136,7 @@ impl ClusterState {
     fn offer_slots(&mut self) {
         let is_ready = |node: &Node| {
             let is_known = node.has_announced(cairn_flag::IN_SYNC_SETS) && node.primary == Some(self.myself);
-            is_known && node.is_connected && node.is_candidate()
+            is_known && node.is_connected && node.is_candidate() && !self.has_better_successor(node)
         };
         let ready: Vec<NodeKey> = self.data_holders().filter(|(_, node)| is_ready(node)).map(|(key, _)| key).collect();
         if !ready.is_empty() && self.environment.now_ms < self.write_permission_until_ms() {

@@ -208,6 +208,30 @@ fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_ha
 }
 
 #[test]
+fn a_primary_from_before_its_promotion_hands_over_to_the_replica_with_the_most_data() {
+    for seed in 0..12 {
+        let mut world = cluster_with(seed, 1, 2, &settings(TIMEOUT_MS));
+        world.copy_directory(1);
+        world.administer(1, |state| state.fail_over(FailoverMode::Default)).unwrap();
+        world.run_until(RECOVERY_MS, |world| world.accepts_writes(1));
+        world.run(2000);
+        world.kill(2);
+        let replicated = write(&mut world);
+        world.run(1000);
+        world.restore_directory(1);
+        if seed % 2 == 0 {
+            world.kill(0);
+            world.start(0);
+        }
+        if seed % 3 == 0 {
+            world.network.latencies_ms.extend([((0, 1), 300), ((1, 0), 300)]);
+        }
+        [2, 1].into_iter().for_each(|id| world.start(id));
+        assert_recovers(&mut world, replicated);
+    }
+}
+
+#[test]
 fn a_primary_from_before_its_promotion_continues_if_its_replica_has_lost_its_data() {
     let (mut world, _) = restored_before_promotion(3, 1, false);
     world.kill(0);
@@ -220,8 +244,11 @@ fn a_primary_from_before_its_promotion_waits_for_a_replica_that_needs_an_operato
     let (mut world, replicated) = restored_before_promotion(3, 1, false);
     let settings = Settings { no_failover: true, ..world.machines[0].settings.clone() };
     world.administer(0, |state| state.set_settings(settings));
-    world.start(3);
-    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    for _ in 0..2 {
+        world.kill(3);
+        world.start(3);
+        assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    }
     assert!(world.machines[3].state.as_ref().unwrap().advice().is_some_and(|text| text.contains("CLUSTER FAILOVER")));
     world.administer(0, |state| state.fail_over(FailoverMode::Force)).unwrap();
     assert_recovers(&mut world, replicated);
