@@ -89,7 +89,7 @@ def main() -> None:
     for row in rows:
         if any(re.search(arguments.match, figure.name) for figure in row.figures):
             for result in measure(row, PEERS | builds if row.has_peers else builds, load, arguments.rounds):
-                print(result.line(), flush=True)
+                print(result.line() + result.remarks(), flush=True)
                 results.append(result)
     if not arguments.match and not arguments.before and arguments.rounds > 1:
         report.write(results, arguments.rounds, ROOT / "docs" / ("costs.md" if arguments.details else "benchmarks.md"))

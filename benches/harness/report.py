@@ -8,7 +8,7 @@ from statistics import median
 from . import machine, speed
 from .row import Figure
 
-HEAD = "| work | unit | Redis 8.8 | Valkey 9.1 | Cairn | ratio | target |\n|---|---|---:|---:|---:|---:|---|"
+HEAD = "| work | unit | Redis 8.8 | Valkey 9.1 | Cairn | ratio |\n|---|---|---:|---:|---:|---:|"
 NEXT_HEADING = "\n## "
 
 
@@ -36,17 +36,21 @@ class Result:
         return round(max(_median_ratio(self.cairn, peer) for peer in (self.redis, self.valkey)), 2)
 
     def line(self) -> str:
-        figure, verdict = self.figure, ""
+        values = " | ".join(map(_median_text, (self.redis, self.valkey, self.cairn)))
+        # A figure with the unit x compares each server with itself.
+        has_ratio = self.figure.unit != "x" and min((*self.redis, *self.valkey), default=0) > 0
+        ratio = f"{self.ratio:.2f} x" if has_ratio else ""
+        return f"| {self.figure.name} | {self.figure.unit} | {values} | {ratio} |"
+
+    def remarks(self) -> str:
+        """Compares Cairn with its target and with the earlier build. The manual has neither."""
+        figure, text = self.figure, ""
         if figure.target is not None:
             value, unit = (median(self.cairn), figure.unit) if figure.is_absolute else (self.ratio, "x")
-            verdict = f"{figure.target} {unit}: {'met' if value <= figure.target else '**missed**'}"
-        values = " | ".join(map(_median_text, (self.redis, self.valkey, self.cairn)))
-        earlier = self.earlier_cairn
-        change = f" {_median_ratio(self.cairn, earlier):.2f} x of the earlier build" if earlier else ""
-        # A figure with the unit x compares each server with itself.
-        has_ratio = figure.unit != "x" and min((*self.redis, *self.valkey), default=0) > 0
-        ratio = f"{self.ratio:.2f} x" if has_ratio else ""
-        return f"| {figure.name} | {figure.unit} | {values} | {ratio} | {verdict} |{change}"
+            text += f" target {figure.target} {unit}: {'met' if value <= figure.target else 'MISSED'}."
+        if self.earlier_cairn:
+            text += f" {_median_ratio(self.cairn, self.earlier_cairn):.2f} x of the earlier build."
+        return text
 
 
 def write(results: Sequence[Result], round_count: int, page: Path) -> None:
