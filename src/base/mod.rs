@@ -28,6 +28,7 @@ pub mod random;
 #[cfg(test)]
 pub(crate) mod register_history;
 pub mod relocator;
+pub mod send_ring;
 pub mod sha1;
 pub mod slot_set;
 pub mod supervisor;

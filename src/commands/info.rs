@@ -512,6 +512,7 @@ fn stats(cx: &mut Cx<'_>, text: &mut InfoText) {
     text.field("dump_payload_sanitizations", 0);
     text.field("total_reads_processed", reads);
     text.field("total_writes_processed", engine.statistics.worker_total(|stats| stats.writes_processed.get()));
+    text.field("io_uring_writes_processed", engine.statistics.worker_total(|stats| stats.batched_writes.get()));
     let pipelines = engine.statistics.worker_total(|stats| stats.pipelines.count.get());
     let requests = engine.statistics.worker_total(|stats| stats.pipelines.requests.get());
     text.field("avg_pipeline_length_sum", requests);

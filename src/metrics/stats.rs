@@ -23,6 +23,8 @@ pub struct WorkerStats {
     pub dirty: Counter,
     pub reads_processed: Counter,
     pub writes_processed: Counter,
+    /// Writes through io_uring.
+    pub batched_writes: Counter,
     pub pipelines: PipelineCounts,
     pub key_uses: Box<KeyUseCounts>,
     /// Counters of each command, indexed by command id.
@@ -72,6 +74,7 @@ impl WorkerStats {
             dirty: Counter::zero(),
             reads_processed: Counter::zero(),
             writes_processed: Counter::zero(),
+            batched_writes: Counter::zero(),
             pipelines: PipelineCounts::default(),
             key_uses: Box::default(),
             commands: (0..command_count).map(|_| CommandStats::default()).collect(),
@@ -92,6 +95,7 @@ impl WorkerStats {
             &self.expired_fields,
             &self.reads_processed,
             &self.writes_processed,
+            &self.batched_writes,
             &self.pipelines.count,
             &self.pipelines.requests,
         ] {

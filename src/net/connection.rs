@@ -20,6 +20,7 @@ mod low_water_mark;
 mod output_buffer;
 mod read;
 mod replica_sender;
+pub(super) mod reply_batch;
 mod run;
 mod timer;
 mod write;
@@ -200,7 +201,7 @@ impl Connection {
             self.handle.set_waker(cx.waker().clone());
             self.is_waker_set = true;
         }
-        self.send_deferred(cx);
+        self.send_deferred(cx, &shared.executor.worker);
         if self.reset_low_water_mark().is_err() {
             return Poll::Ready(ConnectionEnd::Closed);
         }
@@ -210,6 +211,9 @@ impl Connection {
                 return Poll::Ready(ConnectionEnd::Closed);
             }
             let is_holding = self.held.is_some() && self.must_hold_replies(cx, &shared.executor);
+            if self.deferred.is_some() {
+                return Poll::Pending;
+            }
             if self.awaited_ticket.is_some() {
                 match self.poll_fsync(cx, shared) {
                     Poll::Pending => return Poll::Pending,

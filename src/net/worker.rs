@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::connection::{Connection, ConnectionTask};
+use super::connection::{Connection, ConnectionTask, reply_batch};
 use super::links::migrate::MigrateClient;
 use super::socket::AcceptedSocket;
 use crate::acl::user::SharedUser;
 use crate::base::process;
+use crate::base::send_ring::SendRing;
 use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
 use crate::engine::replicas::local_sender;
@@ -30,6 +31,9 @@ pub const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// A busy runtime checks the sockets after this many polls. A connection needs up to three: to read, to run and to reply.
 const POLLS_PER_SOCKET_CHECK: u32 = 191;
+
+/// After a worker wakes up, it does not count as busy for this many reads.
+const IDLE_READS_MAX: u32 = 3;
 
 /// Stack size of a worker. It must be large enough for values of scripts with 1000 nested levels.
 const STACK_BYTES: usize = 8 << 20;
@@ -128,6 +132,11 @@ pub fn start(
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),
             };
+            match engine.config.load().io_uring.then(SendRing::new) {
+                Some(Ok(ring)) => reply_batch::enable(ring),
+                Some(Err(error)) if index == 0 => tracing::info!("Cairn runs without io_uring: {error}"),
+                _ => {}
+            }
             let executor = Executor::new(Worker::new(engine.clone(), index), lookup.clone());
             let shared = Rc::new(RefCell::new(WorkerShared::new(executor)));
             // This fails only if the start of the server has failed. Then the process ends.
@@ -179,11 +188,16 @@ thread_local! {
     static READS_SINCE_WAIT: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Counts a read of new input. Returns the number of such reads since this worker last had no task to poll.
+/// Counts a read of new input.
 #[inline]
-pub(super) fn count_read() -> u32 {
+pub(super) fn count_read() {
     READS_SINCE_WAIT.set(READS_SINCE_WAIT.get().saturating_add(1));
-    READS_SINCE_WAIT.get()
+}
+
+/// Returns true if this worker has read new input several times since it last had no task to poll.
+#[inline]
+pub(super) fn is_busy() -> bool {
+    READS_SINCE_WAIT.get() > IDLE_READS_MAX
 }
 
 /// Starts a task for each new connection. Returns when the inbox closes.

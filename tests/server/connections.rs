@@ -2,6 +2,7 @@
 
 pub mod endings;
 mod order;
+mod reply_batches;
 mod statistics;
 
 use std::time::{Duration, Instant};

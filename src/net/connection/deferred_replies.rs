@@ -1,25 +1,30 @@
 //! Lets the other ready connections of the worker run their requests before this one sends its replies.
 //!
 //! The worker then writes to all these sockets in a row. So a client with several connections wakes up only once, and
-//! the code of the kernel stays in the CPU cache. Nothing waits for a timer or for new input.
+//! the code of the kernel stays in the CPU cache. With io_uring, all these writes need one system call (`reply_batch.rs`).
+//! Nothing waits for a timer or for new input.
 //!
 //! Deferred replies come before all other output of the connection. Its next poll sends them first.
 
+use std::os::fd::AsRawFd;
 use std::task::Context;
 
 use super::Connection;
+use super::reply_batch::BatchedReplies;
 use super::write::clear_output;
+use crate::engine::Worker;
 use crate::engine::attachments::Attachments;
 use crate::execution::Executor;
+use crate::net::worker;
 
 /// Longer replies are sent at once, because deferred replies need a copy. The limit excludes the attachments.
 const DEFERRED_BYTES_MAX: usize = 8 * 1024;
 /// Longer attachments are sent at once. While a string waits, a change of its key would copy it.
 const DEFERRED_ATTACHMENT_BYTES_MAX: usize = 256 * 1024;
 
-pub(super) struct DeferredReplies {
-    bytes: Vec<u8>,
-    attachments: Attachments,
+pub(super) enum DeferredReplies {
+    Batched(BatchedReplies),
+    Separate { bytes: Vec<u8>, attachments: Attachments },
 }
 
 impl Connection {
@@ -35,7 +40,8 @@ impl Connection {
         if self.can_write() {
             self.count_output(self.session.output_len(output), &executor.worker);
             let attachments = std::mem::take(&mut self.session.attachments);
-            self.deferred = Some(DeferredReplies { bytes: output.clone(), attachments });
+            let batched = self.add_to_batch(output, &attachments);
+            self.deferred = batched.or_else(|| Some(DeferredReplies::Separate { bytes: output.clone(), attachments }));
             cx.waker().wake_by_ref();
         } else {
             self.send_replies(cx, output, executor);
@@ -43,20 +49,48 @@ impl Connection {
         clear_output(output);
     }
 
+    /// Sends replies that were held. A busy worker adds them to its batch instead.
+    pub(super) fn send_released(&mut self, cx: &mut Context<'_>, bytes: &mut Vec<u8>, attachments: Attachments) {
+        if worker::is_busy() && bytes.len() <= DEFERRED_BYTES_MAX && self.can_write() && self.can_defer(cx) {
+            self.deferred = self.add_to_batch(bytes, &attachments);
+        }
+        match self.deferred {
+            Some(_) => cx.waker().wake_by_ref(),
+            None => self.write_or_take(cx, bytes, attachments),
+        }
+    }
+
     #[inline]
-    pub(super) fn send_deferred(&mut self, cx: &mut Context<'_>) {
-        let Some(DeferredReplies { mut bytes, attachments }) = self.deferred.take() else { return };
-        if attachments.is_empty() {
-            self.write_or_queue(cx, &bytes)
-        } else {
-            self.write_or_take(cx, &mut bytes, attachments)
+    fn add_to_batch(&self, bytes: &[u8], attachments: &Attachments) -> Option<DeferredReplies> {
+        if !attachments.is_empty() || self.socket.has_tls() {
+            return None;
+        }
+        BatchedReplies::add(self.socket.output_ref().as_raw_fd(), bytes).map(DeferredReplies::Batched)
+    }
+
+    #[inline]
+    pub(super) fn send_deferred(&mut self, cx: &mut Context<'_>, worker: &Worker) {
+        match self.deferred.take() {
+            None => {}
+            Some(DeferredReplies::Batched(replies)) => {
+                replies.send_batch(&worker.stats);
+                self.write_or_queue(cx, replies.unsent());
+            }
+            Some(DeferredReplies::Separate { mut bytes, attachments }) => {
+                self.write_or_take(cx, &mut bytes, attachments)
+            }
         }
     }
 
     /// Like [`Connection::send_deferred`], but does not use the runtime.
     pub(super) fn write_deferred(&mut self) {
-        let Some(DeferredReplies { mut bytes, attachments }) = self.deferred.take() else { return };
-        self.unsent.take_output(&mut bytes, attachments, 0);
+        match self.deferred.take() {
+            None => return,
+            Some(DeferredReplies::Batched(replies)) => self.unsent.push(replies.unsent()),
+            Some(DeferredReplies::Separate { mut bytes, attachments }) => {
+                self.unsent.take_output(&mut bytes, attachments, 0);
+            }
+        }
         // After an error, the next poll gets the same error.
         let _ = self.write_unsent();
     }

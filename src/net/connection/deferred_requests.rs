@@ -12,8 +12,6 @@ use super::run::{parse_limits, reuse_allocation};
 use crate::net::worker::{self, WorkerShared};
 use crate::resp::parser::{self, Parsed};
 
-/// After the worker wakes up, the requests of this many reads run at once.
-const UNDEFERRED_READS: u32 = 3;
 /// A long pipeline gains nothing from waiting, because it has enough keys of its own to prefetch.
 const SHORT_INPUT_BYTES_MAX: usize = 512;
 
@@ -21,8 +19,9 @@ impl Connection {
     /// Stores new input for the next poll, if the worker is busy. Returns false if the input must run now.
     #[inline]
     pub(super) fn defer_requests(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared, input: &[u8]) -> bool {
-        shared.is_deferring = shared.is_deferring
-            || worker::count_read() > UNDEFERRED_READS && input.len() <= SHORT_INPUT_BYTES_MAX && self.can_defer(cx);
+        worker::count_read();
+        shared.is_deferring =
+            shared.is_deferring || worker::is_busy() && input.len() <= SHORT_INPUT_BYTES_MAX && self.can_defer(cx);
         if !self.defer_with_others(cx, shared) {
             return false;
         }

@@ -104,7 +104,7 @@ fn a_closed_pipeline_does_not_wait_for_replicas_without_end() {
     wait_for_clients(&mut control, "connected_clients", 1);
 }
 
-fn start_replica(primary: &Server) -> Server {
+pub fn start_replica(primary: &Server) -> Server {
     check(&mut primary.client(), "CONFIG SET repl-diskless-sync-delay 0");
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &primary.port().to_string()]);
     wait_for_link(&mut replica.client());

@@ -1,0 +1,97 @@
+//! Writes to many sockets with one system call, through io_uring.
+//!
+//! No write waits for its socket, and each call returns only after all its writes have ended. So the kernel keeps no
+//! buffer and no socket between two calls.
+
+#![allow(unsafe_code)]
+
+use std::io;
+use std::os::fd::RawFd;
+
+use io_uring::{IoUring, opcode, types};
+
+/// Maximum number of writes in one call.
+pub const WRITES_MAX: usize = 64;
+
+pub struct SendRing(IoUring);
+
+impl SendRing {
+    /// Fails before Linux 5.12, and if io_uring is forbidden, as in most containers.
+    pub fn new() -> io::Result<SendRing> {
+        let ring = IoUring::new(WRITES_MAX as u32)?;
+        if ring.params().is_feature_native_workers() {
+            Ok(SendRing(ring))
+        } else {
+            Err(io::ErrorKind::Unsupported.into())
+        }
+    }
+
+    /// Writes once to each socket. Calls `on_sent` with the index and the number of bytes of each successful write.
+    ///
+    /// Returns the ring if it still works. Otherwise the writes without a call of `on_sent` have sent nothing.
+    pub fn send<'a>(
+        mut self,
+        writes: impl ExactSizeIterator<Item = (RawFd, &'a [u8])>,
+        mut on_sent: impl FnMut(usize, usize),
+    ) -> io::Result<SendRing> {
+        let mut open_count = writes.len();
+        assert!(open_count <= WRITES_MAX);
+        let mut queue = self.0.submission();
+        for (index, (socket, bytes)) in writes.enumerate() {
+            let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+            let write = opcode::Send::new(types::Fd(socket), bytes.as_ptr(), len);
+            let entry = write.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build().user_data(index as u64);
+            // SAFETY: the bytes outlive this call. When it returns, the kernel has completed the entry, or it has not
+            // taken the entry and the ring is dropped.
+            unsafe { queue.push(&entry) }.expect("the queue was empty");
+        }
+        drop(queue);
+        while open_count > 0 {
+            let result = self.0.submit_and_wait(open_count);
+            for completion in self.0.completion() {
+                open_count -= 1;
+                if let Ok(count) = usize::try_from(completion.result()) {
+                    on_sent(completion.user_data() as usize, count);
+                }
+            }
+            if let Err(error) = result
+                && error.kind() != io::ErrorKind::Interrupted
+                && self.0.submission().len() == open_count
+            {
+                return Err(error);
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::os::fd::AsRawFd;
+    use std::os::unix::net::UnixStream;
+
+    use super::*;
+
+    #[test]
+    fn a_full_or_closed_socket_delays_no_other_write() {
+        let Ok(mut ring) = SendRing::new() else { return eprintln!("This system has no io_uring.") };
+        let [(open, mut reader), (mut full, _idle), (closed, _), (short, _slow)] =
+            [(); 4].map(|()| UnixStream::pair().unwrap());
+        full.set_nonblocking(true).unwrap();
+        while full.write(&[0; 4096]).is_ok() {}
+        closed.shutdown(std::net::Shutdown::Write).unwrap();
+        let long = vec![7; 16 << 20];
+        for round in 0..2 * WRITES_MAX {
+            let mut sent = [None; 4];
+            let writes = [(&full, &b"one"[..]), (&closed, b"two"), (&open, b"three"), (&short, &long)];
+            let writes = writes.into_iter().map(|(socket, bytes)| (socket.as_raw_fd(), bytes));
+            ring = ring.send(writes, |index, count| sent[index] = Some(count)).unwrap();
+            assert_eq!(sent[..3], [None, None, Some(5)]);
+            assert_eq!(sent[3].is_some_and(|count| (1..long.len()).contains(&count)), round == 0);
+            let mut received = [0; 5];
+            reader.read_exact(&mut received).unwrap();
+            assert_eq!(&received, b"three");
+        }
+    }
+}
