@@ -45,9 +45,9 @@ def _numbers(data: bytes) -> Requests:
     return ((int(word), VALUE_BYTES) for word in data.split() if word.isdigit())
 
 
-def _columns(key: int, size: int, data: bytes) -> Requests:
+def _columns(data: bytes, *, key_column: int, size_column: int) -> Requests:
     rows = (line.replace(b",", b" ").split() for line in data.splitlines() if line[:1].isdigit())
-    return ((int(row[key]), int(row[size])) for row in rows)
+    return ((int(row[key_column]), int(row[size_column])) for row in rows)
 
 
 TRACES: dict[str, Callable[[bytes], Requests]] = {
@@ -57,9 +57,9 @@ TRACES: dict[str, Callable[[bytes], Requests]] = {
     "w106.trace": partial(_binary, ">I"),
     "multi3.trace": _numbers,
     "sprite.trace": _numbers,
-    "request.trace": partial(_columns, 1, 2),
+    "request.trace": partial(_columns, key_column=1, size_column=2),
     "scarab-recs.trace": partial(_binary, ">Q"),
-    "cloudPhysicsIO.csv": partial(_columns, 4, 3),
+    "cloudPhysicsIO.csv": partial(_columns, key_column=4, size_column=3),
 }
 
 
@@ -85,6 +85,7 @@ def replay(path: Path, servers: list[Server]) -> list[float]:
                 replies = [reader.readline() for _ in keys]
                 if not all(reply.startswith((b"+OK", b"$-1", b"-OOM")) for reply in replies):
                     raise HarnessError(f"{servers[at].program.name} has replied {replies}")
+                # SET NX replies with null if the key exists. That is a hit.
                 misses[at] += len(keys) - replies.count(b"$-1\r\n")
             time.sleep(max(0.0, began + first / REQUESTS_PER_S - time.monotonic()))
     return [count / len(requests) for count in (*misses, len(sizes))]

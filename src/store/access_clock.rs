@@ -107,7 +107,7 @@ impl AccessClock {
             ClockFormat::Lfu(lfu_config) => {
                 self.with_counter(increment_counter(self.lfu_counter(lru), lfu_config.log_factor, random_below))
             }
-            ClockFormat::Lhd { .. } => self.lhd.after_use(lru),
+            ClockFormat::Lhd { .. } => self.lhd.after_use(lru, random_below),
         }
     }
 

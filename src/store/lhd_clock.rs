@@ -2,14 +2,18 @@
 //!
 //! ```text
 //! 21 bits   tick of the creation or of the last late use, wraps around
-//!  3 bits   class: 0 = no use, 1 = one early use, 2 = more early uses, 3 to 5 = one, two or more late uses
+//!  3 bits   class: 0 = no use, 1 = one early use, 2 = more early uses, 3 to 5 = one, two or more late uses,
+//!           6 and 7 = a hot key of class 2 or 5
 //! ```
 //! Time is counted in lookups: 64 *ticks* pass while the server looks up as many keys as it has. So the policy behaves
 //! the same at each request rate, and the keys of an idle server do not age.
 //!
-//! A use within 16 ticks is *early*. Such uses often belong to one task of a client, such as SET and then EXPIRE, and say
-//! little about the future. They keep the tick, so most uses of a hot key write nothing. Other uses are *late*. A key is
-//! *proven* from class 2 on.
+//! A use is *early* if the key is less than 16 ticks old. Such uses often belong to one task of a client, such as SET and
+//! then EXPIRE, and say little about the future. So they do not reset the age. Other uses are *late*. A key is *proven*
+//! from class 2 on.
+//!
+//! After about eight more early uses, a proven key becomes *hot*, until its next late use. Each use of a hot key resets its
+//! age, so the age shows how often the key is used. Otherwise a large key would be evicted however many hits it has.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -23,6 +27,14 @@ const TICK_MASK: u32 = (1 << TICK_BITS) - 1;
 const TICKS_PER_KEYSPACE: u64 = 64;
 const EARLY_TICKS: u32 = 16;
 pub const FIRST_PROVEN_CLASS: usize = 2;
+const FIRST_LATE_CLASS: usize = 3;
+const LAST_CLASS: usize = USE_CLASSES - 1;
+const HOT_EARLY_CLASS: usize = 6;
+const HOT_LATE_CLASS: usize = 7;
+const EARLY_USES_UNTIL_HOT: u64 = 8;
+/// The stored bits of class 0. A new key has the same bits with LFU, so a change from LFU keeps the order of most keys.
+const CLASS_OFFSET: u32 = 5;
+const CLASS_MASK: u32 = (1 << CLASS_BITS) - 1;
 /// A batch keeps its tick while other workers advance. A key that is up to this far ahead counts as new.
 const LAG_TICKS_MAX: u32 = 1 << 14;
 /// A tick has at least this many lookups, so that workers rarely change the shared time.
@@ -35,6 +47,7 @@ const _: () = assert!(AGE_GROUPS == 1 + 2 * (TICK_BITS - EARLY_TICKS.ilog2()) as
 pub struct KeyHistory {
     pub class: usize,
     pub age_ticks: u32,
+    pub is_hot: bool,
 }
 
 impl KeyHistory {
@@ -64,24 +77,40 @@ pub struct LhdClock {
 impl LhdClock {
     #[inline]
     pub(super) fn for_new_key(self) -> u32 {
-        self.tick << CLASS_BITS
+        self.with_class(0)
     }
 
-    /// After a change of the policy, `clock` can have another format. The result is then arbitrary, but valid.
+    #[inline]
+    fn with_class(self, class: usize) -> u32 {
+        self.tick << CLASS_BITS | (class as u32 + CLASS_OFFSET) & CLASS_MASK
+    }
+
+    /// After a change of the policy, `clock` can have another format. The result is then inexact, but valid.
     #[inline]
     pub fn history(self, clock: u32) -> KeyHistory {
-        let class = (clock as usize % (1 << CLASS_BITS)).min(USE_CLASSES - 1);
         let shifted_age = (self.tick + LAG_TICKS_MAX).wrapping_sub(clock >> CLASS_BITS) & TICK_MASK;
-        KeyHistory { class, age_ticks: shifted_age.saturating_sub(LAG_TICKS_MAX) }
+        let age_ticks = shifted_age.saturating_sub(LAG_TICKS_MAX);
+        let (class, is_hot) = match (clock.wrapping_sub(CLASS_OFFSET) & CLASS_MASK) as usize {
+            HOT_EARLY_CLASS => (FIRST_PROVEN_CLASS, true),
+            HOT_LATE_CLASS => (LAST_CLASS, true),
+            class => (class, false),
+        };
+        KeyHistory { class, age_ticks, is_hot }
     }
 
+    /// `random_below(n)` must return a random number below `n`.
     #[inline]
-    pub(super) fn after_use(self, clock: u32) -> u32 {
-        let KeyHistory { class, age_ticks } = self.history(clock);
-        if age_ticks < EARLY_TICKS {
-            return clock + u32::from(class < FIRST_PROVEN_CLASS);
+    pub(super) fn after_use(self, clock: u32, random_below: impl FnOnce(u64) -> u64) -> u32 {
+        let KeyHistory { class, age_ticks, is_hot } = self.history(clock);
+        if age_ticks >= EARLY_TICKS {
+            self.with_class((class + 1).clamp(FIRST_LATE_CLASS, LAST_CLASS))
+        } else if class < FIRST_PROVEN_CLASS {
+            LhdClock { tick: clock >> CLASS_BITS }.with_class(class + 1)
+        } else if is_hot || random_below(EARLY_USES_UNTIL_HOT) == 0 {
+            self.with_class(if class < FIRST_LATE_CLASS { HOT_EARLY_CLASS } else { HOT_LATE_CLASS })
+        } else {
+            clock
         }
-        self.for_new_key() | (class.max(FIRST_PROVEN_CLASS) + 1).min(USE_CLASSES - 1) as u32
     }
 
     /// Counts a use of a key whose access clock was `clock`.
@@ -160,7 +189,7 @@ mod tests {
             let ages = ages_of_group(group);
             assert_eq!(ages.start, next);
             for age_ticks in [ages.start, ages.end - 1] {
-                assert_eq!(KeyHistory { class: 0, age_ticks }.age_group(), group);
+                assert_eq!(KeyHistory { class: 0, age_ticks, is_hot: false }.age_group(), group);
             }
             next = ages.end;
         }
@@ -173,7 +202,7 @@ mod tests {
             let (mut clock, counts) = (at(start).for_new_key(), KeyUseCounts::default());
             let histories = [1, 2, 15, 16, 17, 40, 80, 120].map(|ticks| {
                 at(start + ticks).count_use(clock, &counts);
-                clock = at(start + ticks).after_use(clock);
+                clock = at(start + ticks).after_use(clock, |_| 1);
                 let history = at(start + ticks).history(clock);
                 (history.class, history.age_ticks)
             });
@@ -185,8 +214,20 @@ mod tests {
     }
 
     #[test]
+    fn a_hot_key_has_the_age_of_its_last_use_until_a_late_use() {
+        let mut clock = at(0).for_new_key();
+        let histories = [(1, 0), (2, 0), (3, 0), (18, 1), (40, 1), (41, 0)].map(|(tick, random)| {
+            clock = at(tick).after_use(clock, |_| random);
+            let KeyHistory { class, age_ticks, is_hot } = at(tick).history(clock);
+            (class, age_ticks, is_hot)
+        });
+        let wanted = [(1, 1, false), (2, 2, false), (2, 0, true), (2, 0, true), (3, 0, false), (5, 0, true)];
+        assert_eq!(histories, wanted);
+    }
+
+    #[test]
     fn a_key_from_a_later_batch_of_another_worker_is_new() {
-        assert_eq!(at(5).history(at(700).for_new_key()), KeyHistory { class: 0, age_ticks: 0 });
+        assert_eq!(at(5).history(at(700).for_new_key()), KeyHistory { class: 0, age_ticks: 0, is_hot: false });
     }
 
     #[test]

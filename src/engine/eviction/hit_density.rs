@@ -4,8 +4,9 @@
 //! The expectation is learned for each class and each group of ages (`store/lhd_clock.rs`). Workers count the hits. The
 //! samples of eviction show how many keys wait in each group. So keys that expire or are deleted need no bookkeeping.
 //!
-//! A long scan would teach the model that no key is ever used again. So while almost no new key becomes proven, the
-//! unproven keys go first. They keep a quarter of the keys, in which a new working set can prove itself.
+//! A long scan would teach the model that no key is ever used again. During a scan, almost no key gets the uses that make
+//! it *proven*. Unproven keys are then evicted first, until they are only a quarter of all keys. This quarter leaves room
+//! for a new working set.
 //!
 //! The mutex guards the learning. Threads only try to lock it, and read the results without it.
 
@@ -19,14 +20,16 @@ use crate::store::lhd_clock::{FIRST_PROVEN_CLASS, KeyHistory, TICK_BITS, ages_of
 
 /// A thread reports its samples after this many evictions.
 const EVICTIONS_PER_REPORT: u64 = 128;
-/// The model learns this often while as many keys are evicted as the cache has.
-const LESSONS_PER_TURNOVER: u64 = 64;
-/// In the same time, the weight of earlier observations falls to this share.
+/// A *turnover* is the eviction of as many keys as the cache holds. The model is updated this many times in each turnover.
+const UPDATES_PER_TURNOVER: u64 = 64;
+/// In each turnover, the weight of earlier observations falls to this share.
 const KEPT_PER_TURNOVER: f32 = 0.75;
 /// The initial guess weighs as much as this many observed keys in each group.
 const GUESS_KEYS: f32 = 4.0;
 /// The guess for a key of class 0: its chance of a hit while its age grows by the factor e. Higher classes get multiples.
 const GUESSED_HITS: f32 = 0.2;
+/// The expected ticks until the next hit of a hot key that was just used.
+const HOT_TICKS_PER_HIT: f32 = 0.001;
 /// In a scan, fewer keys become proven than one for this many evictions.
 const SCAN_EVICTIONS_PER_PROOF: u64 = 32;
 /// In a scan, the unproven keys go first while they are more than one in this many.
@@ -48,9 +51,9 @@ pub(super) struct Samples {
 
 struct Learner {
     samples: Samples,
-    /// Number of evictions after which the next lesson is due.
+    /// Number of evictions after which the next update is due.
     evictions_due: u64,
-    /// The totals of the workers, and the time, at the last lesson.
+    /// The totals of the workers, and the time, at the last update.
     late_uses: UseTable<u64>,
     proven_keys: Option<u64>,
     ticks: u32,
@@ -111,7 +114,11 @@ impl HitDensity {
     #[inline]
     pub(super) fn score(&self, history: KeyHistory, bytes: usize) -> u64 {
         let goes_first = history.class < FIRST_PROVEN_CLASS && self.evicts_unproven_first.load(Ordering::Relaxed);
-        let ticks = f32::from_bits(self.ticks_per_hit[history.class][history.age_group()].load(Ordering::Relaxed));
+        let ticks = match history.age_group() {
+            // A tick may have ended just after the last use.
+            0 if history.is_hot => history.age_ticks.saturating_sub(1) as f32 + HOT_TICKS_PER_HIT,
+            group => f32::from_bits(self.ticks_per_hit[history.class][group].load(Ordering::Relaxed)),
+        };
         // The bits of positive floats have the order of their values.
         let cost = u64::from((ticks * bytes as f32).to_bits());
         (u64::from(goes_first) << u32::BITS | cost) << TICK_BITS | u64::from(history.age_ticks)
@@ -142,12 +149,12 @@ impl HitDensity {
 }
 
 impl Learner {
-    /// Adds the time since the last lesson to the observations. Returns true if the unproven keys must go first.
+    /// Adds the time since the last update to the observations. Returns true if the unproven keys must go first.
     fn learn(&mut self, engine: &Engine, is_volatile: bool) -> bool {
         let (samples, counts) = (std::mem::take(&mut self.samples), engine.keyspace.counts.estimate());
         engine.keyspace.lhd_time.set_key_count(counts.keys);
         let keys = if is_volatile { counts.expiring_keys } else { counts.keys }.max(1);
-        self.evictions_due = keys / LESSONS_PER_TURNOVER;
+        self.evictions_due = keys / UPDATES_PER_TURNOVER;
 
         let now = engine.keyspace.lhd_time.ticks();
         let ticks = now.wrapping_sub(std::mem::replace(&mut self.ticks, now));
@@ -170,7 +177,7 @@ impl Learner {
         }
 
         let total = engine.statistics.worker_total(|stats| stats.key_uses.proven_keys.get());
-        // The proofs before the first lesson may be from a time without evictions.
+        // The proofs before the first update may be from a time without evictions.
         let proofs = total.saturating_sub(self.proven_keys.replace(total).unwrap_or(total));
         let unproven: u64 = sampled[..FIRST_PROVEN_CLASS].iter().sum();
         proofs * SCAN_EVICTIONS_PER_PROOF < samples.evictions && unproven * SCAN_KEYS_DIVISOR > all_sampled
@@ -180,7 +187,8 @@ impl Learner {
 /// Returns the expected ticks for each hit, for a key of this class in each group. The key is assumed to stay until its
 /// hit, or until the age that gives the best result. So a key is kept through ages without hits, if many hits follow.
 fn ticks_per_hit(class: usize, observed: &[Observation; AGE_GROUPS]) -> [f32; AGE_GROUPS] {
-    // For each group: the chance that a key which enters it is hit in it, and its length in ticks.
+    // For each group: the chance that a key which enters it is hit in it, and its length in ticks. Early uses are not
+    // counted, so group 0 has no hits.
     let groups: [(f32, f32); AGE_GROUPS] = std::array::from_fn(|group| {
         let (ages, Observation { hits, key_ticks }) = (ages_of_group(group), observed[group]);
         let length = ages.len() as f32;
@@ -209,7 +217,7 @@ mod tests {
     #[test]
     fn without_observations_old_large_and_unused_keys_go_first() {
         let model = HitDensity::default();
-        let score = |class, age_ticks, bytes| model.score(KeyHistory { class, age_ticks }, bytes);
+        let score = |class, age_ticks, bytes| model.score(KeyHistory { class, age_ticks, is_hot: false }, bytes);
         assert!(score(3, 5000, 100) > score(3, 100, 100));
         assert!(score(3, 100, 10_000) > score(3, 100, 100));
         assert!(score(3, 100, 100) > score(5, 100, 100));

@@ -60,6 +60,28 @@ fn of_keys_with_equal_uses_the_large_ones_are_evicted() {
 }
 
 #[test]
+fn a_large_key_with_many_hits_stays() {
+    let ((_server, mut client), mut random) = (start_cache("allkeys-lhd"), Random::new(1));
+    let mut misses = 0;
+    for _ in 0..1500 {
+        misses += 1 - read(&mut client, [("large".into(), 100_000)].into_iter());
+        read(&mut client, (0..10).map(|_| (format!("key:{}", random.below(8000)), VALUE_BYTES)));
+    }
+    assert_eq!(misses, 1);
+}
+
+#[test]
+fn a_change_from_lfu_keeps_the_used_keys() {
+    let (_server, mut client) = start_cache("allkeys-lfu");
+    read(&mut client, keys("cold", 0..1400));
+    (0..40).for_each(|_| _ = read(&mut client, keys("hot", 0..300)));
+    check(&mut client, "CONFIG SET maxmemory-policy allkeys-lhd => +OK");
+    read(&mut client, keys("new", 0..1000));
+    let hits = read(&mut client, keys("hot", 0..300));
+    assert!(hits >= 280, "{hits}");
+}
+
+#[test]
 fn the_volatile_policy_keeps_keys_without_an_expiry() {
     let (_server, mut client) = start_cache("volatile-lhd");
     check(&mut client, "SETRANGE kept 100000 v");
