@@ -73,6 +73,18 @@ pub struct JobStatus {
     pub is_cancelled: bool,
     /// True if the current job has not fixed its content yet. Only a save does that.
     is_starting: bool,
+    flush_rule: FlushRule,
+}
+
+/// What a flush does to a save. It would have to copy all unsaved keys first, while all clients wait.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FlushRule {
+    #[default]
+    Waits,
+    /// A save point has started the save, and will start it again.
+    Cancels,
+    /// A flush has cancelled a save. The next one must end, or frequent flushes would prevent all saves.
+    HasCancelled,
 }
 
 impl JobStatus {
@@ -95,6 +107,7 @@ impl Default for JobStatus {
             consecutive_failures: 0,
             is_cancelled: false,
             is_starting: false,
+            flush_rule: FlushRule::default(),
         }
     }
 }
@@ -286,6 +299,33 @@ impl PersistenceState {
     /// Requests a job from the background threads. Returns an error if a job of this kind already exists.
     pub fn request(&self, kind: JobKind) -> Result<(), AlreadyRunning> {
         self.job(kind).status.lock().begin()?;
+        self.add_task(kind);
+        Ok(())
+    }
+
+    /// Like [`PersistenceState::request`], for a save that no client has asked for.
+    pub fn request_for_save_point(&self) -> Result<(), AlreadyRunning> {
+        let mut status = self.save.status.lock();
+        status.begin()?;
+        if status.flush_rule == FlushRule::Waits {
+            status.flush_rule = FlushRule::Cancels;
+        }
+        drop(status);
+        self.add_task(JobKind::Save);
+        Ok(())
+    }
+
+    /// Cancels the current save if a flush may do so. Returns true in that case.
+    pub fn cancel_save_for_flush(&self) -> bool {
+        let mut status = self.save.status.lock();
+        let cancels = status.flush_rule == FlushRule::Cancels;
+        if cancels {
+            (status.flush_rule, status.is_cancelled) = (FlushRule::HasCancelled, true);
+        }
+        cancels
+    }
+
+    fn add_task(&self, kind: JobKind) {
         let mut tasks = self.pending_tasks.lock();
         match kind {
             JobKind::Save => tasks.save = true,
@@ -293,7 +333,6 @@ impl PersistenceState {
             JobKind::Reload => tasks.reload = true,
         }
         self.task_added.notify_all();
-        Ok(())
     }
 
     /// Waits for the request of a save, and takes it. Returns false if the thread must stop.
@@ -365,6 +404,9 @@ impl PersistenceState {
         let mut status = self.job(kind).status.lock();
         let took_ms = status.started_ms.take().map_or(0, |started_ms| clock::unix_ms().saturating_sub(started_ms));
         status.is_starting = false;
+        if ok || status.flush_rule == FlushRule::Cancels {
+            status.flush_rule = FlushRule::Waits;
+        }
         // A cancelled job is no failure.
         if !std::mem::take(&mut status.is_cancelled) || ok {
             status.last_ok = ok;
@@ -439,6 +481,19 @@ impl PersistenceState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flush_cancels_only_the_first_attempt_of_a_save_point() {
+        let persistence = PersistenceState::default();
+        persistence.request(JobKind::Save).unwrap();
+        assert!(!persistence.cancel_save_for_flush());
+        persistence.finish_job(JobKind::Save, Ok(()));
+        for cancels in [true, false, true] {
+            persistence.request_for_save_point().unwrap();
+            assert_eq!((persistence.cancel_save_for_flush(), persistence.is_save_cancelled()), (cancels, cancels));
+            persistence.finish_job(JobKind::Save, if cancels { Err("cancelled".into()) } else { Ok(()) });
+        }
+    }
 
     #[test]
     fn one_job_of_a_kind_at_a_time() {

@@ -19,8 +19,9 @@ use crate::engine::Engine;
 use crate::engine::rdb_convert::to_rdb_value;
 use crate::log::checkpoint::Pacer;
 use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
+use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::{Item, LargeKey, StreamOrder, ValueHead};
-use crate::store::{DbIndex, EntryRef};
+use crate::store::{DbIndex, EntryRef, SlotGuard};
 
 /// Maximum number of threads. Each may use a quarter of a busy core, so four threads use one core.
 const THREADS_MAX: usize = 4;
@@ -49,6 +50,21 @@ impl KeyEncoder for RdbWriteOptions {
 
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
         self.encode_end(key, out);
+    }
+}
+
+/// The readers of a save.
+struct SaveObserver {
+    engine: Arc<Engine>,
+    readers: Arc<ReaderGroup>,
+}
+
+impl SlotObserver for SaveObserver {
+    fn before_change(&self, id: SlotId, slot: &mut SlotGuard<'_>, change: &Change) {
+        if matches!(change, Change::Slot) && self.engine.persistence.cancel_save_for_flush() {
+            self.readers.abandon();
+        }
+        self.readers.before_change(id, slot, change);
     }
 }
 
@@ -86,9 +102,10 @@ pub(super) fn write_snapshot<P: Pacer + Sync>(
         let slots = SlotId::all().filter(|slot| !unsaved.contains(*slot));
         let readers =
             Arc::new(ReaderGroup::new(keyspace, slots, thread_count, || Box::new(write_options(config, dialect))));
+        let observer = Arc::new(SaveObserver { engine: engine.clone(), readers: readers.clone() });
         // No command runs at this moment. So each transaction and each script is in the snapshot completely or not at all.
         let (observer, libraries) =
-            engine.change_feeds(|feeds| (feeds.add_observer(readers.clone()), engine.scripting.libraries.current()));
+            engine.change_feeds(|feeds| (feeds.add_observer(observer), engine.scripting.libraries.current()));
         // A move may have begun or ended meanwhile.
         if engine.unsaved_slots() == unsaved {
             break (readers, observer, libraries);

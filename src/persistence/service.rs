@@ -469,7 +469,7 @@ impl PersistenceService {
         let is_due = !self.has_refused_slots()
             && !self.is_shutting_down()
             && self.next_save_ms(config, changes).is_some_and(|at_ms| now_ms >= at_ms);
-        if is_due && now_ms >= failed_ms + SAVE_RETRY_MS && engine.persistence.request(JobKind::Save).is_ok() {
+        if is_due && now_ms >= failed_ms + SAVE_RETRY_MS && engine.persistence.request_for_save_point().is_ok() {
             tracing::info!("{changes} changes in {since_s} seconds. Saving...");
         }
     }

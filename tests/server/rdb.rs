@@ -453,3 +453,22 @@ fn a_background_save_has_no_write_that_follows_its_reply() {
         redis.client().wait_for("DBSIZE", &Reply::Integer(2));
     }
 }
+
+#[test]
+fn a_flush_cancels_the_save_of_a_save_point_and_the_next_save_ends() {
+    let server = Server::start();
+    let mut client = server.client();
+    // On a busy machine, a save can end before the flush arrives.
+    wait_until("a flush has cancelled a save", || {
+        check(&mut client, "CONFIG SET save \"\"\nDEBUG POPULATE 200000\nSET key value\nCONFIG SET save \"1 1\"");
+        let saves = client.info("persistence", "rdb_saves");
+        wait_until("a save has begun", || {
+            client.info("persistence", "rdb_bgsave_in_progress") == "1"
+                || client.info("persistence", "rdb_saves") != saves
+        });
+        check(&mut client, "FLUSHDB => +OK\nSET later value");
+        wait_until("a save has ended", || client.info("persistence", "rdb_changes_since_last_save") == "0");
+        server.log().contains("The background save was cancelled")
+    });
+    assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
+}

@@ -1,5 +1,7 @@
 //! A group of readers, one for each thread. All readers see their slots as they were at the same moment.
 
+use std::io;
+
 use super::{KeyEncoder, LiveReader};
 use crate::base::key_slot::SlotId;
 use crate::store::keyspace::{Change, SlotObserver};
@@ -29,6 +31,11 @@ impl ReaderGroup {
             LiveReader::of_slots(keyspace, own_slots, new_encoder(), reader_count)
         };
         ReaderGroup((0..reader_count).map(new_reader).collect())
+    }
+
+    /// Lets all reads fail. Changes then no longer wait for these readers.
+    pub fn abandon(&self) {
+        self.iter().for_each(|reader| reader.output.spool.fail(io::ErrorKind::Interrupted.into()));
     }
 
     pub fn iter(&self) -> std::slice::Iter<'_, LiveReader> {

@@ -1,7 +1,7 @@
 //! Starts saves, and records their results.
 //!
 //! A save reads the memory, and leaves out each write that follows its start. So FLUSHDB, FLUSHALL and SWAPDB must
-//! encode the unread keys first.
+//! encode the unread keys first. If a save point has started the save, they cancel it instead.
 
 use std::path::PathBuf;
 use std::sync::Arc;
