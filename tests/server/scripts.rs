@@ -297,3 +297,15 @@ fn many_ready_clients_get_their_replies_around_a_busy_script() {
     others.iter_mut().for_each(|client| client.shutdown_write());
     assert!(others.iter_mut().all(|client| client.reply() == value && client.read_until_closed().is_empty()));
 }
+
+#[test]
+fn a_write_reaches_the_replica_while_a_later_script_runs() {
+    // The script must not become busy, because its worker would then serve the replica.
+    let primary = Server::start_with(&["--io-threads", "1", "--busy-reply-threshold", "0"]);
+    let replica = crate::connections::endings::start_replica(&primary);
+    let (mut writer, mut reader) = (primary.client(), replica.client());
+    writer.run("SET key old");
+    writer.run("WAIT 1 0");
+    writer.send(b"SET key new\r\nEVAL \"while true do end\" 0\r\n");
+    wait_until("the replica has the write", || reader.run("GET key").text() == "new");
+}

@@ -20,11 +20,16 @@ pub(super) fn wake() -> bool {
     SENDER.with_borrow(|sender| sender.as_ref().inspect(|waker| waker.wake_by_ref()).is_some())
 }
 
-/// Sends the stream on all live links, each time that this thread has added to it. Needs its own task on a worker.
+/// Sends the stream on all live links. A long script calls this, because it delays the task of [`run`].
+pub fn send(engine: &Engine, stats: &WorkerStats) {
+    engine.replication.replicas.live_links.send_on_all(engine.feeds.replication_stream.end(), stats);
+}
+
+/// Calls [`send`] each time that this thread has added to the stream. Needs its own task on a worker.
 pub async fn run(engine: &Engine, stats: &WorkerStats) -> Infallible {
     std::future::poll_fn(|cx| {
         SENDER.with_borrow_mut(|sender| _ = sender.get_or_insert_with(|| cx.waker().clone()));
-        engine.replication.replicas.live_links.send_on_all(engine.feeds.replication_stream.end(), stats);
+        send(engine, stats);
         Poll::Pending
     })
     .await

@@ -12,6 +12,7 @@ use crate::base::key_slot::SlotId;
 use crate::cluster::topology::SlotOwner;
 use crate::engine::effect::{Effect, effect_bytes_for_request};
 use crate::engine::lock_timeout::LockTimeout;
+use crate::engine::replicas::local_sender;
 use crate::engine::script::flags::{ALLOW_CROSS_SLOT, ALLOW_OOM, EVAL_COMPAT_MODE, NO_WRITES, ScriptFlags};
 use crate::engine::script::{BusyScript, CallResult, Interrupt, Runnable, ScriptHost};
 use crate::engine::slot_reservations::SlotReservation;
@@ -61,6 +62,8 @@ pub struct ScriptContext<'c, 'a> {
     /// only `started_at` reads that clock.
     raw_start: RawTicks,
     start: Option<Ticks>,
+    /// True if the replicas have got the writes that this worker had made before the script.
+    has_sent_stream: bool,
     busy_script: Option<Arc<BusyScript>>,
     served_others_at: Option<Ticks>,
 }
@@ -95,6 +98,7 @@ impl<'c, 'a> ScriptContext<'c, 'a> {
             protocol: Protocol::Resp2,
             raw_start: clock::raw_ticks(),
             start: None,
+            has_sent_stream: false,
             busy_script: None,
             served_others_at: None,
             cx,
@@ -373,6 +377,9 @@ impl ScriptHost for ScriptContext<'_, '_> {
             let threshold_ms = self.cx.config().busy_reply_threshold;
             let started = self.started_at();
             let took_ms = clock::ticks().nanos_since(started) / 1_000_000;
+            if took_ms > 0 && !std::mem::replace(&mut self.has_sent_stream, true) {
+                local_sender::send(engine, &self.cx.worker.stats);
+            }
             if threshold_ms > 0 && took_ms >= threshold_ms as u64 {
                 self.register_busy_script(took_ms);
             }
