@@ -20,7 +20,7 @@ use crate::engine::persistence_state::{LogStatus, SCARCE_BYTES_MIN};
 const JOURNAL_PERCENT: u64 = 30;
 /// After the writes have ended, a checkpoint starts if the journal has this size. Then the log uses little extra space on
 /// the disk, and the next start of the server is fast.
-const SILENT_START_BYTES: u64 = 4 << 20;
+pub(super) const SILENT_START_BYTES: u64 = 4 << 20;
 /// A checkpoint starts when the journal uses this share of its available space, in percent. The remaining space is
 /// needed during the checkpoint: the checkpoint writes the changes again before it frees the journal, and clients
 /// continue to write.

@@ -4,15 +4,15 @@
 const PERIOD_MS: u64 = 5000;
 /// A light load appends at most this much in a period.
 const LIGHT_BYTES_MAX: u64 = 4 << 20;
-/// After a checkpoint for ended writes, the next pause must come this much later to count as an end. Otherwise a job that
-/// writes in short bursts would cause a checkpoint for each.
-const END_DISTANCE_MS: u64 = 600_000;
+/// After a checkpoint for `Ended`, a pause counts as `Light` for this long. Otherwise each short burst of writes would cause
+/// a checkpoint.
+const ENDED_INTERVAL_MS_MIN: u64 = 600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteActivity {
     Heavy,
     Light,
-    /// There was no write in the last period.
+    /// There was no write in the last period, and no recent checkpoint for this reason.
     Ended,
 }
 
@@ -38,7 +38,7 @@ impl ActivityWatch {
         }
         if now_ms < self.heavy_until_ms() {
             WriteActivity::Heavy
-        } else if now_ms < (self.appended_ms + PERIOD_MS).max(self.next_end_ms) {
+        } else if now_ms < self.ends_ms().max(self.next_end_ms) {
             WriteActivity::Light
         } else {
             WriteActivity::Ended
@@ -50,9 +50,14 @@ impl ActivityWatch {
         self.heavy_ms + PERIOD_MS
     }
 
+    /// Returns the time at which the writes so far count as ended, unless there was a recent checkpoint for this reason.
+    pub fn ends_ms(&self) -> u64 {
+        self.appended_ms + PERIOD_MS
+    }
+
     /// Records a checkpoint that has run because the writes had ended.
     pub fn note_final_checkpoint(&mut self, now_ms: u64) {
-        self.next_end_ms = now_ms + END_DISTANCE_MS;
+        self.next_end_ms = now_ms + ENDED_INTERVAL_MS_MIN;
     }
 }
 

@@ -6,6 +6,7 @@ use super::{PersistenceService, TICK_PERIOD, USAGE_PERIOD_MS};
 use crate::base::clock;
 use crate::engine::idle::SLEEP_MAX;
 use crate::engine::persistence_state::JobKind;
+use crate::persistence::checkpoint_tuning::SILENT_START_BYTES;
 
 /// The ticks continue for this long after a job. They free its disk space, update the status, and retry after an error.
 const SETTLE_MS: u64 = 2 * USAGE_PERIOD_MS;
@@ -23,8 +24,9 @@ impl PersistenceService {
         let is_saving = self.engine.persistence.is_running(JobKind::Save);
         let state = self.state.lock();
         let status = &state.log_status;
-        let ends_ms =
-            [state.activity.heavy_until_ms(), state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
+        let has_long_journal = status.checkpoint_due_bytes > SILENT_START_BYTES;
+        let writes_end_ms = if has_long_journal { state.activity.ends_ms() } else { state.activity.heavy_until_ms() };
+        let ends_ms = [writes_end_ms, state.saved_ms, state.checkpoint_failed_ms, status.last_checkpoint_ms];
         is_saving
             || state.log_retry_at_ms.is_some()
             || state.waiting_base_ms.is_some()
