@@ -28,35 +28,34 @@ impl SendRing {
 
     /// Writes once to each socket. Calls `on_sent` with the index and the number of bytes of each successful write.
     ///
-    /// Returns the ring if it still works. Otherwise the writes without a call of `on_sent` have sent nothing.
+    /// An error drops the ring. Each write that `on_sent` has not reported has then sent nothing.
     pub fn send<'a>(
         mut self,
-        writes: impl ExactSizeIterator<Item = (RawFd, &'a [u8])>,
+        writes: impl Iterator<Item = (RawFd, &'a [u8])>,
         mut on_sent: impl FnMut(usize, usize),
     ) -> io::Result<SendRing> {
-        let mut open_count = writes.len();
-        assert!(open_count <= WRITES_MAX);
         let mut queue = self.0.submission();
         for (index, (socket, bytes)) in writes.enumerate() {
             let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
             let write = opcode::Send::new(types::Fd(socket), bytes.as_ptr(), len);
             let entry = write.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build().user_data(index as u64);
-            // SAFETY: the bytes outlive this call. When it returns, the kernel has completed the entry, or it has not
-            // taken the entry and the ring is dropped.
-            unsafe { queue.push(&entry) }.expect("the queue was empty");
+            // SAFETY: the bytes outlive this call. With MSG_DONTWAIT, the kernel completes an entry as soon as it takes it.
+            // The call ends only after the kernel has taken all entries, or it drops the ring.
+            unsafe { queue.push(&entry) }.expect("there are at most WRITES_MAX writes");
         }
+        let mut pending_writes = queue.len();
         drop(queue);
-        while open_count > 0 {
-            let result = self.0.submit_and_wait(open_count);
+        while pending_writes > 0 {
+            let result = self.0.submit_and_wait(pending_writes);
             for completion in self.0.completion() {
-                open_count -= 1;
+                pending_writes -= 1;
                 if let Ok(count) = usize::try_from(completion.result()) {
                     on_sent(completion.user_data() as usize, count);
                 }
             }
             if let Err(error) = result
                 && error.kind() != io::ErrorKind::Interrupted
-                && self.0.submission().len() == open_count
+                && self.0.submission().len() == pending_writes
             {
                 return Err(error);
             }

@@ -1,6 +1,7 @@
 //! A primary can return with an old copy of nodes.conf. This copy can lack its promotion, its epoch, and moves of slots.
-//! Its replicas still follow it, so the shard has no primary unless this node takes its role back. It then serves
-//! neither clients nor replicas, and hands over. Without `replica-acks`, it learns only of a forgotten promotion.
+//! Its replicas still follow it, so the shard has no primary. The node therefore becomes the primary again, only to hand this
+//! role to a replica. Until then, it serves neither clients nor replicas. Without `replica-acks`, it can detect only a
+//! forgotten promotion.
 //!
 //! | source | what the node learns |
 //! |---|---|
@@ -17,14 +18,15 @@ use super::step::Action;
 use crate::base::slot_set::SlotSet;
 
 impl ClusterState {
-    /// Returns true if the primary of this node says that it follows this node. This node then keeps the epoch and the
-    /// slots of that primary, until it knows which of the two nodes is the primary.
+    /// Returns true if the sender and this node each name the other as their primary, and the directory of this node may be
+    /// an old copy. Until the roles are clear, this node keeps its record of the sender's epoch and slots.
     pub(super) fn may_have_forgotten_promotion(&self, sender: NodeKey, header: &Header) -> bool {
         let is_cycle = self.my_primary() == Some(sender) && header.primary == Some(self.myself().id);
         is_cycle && !self.has_proven_data() && (self.settings.replica_acks > 0 || self.has_forgotten_role(header))
     }
 
-    /// Returns true if the sender is a replica of this node, and knows a newer epoch of this node than nodes.conf had.
+    /// Returns true if the heartbeat of a replica shows that nodes.conf is an old copy: it lacks a promotion of this node,
+    /// or it may lack a move of slots.
     fn has_forgotten_role(&self, header: &Header) -> bool {
         let myself = self.myself();
         if header.primary != Some(myself.id) || header.config_epoch <= myself.config_epoch || header.slots.is_empty() {

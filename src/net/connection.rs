@@ -427,6 +427,7 @@ impl Future for ConnectionTask {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.handle.unshare_socket();
+        self.deferred = None;
         let engine = {
             let worker = &self.worker_shared.borrow().executor.worker;
             // A panic can interrupt a transaction before it has sent its invalidations.

@@ -54,6 +54,7 @@ impl BatchedReplies {
     /// Sends the batch, unless another connection has already done so.
     #[inline]
     pub fn send_batch(&self, stats: &WorkerStats) {
+        // Sending clears the batch. So a weak reference means that the batch has not been sent yet.
         if Rc::weak_count(&self.0) > 0 {
             BATCH.with_borrow_mut(|batch| batch.send(stats));
         }
