@@ -205,7 +205,9 @@ impl ClusterState {
         if self.has_just_started() {
             return None;
         }
-        let Some(set) = self.in_sync_set(self.myself()) else { return self.advice_for_successor() };
+        let Some(set) = self.in_sync_set(self.myself()) else {
+            return self.advice_for_successor().filter(|_| !self.manual_failover.is_running());
+        };
         let primary = self.my_primary().map(|key| self.node(key));
         let is_waiting = match primary {
             Some(primary) => primary.is_failed() && self.stored_claim.is_some() && !self.can_prove_data(),

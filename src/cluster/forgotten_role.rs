@@ -49,39 +49,41 @@ impl ClusterState {
         self.has_resumed_role && self.settings.replica_acks == 0 && self.has_slots_or_imports()
     }
 
-    /// Returns the nodes that may have the writes since the promotion that this primary has forgotten.
+    /// Returns the nodes that may have the writes since the promotion that this primary has forgotten. A replica that has
+    /// failed still counts, because it would discard these writes when it returns.
     pub(super) fn replicas_with_later_writes(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
-        let may_have_writes = |node: &Node| match node.cairn_flags {
-            // This node has sent nothing yet, so its role is unknown.
-            None => node.shard_id == self.myself().shard_id && !node.has(flag::MYSELF | flag::SUSPECTED),
-            Some(_) => {
-                let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
-                node.primary == Some(self.myself) && !has_gap
-            }
+        let may_have_writes = |node: &Node| {
+            let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
+            // The role of a node is unknown until its first heartbeat.
+            let is_unheard = node.cairn_flags.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED);
+            node.primary == Some(self.myself) && !has_gap || node.shard_id == self.myself().shard_id && is_unheard
         };
         let nodes = self.awaits_successor().then(|| self.nodes()).into_iter().flatten();
-        nodes.filter(move |(_, node)| !node.is_failed() && may_have_writes(node))
+        nodes.filter(move |(_, node)| may_have_writes(node))
     }
 
-    /// Returns true if this primary waits for a successor, and another replica may have more data than `replica`. As in
-    /// an election, a replica that has synced since its start comes first.
+    /// Returns true if this primary waits for a successor, and another working replica may have more data than
+    /// `replica`. As in an election, a replica that has synced since its start comes first.
     pub(super) fn has_better_successor(&self, replica: &Node) -> bool {
         let progress = |node: &Node| (node.offset, node.data_claim.as_ref().and_then(|claim| claim.offset()));
         // The first heartbeats of a node have no claim.
         let is_unknown =
             |node: &Node| node.cairn_flags.is_none() || self.has_just_started() && progress(node) == (0, None);
-        let mut others = self.replicas_with_later_writes().filter(|(_, node)| node.id != replica.id);
+        let is_rival = |node: &Node| node.id != replica.id && !node.has(flag::SUSPECTED | flag::FAILED);
+        let mut others = self.replicas_with_later_writes().filter(|(_, node)| is_rival(node));
         others.any(|(_, other)| is_unknown(other) || progress(other) > progress(replica))
     }
 
     /// Returns what an operator can do, if no replica takes over from this primary by itself.
     pub(super) fn advice_for_successor(&self) -> Option<String> {
-        let (_, replica) = self.replicas_with_later_writes().find(|(_, node)| !self.has_better_successor(node))?;
-        Some(format!(
-            "The shard is down, because the directory of this node is older than its promotion. Send CLUSTER FAILOVER \
-             FORCE to the replica {}.",
-            replica.id
-        ))
+        let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
+        let remedy = match replicas().find(|node| !node.is_failed() && !self.has_better_successor(node)) {
+            Some(best) => format!("Send CLUSTER FAILOVER FORCE to the replica {}", best.id),
+            None => {
+                format!("Start the node {}. If it is lost for good, use `cairn cluster remove`", replicas().next()?.id)
+            }
+        };
+        Some(format!("The shard is down, because the directory of this node is older than its promotion. {remedy}."))
     }
 
     /// Makes this node a doubtful primary, if the header shows that its directory is an old copy. The caller must store

@@ -16,7 +16,7 @@
 use super::message::{Body, Extensions, Header, HeartbeatKind, cairn_flag, message_flag};
 use super::node::{Node, NodeAddress, NodeKey, flag};
 use super::node_id::NodeId;
-use super::position::{Position, ReplicationId};
+use super::position::{Position, ReplicationId, ShardData};
 use super::state::ClusterState;
 use super::step::{Action, PrimaryLink};
 
@@ -213,9 +213,11 @@ impl ClusterState {
         let (id, offset) = (extensions.announcement.replication_id, header.offset);
         let has_lost_writes = header.has(cairn_flag::LACKS_WRITES) && header.primary.is_none() && id.is_some();
         let is_paused = header.message_flags & message_flag::PAUSED != 0;
+        // Without `replica-acks`, only the pause shows that a primary with lost writes accepts no new ones.
+        let may_replace =
+            || self.is_in_sync(self.myself()).unwrap_or(is_paused && self.environment.data != ShardData::Missing);
         match self.manual_failover.phase {
-            // Without `replica-acks`, only the pause shows that such a primary accepts no writes.
-            Phase::WaitingForOffset if has_lost_writes && self.is_in_sync(self.myself()).unwrap_or(is_paused) => {
+            Phase::WaitingForOffset if has_lost_writes && may_replace() => {
                 self.manual_failover.phase = Phase::CanStart { id };
             }
             Phase::WaitingForOffset if is_paused => {

@@ -249,6 +249,13 @@ fn a_primary_from_before_its_promotion_waits_for_a_replica_that_needs_an_operato
         world.start(3);
         assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
     }
+    world.machines[0].is_paused = true;
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    world.kill(3);
+    world.start(3);
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    world.resume(0);
+    world.run(TIMEOUT_MS);
     assert!(world.machines[3].state.as_ref().unwrap().advice().is_some_and(|text| text.contains("CLUSTER FAILOVER")));
     world.administer(0, |state| state.fail_over(FailoverMode::Force)).unwrap();
     assert_recovers(&mut world, replicated);
