@@ -311,11 +311,8 @@ pub fn flushall(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     free_databases(cx, flushed, is_lazy);
     // Without a log, a restart would load the removed keys from the last snapshot. So a new snapshot is saved.
     if cx.worker.effect_sink().is_none() && !cx.config().save.is_empty() && !cx.session.is_loading_file {
-        // If a save already runs, its snapshot may still have the keys. The next save point corrects this.
-        let request = cx.engine().persistence.request_for_client(JobKind::Save, &cx.session.handle);
-        if !cx.denies_blocking()
-            && let Ok(outcome) = request
-        {
+        let outcome = cx.engine().persistence.queue_for_client(JobKind::Save, &cx.session.handle);
+        if !cx.denies_blocking() {
             cx.session.blocked_on = Some(BlockedOn::Job(outcome));
         }
     }

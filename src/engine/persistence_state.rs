@@ -127,7 +127,14 @@ struct JobWaiter {
 #[derive(Default)]
 struct Job {
     status: Mutex<JobStatus>,
-    waiters: Mutex<Vec<JobWaiter>>,
+    waiters: Mutex<JobWaiters>,
+}
+
+#[derive(Default)]
+struct JobWaiters {
+    current: Vec<JobWaiter>,
+    /// These clients need a job that begins after the current one.
+    next: Vec<JobWaiter>,
 }
 
 /// Progress of loading the data set.
@@ -373,8 +380,23 @@ impl PersistenceState {
         let mut waiters = self.job(kind).waiters.lock();
         self.request(kind)?;
         let outcome = Arc::default();
-        waiters.push(JobWaiter { client: client.clone(), result: Arc::clone(&outcome) });
+        waiters.current.push(JobWaiter { client: client.clone(), result: Arc::clone(&outcome) });
         Ok(outcome)
+    }
+
+    /// Like [`PersistenceState::request_for_client`]. If a job of this kind exists, the new one begins after it.
+    pub fn queue_for_client(&self, kind: JobKind, client: &Arc<ClientHandle>) -> PendingJobResult {
+        let outcome = Arc::default();
+        let mut waiters = self.job(kind).waiters.lock();
+        waiters.next.push(JobWaiter { client: client.clone(), result: Arc::clone(&outcome) });
+        self.request_next(kind, &mut waiters);
+        outcome
+    }
+
+    fn request_next(&self, kind: JobKind, waiters: &mut JobWaiters) {
+        if !waiters.next.is_empty() && self.request(kind).is_ok() {
+            waiters.current.append(&mut waiters.next);
+        }
     }
 
     /// Returns true if a rewrite waits for the end of a save. A rewrite and a save do not run together, because both
@@ -400,7 +422,7 @@ impl PersistenceState {
     /// Records the end of the current job and wakes the clients that wait for it.
     pub fn finish_job(&self, kind: JobKind, result: JobResult) {
         let ok = result.is_ok();
-        let waiters = std::mem::take(&mut *self.job(kind).waiters.lock());
+        let waiters = std::mem::take(&mut self.job(kind).waiters.lock().current);
         let mut status = self.job(kind).status.lock();
         let took_ms = status.started_ms.take().map_or(0, |started_ms| clock::unix_ms().saturating_sub(started_ms));
         status.is_starting = false;
@@ -415,6 +437,7 @@ impl PersistenceState {
             status.consecutive_failures = if ok { 0 } else { status.consecutive_failures + 1 };
         }
         drop(status);
+        self.request_next(kind, &mut self.job(kind).waiters.lock());
         // A task that waited for this job can start now.
         let tasks = self.pending_tasks.lock();
         self.task_added.notify_all();

@@ -472,3 +472,12 @@ fn a_flush_cancels_the_save_of_a_save_point_and_the_next_save_ends() {
     });
     assert_eq!(client.info("persistence", "rdb_last_bgsave_status"), "ok");
 }
+
+#[test]
+fn without_a_log_flushall_during_a_save_replies_after_a_snapshot_without_keys() {
+    let server = Server::start_with(&["--appendonly", "no"]);
+    let mut client = server.client();
+    check(&mut client, "DEBUG POPULATE 200000\nBGSAVE\nFLUSHALL ASYNC => +OK");
+    assert_eq!(client.info("persistence", "rdb_saves"), "2");
+    check(&mut client, "DEBUG RELOAD NOSAVE => +OK\nDBSIZE => :0");
+}
