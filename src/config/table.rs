@@ -265,7 +265,7 @@ section "Workers" {
     io_threads: usize = 0, "io-threads", Integer(0, 256), [], Supported;
     /// Let a busy worker send the replies of many clients with one system call. If the system does not allow io_uring,
     /// the server runs without it.
-    io_uring: bool = true, "io-uring", Bool, [], Supported;
+    io_uring: bool = true, "io-uring", Bool, [MUTABLE], Supported;
     /// Also read and parse requests in the I/O threads.
     io_threads_do_reads: bool = false, "io-threads-do-reads", Bool, [],
         NoEffect("Each worker always reads, runs and answers the requests of its connections.");

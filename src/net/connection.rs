@@ -20,7 +20,7 @@ mod low_water_mark;
 mod output_buffer;
 mod read;
 mod replica_sender;
-pub(super) mod reply_batch;
+mod reply_batch;
 mod run;
 mod timer;
 mod write;

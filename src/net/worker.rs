@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::connection::{Connection, ConnectionTask, reply_batch};
+use super::connection::{Connection, ConnectionTask};
 use super::links::migrate::MigrateClient;
 use super::socket::AcceptedSocket;
 use crate::acl::user::SharedUser;
 use crate::base::process;
-use crate::base::send_ring::SendRing;
 use crate::engine::clients::ClientHandle;
 use crate::engine::mailbox::MessageBuffer;
 use crate::engine::replicas::local_sender;
@@ -132,11 +131,6 @@ pub fn start(
                 Ok(runtime) => runtime,
                 Err(error) => return drop(ready.send(Err(error))),
             };
-            match engine.config.load().io_uring.then(SendRing::new) {
-                Some(Ok(ring)) => reply_batch::enable(ring),
-                Some(Err(error)) if index == 0 => tracing::info!("Cairn runs without io_uring: {error}"),
-                _ => {}
-            }
             let executor = Executor::new(Worker::new(engine.clone(), index), lookup.clone());
             let shared = Rc::new(RefCell::new(WorkerShared::new(executor)));
             // This fails only if the start of the server has failed. Then the process ends.

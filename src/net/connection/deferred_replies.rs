@@ -40,7 +40,7 @@ impl Connection {
         if self.can_write() {
             self.count_output(self.session.output_len(output), &executor.worker);
             let attachments = std::mem::take(&mut self.session.attachments);
-            let batched = self.add_to_batch(output, &attachments);
+            let batched = self.add_to_batch(output, &attachments, &executor.worker);
             self.deferred = batched.or_else(|| Some(DeferredReplies::Separate { bytes: output.clone(), attachments }));
             cx.waker().wake_by_ref();
         } else {
@@ -50,9 +50,15 @@ impl Connection {
     }
 
     /// Sends replies that were held. A busy worker adds them to its batch instead.
-    pub(super) fn send_released(&mut self, cx: &mut Context<'_>, bytes: &mut Vec<u8>, attachments: Attachments) {
+    pub(super) fn send_released(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &mut Vec<u8>,
+        attachments: Attachments,
+        worker: &Worker,
+    ) {
         if worker::is_busy() && bytes.len() <= DEFERRED_BYTES_MAX && self.can_write() && self.can_defer(cx) {
-            self.deferred = self.add_to_batch(bytes, &attachments);
+            self.deferred = self.add_to_batch(bytes, &attachments, worker);
         }
         match self.deferred {
             Some(_) => cx.waker().wake_by_ref(),
@@ -61,8 +67,8 @@ impl Connection {
     }
 
     #[inline]
-    fn add_to_batch(&self, bytes: &[u8], attachments: &Attachments) -> Option<DeferredReplies> {
-        if !attachments.is_empty() || self.socket.has_tls() {
+    fn add_to_batch(&self, bytes: &[u8], attachments: &Attachments, worker: &Worker) -> Option<DeferredReplies> {
+        if !worker.config().io_uring || !attachments.is_empty() || self.socket.has_tls() {
             return None;
         }
         BatchedReplies::add(self.socket.output_ref().as_raw_fd(), bytes).map(DeferredReplies::Batched)

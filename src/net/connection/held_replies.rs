@@ -122,7 +122,7 @@ impl Connection {
             return true;
         }
         match self.release_replies(&executor.worker) {
-            Ok((mut bytes, attachments)) => self.send_released(cx, &mut bytes, attachments),
+            Ok((mut bytes, attachments)) => self.send_released(cx, &mut bytes, attachments, &executor.worker),
             Err(retry_ms) => {
                 let held = self.held.as_mut().expect("the replies are still held");
                 wake_at(&mut held.timer, cx, retry_ms, clock::steady_ms());

@@ -4,8 +4,10 @@
 //! closed. The batch is only a first attempt: each connection then sends its remaining bytes, and handles errors.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::os::fd::RawFd;
 use std::rc::{Rc, Weak};
+use std::sync::Once;
 
 use smallvec::SmallVec;
 
@@ -16,11 +18,12 @@ use crate::metrics::WorkerStats;
 const WRITES_MIN: usize = 3;
 
 thread_local! {
-    static BATCH: RefCell<Batch> = RefCell::default();
+    /// It is created at its first use. So with `io-uring no`, the server makes no call of io_uring.
+    static BATCH: RefCell<Batch> = RefCell::new(Batch::new());
 }
 
-#[derive(Default)]
 struct Batch {
+    /// `None` if io_uring does not work.
     ring: Option<SendRing>,
     replies: Vec<Weak<Replies>>,
 }
@@ -33,11 +36,6 @@ struct Replies {
 
 /// The part of one connection in the batch. The connection must drop this before it closes or replaces its socket.
 pub(super) struct BatchedReplies(Rc<Replies>);
-
-/// Lets the connections of this thread use `ring`.
-pub fn enable(ring: SendRing) {
-    BATCH.with_borrow_mut(|batch| batch.ring = Some(ring));
-}
 
 impl BatchedReplies {
     /// Adds replies to the batch. Returns `None` if this thread has no ring.
@@ -66,6 +64,12 @@ impl BatchedReplies {
 }
 
 impl Batch {
+    fn new() -> Batch {
+        static LOGGED: Once = Once::new();
+        let log = |error: &io::Error| LOGGED.call_once(|| tracing::info!("Cairn runs without io_uring: {error}"));
+        Batch { ring: SendRing::new().inspect_err(log).ok(), replies: Vec::new() }
+    }
+
     fn send(&mut self, stats: &WorkerStats) {
         for chunk in self.replies.chunks(WRITES_MAX).filter(|chunk| chunk.len() >= WRITES_MIN) {
             let Some(ring) = self.ring.take() else { break };
