@@ -33,6 +33,7 @@ fn all_directives_of_redis_8_and_valkey_are_known() {
     const OWN: &[&str] = &[
         "aof-load-skip-errors",
         "io-threads-do-reads", // from Redis 7
+        "io-uring",
         "log-checkpoint-bytes",
         "log-retention",
         "log-settle-bytes",
