@@ -121,7 +121,7 @@ impl ClusterState {
         is_needed && self.environment.now_ms < self.write_permission_until_ms()
     }
 
-    /// Returns the replicas that may have writes which this primary has lost, and for which it must wait.
+    /// Returns the replicas that this primary must wait for. They may have writes that it has lost.
     fn data_holders(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
         let set = self.own_set().filter(|_| self.settings.replica_acks > 0);
         let members = set.into_iter().flat_map(|set| set.replicas()).filter_map(|id| self.find(&id));

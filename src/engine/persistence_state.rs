@@ -71,7 +71,7 @@ pub struct JobStatus {
     pub consecutive_failures: u64,
     /// True if a client has cancelled the current job.
     pub is_cancelled: bool,
-    /// True if the current job has not fixed its content yet. Only a save does that.
+    /// True while a new change could still get into the snapshot of the current save. Other jobs do not use this.
     is_starting: bool,
     flush_rule: FlushRule,
 }

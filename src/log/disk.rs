@@ -23,7 +23,7 @@ use crate::base::{directory, process, write_back};
 
 /// Unit of `st_blocks`. It does not depend on the block size of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
-/// The usual limit of Linux for reading ahead. It ignores the rest of a longer advice.
+/// Linux usually loads at most this many bytes for one call of `fadvise`.
 const ADVISED_BYTES_MAX: u64 = 128 << 10;
 
 /// A directory of the file system.

@@ -25,7 +25,7 @@ use crate::base::clock;
 const CHECK_PERIOD_MS: u64 = 1000;
 /// Delay until the thread retries. Used after an error, and while released segments still have readers.
 const RETRY_MS: u64 = 100;
-/// From this growth of the journal on, page faults cost more than writing zeros.
+/// If the journal grows at least this fast, writing zeros in advance is cheaper than a page fault for each page.
 const FAST_BYTES_PER_MS: u64 = 12_000;
 /// Minimum time over which the growth is measured.
 const GROWTH_PERIOD_MS: u64 = 100;

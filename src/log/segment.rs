@@ -146,7 +146,8 @@ impl Preallocation {
         if self == Preallocation::SmallZeros { SMALL_PREALLOCATE_STEP_BYTES } else { PREALLOCATE_STEP_BYTES }
     }
 
-    /// Makes a range of at most one step zeros with disk space. Returns true if it has written the zeros.
+    /// Allocates disk space for a range of at most one step. The range then contains zeros. Returns true if the zeros
+    /// were written, and false if the space was only reserved.
     pub(super) fn fill(self, file: &dyn StorageFile, range: Range<usize>) -> io::Result<bool> {
         if self == Preallocation::Reserve {
             match file.allocate(range.start as u64..range.end as u64) {

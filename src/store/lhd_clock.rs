@@ -152,7 +152,7 @@ impl LhdTime {
         LhdClock { tick: self.ticks() & TICK_MASK }
     }
 
-    /// Lets the time of `lookups` pass. Leaves the rest of a tick in this counter.
+    /// Converts `lookups` to ticks. The lookups that do not fill a whole tick stay in the counter.
     #[inline]
     pub fn advance(&self, lookups: &Counter, count_keys: impl FnOnce() -> u64) {
         let (count, per_tick) = (lookups.get(), self.lookups_per_tick.load(Ordering::Relaxed));

@@ -26,13 +26,13 @@ const UPDATES_PER_TURNOVER: u64 = 64;
 const KEPT_PER_TURNOVER: f32 = 0.75;
 /// The initial guess weighs as much as this many observed keys in each group.
 const GUESS_KEYS: f32 = 4.0;
-/// The guess for a key of class 0: its chance of a hit while its age grows by the factor e. Higher classes get multiples.
+/// The guessed chance of a hit for a key of class 0, while its age grows about 2.7 times. Class n gets n + 1 times as much.
 const GUESSED_HITS: f32 = 0.2;
 /// The expected ticks until the next hit of a hot key that was just used.
 const HOT_TICKS_PER_HIT: f32 = 0.001;
-/// In a scan, fewer keys become proven than one for this many evictions.
+/// The load counts as a scan if more than this many keys are evicted for each key that becomes proven.
 const SCAN_EVICTIONS_PER_PROOF: u64 = 32;
-/// In a scan, the unproven keys go first while they are more than one in this many.
+/// In a scan, unproven keys are evicted first while their share of all keys is above 1 / this number.
 const SCAN_KEYS_DIVISOR: u64 = 4;
 
 /// The model that all threads share.
@@ -93,7 +93,7 @@ impl Default for HitDensity {
         let observed = [[Observation::default(); AGE_GROUPS]; USE_CLASSES];
         let model = HitDensity {
             ticks_per_hit: std::array::from_fn(|_| std::array::from_fn(|_| AtomicU32::new(0))),
-            // Without observations, this is the choice that does the least harm.
+            // The first evictions may belong to a scan.
             evicts_unproven_first: AtomicBool::new(true),
             learner: Mutex::new(Learner {
                 samples: Samples::default(),
@@ -184,8 +184,10 @@ impl Learner {
     }
 }
 
-/// Returns the expected ticks for each hit, for a key of this class in each group. The key is assumed to stay until its
-/// hit, or until the age that gives the best result. So a key is kept through ages without hits, if many hits follow.
+/// For each group of ages, returns how many ticks a key of this class must stay in memory to get one hit.
+///
+/// It tries each later age as the time of eviction, and takes the best result. So a key without hits at its present age
+/// is kept if such keys get many hits later.
 fn ticks_per_hit(class: usize, observed: &[Observation; AGE_GROUPS]) -> [f32; AGE_GROUPS] {
     // For each group: the chance that a key which enters it is hit in it, and its length in ticks. Early uses are not
     // counted, so group 0 has no hits.
@@ -197,7 +199,7 @@ fn ticks_per_hit(class: usize, observed: &[Observation; AGE_GROUPS]) -> [f32; AG
         (if group == 0 { 0.0 } else { ((hits + GUESS_KEYS * guess) / (entered + GUESS_KEYS)).min(1.0) }, length)
     });
     std::array::from_fn(|group| {
-        // On average, the key has half of its own group before it.
+        // On average, the key has already spent half of the time of its present group.
         let own = (groups[group].0 / 2.0, groups[group].1 / 2.0);
         let (mut waiting, mut hits, mut ticks, mut best) = (1.0, 0.0, 0.0, f32::MAX);
         for &(chance, length) in [own].iter().chain(&groups[group + 1..]) {

@@ -20,7 +20,7 @@ use crate::store::{DbIndex, DbMut, EntryRef, PrefetchRange, SlotGuard};
 const SLOTS_PER_BATCH: usize = 16;
 /// After a large victim, LHD takes up to this many times `maxmemory-samples`.
 const SAMPLES_FACTOR_MAX: u64 = 8;
-/// The mean size of the samples follows about this many of them.
+/// The mean size is a moving average over about this many samples.
 const MEAN_SAMPLES: u64 = 256;
 const DRAWS_PER_SLOT_MAX: usize = 4;
 /// After this many batches without a key, the search gives up.

@@ -469,7 +469,7 @@ impl ReplicationCursor {
         self.with_state(|state, at| state.cursors[at].offset)
     }
 
-    /// Selects who reads the new bytes: the thread that has appended them, or only the client of the cursor.
+    /// If `is_live` is true, the worker that appends bytes also sends them. Otherwise it wakes the client of the cursor.
     pub(super) fn set_live(&self, is_live: bool) {
         self.with_state(|state, at| state.cursors[at].is_live = is_live);
     }

@@ -34,7 +34,7 @@ struct Replies {
     sent_bytes: Cell<usize>,
 }
 
-/// The part of one connection in the batch. The connection must drop this before it closes or replaces its socket.
+/// The replies that one connection has added to the batch. Drop them before the socket is closed or replaced.
 pub(super) struct BatchedReplies(Rc<Replies>);
 
 impl BatchedReplies {
