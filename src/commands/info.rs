@@ -799,7 +799,8 @@ mod tests {
 
     #[test]
     fn every_field_name_is_unique() {
-        let mut server = TestServer::new();
+        // On a busy machine, any command can be slow, which adds fields to its line.
+        let mut server = TestServer::with_config(|config| config.slowlog_log_slower_than = -1);
         for line in ["SET k v EX 1000", "SET j v", "GET k", "NOSUCH", "SELECT 4", "SET a 1", "GET"] {
             server.run(line);
         }

@@ -101,7 +101,8 @@ fn errors_inside_a_reply_count_once() {
     server.call(&[b"EVAL", b"return {redis.pcall('INCRBY', 'k', 'x')}", b"0"]);
     let stats = String::from_utf8(server.call(&[b"INFO", b"commandstats"])).unwrap();
     let eval = stats.lines().find(|line| line.starts_with("cmdstat_eval:calls=2,"));
-    assert!(eval.is_some_and(|line| line.ends_with("failed_calls=3")), "{stats}");
+    // More fields follow if a call was slow.
+    assert!(eval.is_some_and(|line| line.split(',').any(|field| field == "failed_calls=3")), "{stats}");
 }
 
 #[test]
