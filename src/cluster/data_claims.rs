@@ -24,7 +24,7 @@ use crate::replication::takeover::Obstacle;
 
 /// Without `replica-acks`, a restarted replica waits this many node timeouts for a replica with a better claim.
 const BETTER_REPLICA_TIMEOUTS: u64 = 3;
-/// Time between two warnings of a node that waits for other members.
+/// Time between two equal warnings of a node that waits for other members.
 const ADVICE_PERIOD_MS: u64 = 60_000;
 
 /// What a node tells its shard about its data.
@@ -192,11 +192,12 @@ impl ClusterState {
             let links = self.connected_links(|_, node| node.ping_sent_ms == 0 && set.members.contains(&node.id));
             links.into_iter().for_each(|link| self.send_heartbeat(link, HeartbeatKind::Ping));
         }
-        if self.environment.now_ms >= self.next_advice_ms
-            && let Some(advice) = self.advice()
+        let now_ms = self.environment.now_ms;
+        if let Some(advice) = self.advice()
+            && self.last_advice.as_ref().is_none_or(|(last, repeat_ms)| *last != advice || now_ms >= *repeat_ms)
         {
             tracing::warn!("{advice}");
-            self.next_advice_ms = self.environment.now_ms + ADVICE_PERIOD_MS;
+            self.last_advice = Some((advice, now_ms + ADVICE_PERIOD_MS));
         }
     }
 

@@ -78,6 +78,10 @@ impl ClusterState {
     pub(super) fn advice_for_successor(&self) -> Option<String> {
         let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
         let remedy = match replicas().find(|node| !node.is_failed() && !self.has_better_successor(node)) {
+            Some(best) if best.may_be_empty() => format!(
+                "If the replica {} has data, send CLUSTER FAILOVER FORCE to it. Otherwise use `cairn cluster remove`",
+                best.id
+            ),
             Some(best) => format!("Send CLUSTER FAILOVER FORCE to the replica {}", best.id),
             None => {
                 format!("Start the node {}. If it is lost for good, use `cairn cluster remove`", replicas().next()?.id)

@@ -245,6 +245,11 @@ impl Node {
         self.cairn_flags.is_some() && !self.has_announced(cairn_flag::IN_SYNC_SETS)
     }
 
+    /// Returns true if this replica has no offset, and cannot announce whether it has lost its data.
+    pub fn may_be_empty(&self) -> bool {
+        self.lacks_in_sync_sets() && self.offset == 0
+    }
+
     /// Returns true if the node is known to be Redis, Valkey or a version of Cairn without atomic moves.
     pub fn lacks_move_records(&self) -> bool {
         self.cairn_flags.is_some() && !self.has_announced(cairn_flag::MOVE_RECORDS)

@@ -18,7 +18,7 @@ use super::message::cairn_flag;
 use super::node::{Node, NodeKey};
 use super::position::ShardData;
 use super::state::ClusterState;
-use super::step::PrimaryLink;
+use super::step::{Action, PrimaryLink};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OwnData {
@@ -135,7 +135,7 @@ impl ClusterState {
     /// Asks a replica with the lost writes to take over. The choice is random, because a replica may be unable to win.
     fn offer_slots(&mut self) {
         let is_ready = |node: &Node| {
-            let is_known = node.has_announced(cairn_flag::IN_SYNC_SETS) && node.primary == Some(self.myself);
+            let is_known = node.cairn_flags.is_some() && !node.may_be_empty() && node.primary == Some(self.myself);
             is_known && node.is_connected && node.is_candidate() && !self.has_better_successor(node)
         };
         let ready: Vec<NodeKey> = self.data_holders().filter(|(_, node)| is_ready(node)).map(|(key, _)| key).collect();
@@ -143,6 +143,9 @@ impl ClusterState {
             let replica = ready[self.rng.below(ready.len() as u64) as usize];
             tracing::warn!("This primary may have lost writes. It hands over to {}.", self.node(replica).id);
             self.offer_handover(replica);
+            if self.node(replica).lacks_in_sync_sets() {
+                self.actions.push(Action::ForceFailover(self.replication_address(self.node(replica))));
+            }
         }
     }
 }

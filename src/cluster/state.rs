@@ -127,8 +127,8 @@ pub struct ClusterState {
     pub(super) has_resumed_role: bool,
     /// The position from the start of this node, until it is proven.
     pub(super) stored_claim: Option<StoredClaim>,
-    /// Earliest time of the next warning that this node waits for a proof.
-    pub(super) next_advice_ms: u64,
+    /// The last warning that this node waits for other members, and the earliest time at which it is repeated.
+    pub(super) last_advice: Option<(String, u64)>,
     /// Time when this node last replaced its primary, or 0.
     pub(super) promoted_ms: u64,
     /// Removed nodes, each with a Unix time in milliseconds. Before this time, nobody may add the node again.
@@ -191,7 +191,7 @@ impl ClusterState {
             own_data: OwnData::Complete,
             has_resumed_role: false,
             stored_claim: None,
-            next_advice_ms: 0,
+            last_advice: None,
             promoted_ms: 0,
             forgotten: BTreeMap::new(),
             has_recent_config: false,

@@ -146,6 +146,8 @@ pub enum Action {
         until_ms: u64,
     },
     ResumeWrites,
+    /// Send CLUSTER FAILOVER FORCE to the replica at this address. It does not understand a request on the bus.
+    ForceFailover(NodeAddress),
     /// Ask the replicas for their offsets, in the replication stream.
     RequestAcks,
     /// End the delay of the full syncs that have not begun.

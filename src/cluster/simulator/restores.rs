@@ -6,6 +6,7 @@ use super::replica_acks::{
     assert_all_served, assert_first_key_refused, assert_first_key_served, cluster, cluster_with, cut, in_sync_count,
 };
 use super::scenarios::{first_slot, is_replica, settings, small_cluster};
+use super::valkey::Valkey;
 use super::world::{MachineId, World};
 use super::writes::Content;
 use crate::cluster::Settings;
@@ -205,6 +206,34 @@ fn without_replica_acks_a_primary_whose_directory_is_older_than_its_promotion_ha
             world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, shards));
         }
     }
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_hands_over_to_valkey() {
+    for (shards, replicas) in [(3, 1), (3, 2), (1, 1)] {
+        let (mut world, replicated) = restored_before_promotion(shards, replicas, true);
+        for id in (0..shards * (replicas + 1)).step_by(shards).filter(|id| *id != shards) {
+            world.machines[id].valkey = Some(Valkey::default());
+        }
+        world.start(shards);
+        assert_recovers(&mut world, replicated);
+        world.run_until(RECOVERY_MS, |world| world.agreed_owners().is_ok() && is_replica(world, shards));
+    }
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_does_not_hand_over_to_an_empty_valkey() {
+    let (mut world, _) = restored_before_promotion(3, 1, false);
+    world.kill(0);
+    world.machines[0].valkey = Some(Valkey::default());
+    [0, 3].into_iter().for_each(|id| world.start(id));
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    let logged = |world: &World, words| {
+        world.machines[3].state.as_ref().unwrap().last_advice.as_ref().unwrap().0.contains(words)
+    };
+    assert!(logged(&world, "has data, send CLUSTER FAILOVER FORCE"));
+    world.kill(0);
+    world.run_until(RECOVERY_MS, |world| logged(world, "Start the node"));
 }
 
 #[test]

@@ -15,6 +15,7 @@ use super::valkey::Valkey;
 use super::writes::Writes;
 use crate::base::key_slot::SlotId;
 use crate::base::random::Rng;
+use crate::cluster::admin::FailoverMode;
 use crate::cluster::moves::{MoveEvent, MoveName};
 use crate::cluster::node::NodeAddress;
 use crate::cluster::position::{ReplicationId, ShardData};
@@ -342,6 +343,16 @@ impl World {
                 Action::PauseWrites { until_ms } => {
                     self.machines[id].writes_paused_until_ms = until_ms;
                     self.schedule(1, Event::Input(id, Input::WritesPaused));
+                }
+                Action::ForceFailover(address) => {
+                    let can_answer = |replica: &MachineId| {
+                        let machine = &self.machines[*replica];
+                        machine.state.is_some() && !machine.is_paused && !self.is_cut(id, *replica)
+                    };
+                    if let Some(replica) = self.machine_at(&address.ip).filter(can_answer) {
+                        // After a refusal, the primary asks again.
+                        let _ = self.administer(replica, |state| state.fail_over(FailoverMode::Force));
+                    }
                 }
                 Action::RequestAcks => self.request_acks(id),
                 Action::StartFullSyncs => self.start_full_syncs(id),

@@ -1,5 +1,5 @@
 //! Restarts, kills and upgrades the six nodes of a cluster with the default configuration, while clients write. Also
-//! lets Cairn replicas follow the moves of Redis 8.8.
+//! tests shards that mix Cairn with Redis 8.8 or Valkey.
 
 use std::process::Command;
 
@@ -123,6 +123,27 @@ fn a_cluster_of_the_old_release_is_upgraded_node_by_node() {
         }
         restart_all(nodes, counters);
     });
+}
+
+#[test]
+#[ignore = "`make replication-peers` runs it"]
+fn a_primary_from_before_its_promotion_hands_over_to_valkey() {
+    let mut nodes = start_cluster("vccc", SHARDS);
+    nodes[3].server.terminate();
+    let older = nodes[3].directory.copy();
+    nodes[3].restart();
+    wait_for_health(&nodes);
+    check(&mut nodes[3].server.client(), "CLUSTER FAILOVER");
+    wait_until("Cairn takes over", || nodes[3].is_primary() && !nodes[0].is_primary());
+    wait_for_health(&nodes);
+    nodes[3].server.client().wait_for("SET bar 1", &Reply::ok());
+    wait_until("Valkey has the key", || nodes[0].run("DBSIZE") == Reply::Integer(1));
+    nodes[3].server.kill();
+    nodes[3].directory = older;
+    nodes[3].restart();
+    wait_within(SILENT_TIMEOUT, "Valkey takes over", || nodes[0].is_primary());
+    wait_for_health(&nodes);
+    assert_eq!(nodes[0].run("GET bar"), Reply::bulk("1"));
 }
 
 #[test]

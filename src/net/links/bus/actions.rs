@@ -117,6 +117,7 @@ impl ClusterDriver for BusDriver {
                 Action::Connect { link, address, hostname } => {
                     self.links.send(LinkTask::Connect { link, address, hostname }).map_err(drop)
                 }
+                Action::ForceFailover(replica) => self.links.send(LinkTask::ForceFailover(replica)).map_err(drop),
                 Action::Disconnect(link) => self.links.send(LinkTask::Disconnect(link)).map_err(drop),
                 Action::Send { links, mut message } => {
                     // Like a vote, a confirmation or an answer about a move must survive a crash.

@@ -21,6 +21,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::timeout;
 
+use super::hand_over::force_failover;
 use super::link_state::LinkState;
 use super::reader::Reader;
 use super::send_queue::WRITE_BYTES;
@@ -57,6 +58,7 @@ pub enum LinkTask {
     },
     /// The outbox has published messages.
     SendPublished,
+    ForceFailover(NodeAddress),
 }
 
 struct Link {
@@ -113,6 +115,7 @@ impl Links {
                 self.latest.replace(Some(message));
             }
             LinkTask::SendPublished => self.send_published(),
+            LinkTask::ForceFailover(replica) => drop(spawn_local(force_failover(self.engine.clone(), replica))),
         }
     }
 

@@ -1,8 +1,9 @@
 //! Hands a primary over to its best replica before the process ends, so that clients need not wait for an election.
 //!
 //! A Cairn replica gets the request on the bus, so the replication user needs no further permission. Other replicas get
-//! the command CLUSTER FAILOVER, as from an operator.
+//! the command CLUSTER FAILOVER, as from an operator. A primary that has lost writes asks such a replica with FORCE.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -18,6 +19,7 @@ use crate::resp::write_command;
 
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(10);
+const FAILOVER: &[&str] = &["CLUSTER", "FAILOVER"];
 
 /// Asks the best replica to take over. Returns when this node is a replica, or at the latest after `TIME_LIMIT`.
 /// Returns at once if there is no working replica.
@@ -28,8 +30,8 @@ pub async fn hand_over(engine: &Engine) {
     let handed_over = timeout(TIME_LIMIT, async {
         match handover.request {
             HandoverRequest::Bus => {}
-            HandoverRequest::BusAndCommand => drop(request_failover(engine, replica).await),
-            HandoverRequest::Command => request_failover(engine, replica).await?,
+            HandoverRequest::BusAndCommand => drop(send_commands(engine, replica, &[FAILOVER]).await),
+            HandoverRequest::Command => send_commands(engine, replica, &[FAILOVER]).await?,
         }
         while engine.cluster.read(|state| state.is_handing_over(&handover)) == Some(true) {
             sleep(POLL).await;
@@ -43,22 +45,31 @@ pub async fn hand_over(engine: &Engine) {
     }
 }
 
-async fn request_failover(engine: &Engine, replica: &NodeAddress) -> Result<(), String> {
-    let config = engine.config.load();
-    let (mut commands, mut command_count) = (Vec::new(), 1);
-    if let Some(words) = auth_words(&config.masteruser, &config.masterauth) {
-        write_command(&mut commands, &words);
-        command_count += 1;
+/// Asks a replica to take over at once, with the data that it has.
+pub(super) async fn force_failover(engine: Arc<Engine>, replica: NodeAddress) {
+    // A paused replica does not answer PING, so it never gets the command. It would run the command when it continues,
+    // and might then replace a new primary.
+    let commands = [&["PING"][..], &["CLUSTER", "FAILOVER", "FORCE"]];
+    let sent = timeout(TIME_LIMIT, send_commands(&engine, &replica, &commands)).await;
+    if let Err(reason) = sent.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
+        let NodeAddress { ip, port, .. } = replica;
+        tracing::warn!("The shard is down until the replica {ip}:{port} accepts CLUSTER FAILOVER FORCE: {reason}");
     }
-    write_command(&mut commands, &["CLUSTER", "FAILOVER"]);
+}
+
+/// Logs in as the replication user, and sends each command after the reply to the previous one. Each reply must be one line.
+async fn send_commands(engine: &Engine, replica: &NodeAddress, commands: &[&[&str]]) -> Result<(), String> {
+    let config = engine.config.load();
+    let mut requests: Vec<Vec<u8>> = commands.iter().map(|words| encode(words)).collect();
+    if let Some(words) = auth_words(&config.masteruser, &config.masterauth) {
+        requests.insert(0, encode(&words));
+    }
     let failed = |error: std::io::Error| error.to_string();
     let socket = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
     let tls = engine.tls.connector(config.tls_replication).map_err(failed)?;
-    let mut stream = tls.connect(&replica.ip, socket).await.map_err(failed)?;
-    stream.write_all(&commands).await.map_err(failed)?;
-    // The reply of each command is one line.
-    let mut replies = BufReader::new(stream).lines();
-    for _ in 0..command_count {
+    let mut replies = BufReader::new(tls.connect(&replica.ip, socket).await.map_err(failed)?).lines();
+    for request in requests {
+        replies.get_mut().write_all(&request).await.map_err(failed)?;
         match replies.next_line().await.map_err(failed)? {
             Some(line) if line.starts_with('-') => return Err(line),
             Some(_) => {}
@@ -66,4 +77,10 @@ async fn request_failover(engine: &Engine, replica: &NodeAddress) -> Result<(), 
         }
     }
     Ok(())
+}
+
+fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut request = Vec::new();
+    write_command(&mut request, words);
+    request
 }
