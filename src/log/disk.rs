@@ -152,6 +152,15 @@ impl DiskFile {
     fn offsets(range: &Range<u64>) -> (libc::off_t, libc::off_t) {
         (range.start as libc::off_t, range.end.saturating_sub(range.start) as libc::off_t)
     }
+
+    /// Loads the missing pages of `range`. A page fault would load large units, and each sync writes a unit as a whole.
+    fn load_single_pages(&self, range: Range<u64>) {
+        for at in range.clone().step_by(ADVISED_BYTES_MAX as usize) {
+            let len = NonZeroU64::new(ADVISED_BYTES_MAX.min(range.end - at));
+            // After an error, the first store loads the pages.
+            let _ = rustix::fs::fadvise(&self.file, at, len, Advice::WillNeed);
+        }
+    }
 }
 
 impl StorageFile for DiskFile {
@@ -176,13 +185,16 @@ impl StorageFile for DiskFile {
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => Err(io::ErrorKind::Unsupported),
             allocated => Ok(allocated?),
         }?;
-        // This advice loads single pages. A page fault would load large units, and each sync writes a unit as a whole.
-        for at in range.clone().step_by(ADVISED_BYTES_MAX as usize) {
-            let len = NonZeroU64::new(ADVISED_BYTES_MAX.min(range.end - at));
-            // After an error, the first store loads the pages.
-            let _ = rustix::fs::fadvise(&self.file, at, len, Advice::WillNeed);
-        }
+        self.load_single_pages(range);
         Ok(())
+    }
+
+    fn split_cached_pages(&self, range: Range<u64>) {
+        if let Some(len) = NonZeroU64::new(range.end.saturating_sub(range.start))
+            && rustix::fs::fadvise(&self.file, range.start, Some(len), Advice::DontNeed).is_ok()
+        {
+            self.load_single_pages(range);
+        }
     }
 
     fn write_back(&self, range: Range<u64>) -> io::Result<()> {
@@ -243,7 +255,9 @@ fn populate(address: *mut u8, len: usize, access: PageAccess) -> io::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::segment::{PREALLOCATE_STEP_BYTES, Preallocation};
+    use crate::log::segment::{
+        PREALLOCATE_STEP_BYTES, Preallocation, SEGMENT_HEADER_BYTES, SegmentFile, SegmentWriter, segment_file_name,
+    };
 
     #[test]
     fn a_mapping_shares_the_bytes_of_the_file() {
@@ -299,6 +313,30 @@ mod tests {
             assert!(file.disk_bytes().unwrap() >= 2 * STEP as u64);
             fs::remove_dir_all(&path).unwrap();
         }
+    }
+
+    #[test]
+    fn splitting_pages_loses_no_concurrent_record() {
+        const CAPACITY: usize = 8 * PREALLOCATE_STEP_BYTES;
+        let path = std::env::temp_dir().join(format!("cairn-split-{}", std::process::id()));
+        let disk = Disk::open(&path).unwrap();
+        let file = SegmentFile::create(&disk, 1, CAPACITY).unwrap();
+        file.preallocate(CAPACITY, Preallocation::LargeZeros).unwrap();
+        let mut writer = SegmentWriter::start_segment(file, 0, 0, 1, 5);
+        let segment = Arc::clone(writer.segment());
+        segment.storage_file().unwrap().sync().unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| segment.split_large_zeros());
+            while writer.available_bytes() > 0 {
+                writer.append(SEGMENT_HEADER_BYTES, |into, _| {
+                    assert!(into.iter().all(|byte| *byte == 0));
+                    into.fill(7);
+                });
+            }
+        });
+        let bytes = fs::read(path.join(segment_file_name(1))).unwrap();
+        assert!(bytes[SEGMENT_HEADER_BYTES..] == vec![7; CAPACITY - SEGMENT_HEADER_BYTES]);
+        fs::remove_dir_all(&path).unwrap();
     }
 
     #[test]

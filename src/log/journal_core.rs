@@ -95,10 +95,12 @@ impl JournalCore {
         live.segments.iter().fold(live.released_bytes, |bytes, segment| bytes.wrapping_add(segment.end() as u64))
     }
 
-    pub fn preallocation(&self) -> Preallocation {
+    /// Returns the method to preallocate a segment up to offset `target`. The start of a segment gets no large zeros,
+    /// because it is prepared in advance, and the load may be light when it is used.
+    pub fn preallocation(&self, target: usize) -> Preallocation {
         if self.fsync_rounds.policy() == FsyncPolicy::Always {
             Preallocation::SmallZeros
-        } else if self.is_growing_fast.load(Ordering::Relaxed) {
+        } else if target > self.options.preallocate_bytes && self.is_growing_fast.load(Ordering::Relaxed) {
             Preallocation::LargeZeros
         } else {
             Preallocation::Reserve
@@ -139,7 +141,7 @@ impl JournalCore {
         if target.min(file.capacity()) > file.preallocated_bytes() {
             self.check_free_space(self.checkpoint_space_bytes() + self.unreleased_bytes() as usize)?;
         }
-        file.preallocate(target, self.preallocation())
+        file.preallocate(target, self.preallocation(target))
     }
 
     /// Returns how many bytes the journal leaves free for checkpoints: a base amount plus the length of the largest
@@ -159,7 +161,7 @@ impl JournalCore {
         let mut files = Vec::new();
         for _ in &self.lanes {
             let prepared = self.prepare_segment_file(0).and_then(|file| {
-                let filled = file.preallocate(wanted_bytes, self.preallocation());
+                let filled = file.preallocate(wanted_bytes, self.preallocation(wanted_bytes));
                 files.push(file);
                 filled
             });
@@ -193,7 +195,7 @@ impl JournalCore {
         }
         // The space that a rotation preallocates for each lane.
         let lane_bytes = (self.options.preallocate_bytes / 2 + SEGMENT_OVERHEAD_BYTES)
-            .next_multiple_of(self.preallocation().step_bytes())
+            .next_multiple_of(self.preallocation(0).step_bytes())
             .min(self.options.segment_bytes);
         let bytes = self.lanes.len() * lane_bytes;
         self.check_free_space(bytes + self.checkpoint_space_bytes())?;

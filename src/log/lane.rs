@@ -212,8 +212,11 @@ impl Lane {
             Some(file) => file,
             None => core.prepare_segment_file(wanted)?,
         };
-        let filled =
-            if is_rotation { file.preallocate(wanted, core.preallocation()) } else { core.preallocate(&file, wanted) };
+        let filled = if is_rotation {
+            file.preallocate(wanted, core.preallocation(wanted))
+        } else {
+            core.preallocate(&file, wanted)
+        };
         match filled {
             Ok(()) => Ok(file),
             Err(error) => {

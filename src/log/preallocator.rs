@@ -9,6 +9,7 @@
 //! - It updates how much free space the disk has.
 //! - It turns released segments that nobody reads any more into spare files.
 //! - It removes written pages from the memory of the process, so that a long journal does not count as its memory.
+//! - After a heavy load, it splits the unused zeros into single pages, so that the syncs of a light load write little.
 
 use std::io;
 use std::sync::Arc;
@@ -29,6 +30,8 @@ const RETRY_MS: u64 = 100;
 const FAST_BYTES_PER_MS: u64 = 12_000;
 /// Minimum time over which the growth is measured.
 const GROWTH_PERIOD_MS: u64 = 100;
+/// Time without fast growth after which large zeros are split. By then a sync has written them, which splitting needs.
+const SPLIT_DELAY_MS: u64 = 2000;
 
 /// Wakes and stops the preallocator.
 #[derive(Default)]
@@ -74,13 +77,18 @@ pub fn run(core: &JournalCore) {
     // Numbers of the sealed segments whose pages were removed since the last regular check.
     let mut released = Vec::new();
     let (mut measured_at, mut measured_bytes) = (clock::ticks(), 0);
+    let mut grown_fast_at = measured_at;
     loop {
         let passed_ms = clock::ticks().nanos_since(measured_at) / 1_000_000;
         if passed_ms >= GROWTH_PERIOD_MS {
             let before = std::mem::replace(&mut measured_bytes, core.appended_bytes());
-            core.is_growing_fast.store(measured_bytes - before >= passed_ms * FAST_BYTES_PER_MS, Ordering::Relaxed);
+            let is_fast = measured_bytes - before >= passed_ms * FAST_BYTES_PER_MS;
             measured_at = clock::ticks();
+            if core.is_growing_fast.swap(is_fast, Ordering::Relaxed) || is_fast {
+                grown_fast_at = measured_at;
+            }
         }
+        let is_light = measured_at.nanos_since(grown_fast_at) >= SPLIT_DELAY_MS * 1_000_000;
         let is_due = last_check.is_none_or(|at| clock::ticks().nanos_since(at) >= CHECK_PERIOD_MS * 1_000_000);
         if is_due {
             last_check = Some(clock::ticks());
@@ -98,6 +106,8 @@ pub fn run(core: &JournalCore) {
             segment.release_pages();
             if segment.is_sealed() {
                 released.push(segment.number());
+            } else if is_light {
+                segment.split_large_zeros();
             }
         }
         // The free space is updated each time, because a fast writer can fill a small disk within a second.

@@ -167,6 +167,8 @@ pub struct SegmentFile {
     mapping: Mapping,
     preallocated_bytes: AtomicUsize,
     preallocation_lock: Mutex<()>,
+    /// True if the page cache may hold units of [`Preallocation::LargeZeros`].
+    has_large_zeros: AtomicBool,
 }
 
 impl SegmentFile {
@@ -180,6 +182,7 @@ impl SegmentFile {
             mapping,
             preallocated_bytes: AtomicUsize::new(0),
             preallocation_lock: Mutex::new(()),
+            has_large_zeros: AtomicBool::new(false),
         })
     }
 
@@ -193,6 +196,7 @@ impl SegmentFile {
             mapping,
             preallocated_bytes: AtomicUsize::new(SEGMENT_HEADER_BYTES),
             preallocation_lock: Mutex::new(()),
+            has_large_zeros: AtomicBool::new(false),
         }
     }
 
@@ -200,7 +204,12 @@ impl SegmentFile {
     /// anything is written.
     pub fn reuse(self, storage: &dyn Storage, number: u64) -> io::Result<SegmentFile> {
         storage.rename(&spare_file_name(self.number), &segment_file_name(number))?;
-        Ok(SegmentFile { number, preallocated_bytes: AtomicUsize::new(0), ..self })
+        Ok(SegmentFile {
+            number,
+            preallocated_bytes: AtomicUsize::new(0),
+            has_large_zeros: AtomicBool::new(false),
+            ..self
+        })
     }
 
     pub fn number(&self) -> u64 {
@@ -234,6 +243,7 @@ impl SegmentFile {
                 if method.fill(&**file, from..to)? {
                     self.mapping.populate_for_write(from..to)?;
                 }
+                self.has_large_zeros.fetch_or(method == Preallocation::LargeZeros, Ordering::Relaxed);
                 self.preallocated_bytes.store(to, Ordering::Release);
             }
         }
@@ -366,6 +376,16 @@ impl Segment {
         } else {
             let end = self.end();
             self.segment_file.mapping.release_pages(0..end - end % PREALLOCATE_STEP_BYTES);
+        }
+    }
+
+    /// Splits the unused units of [`Preallocation::LargeZeros`] into single pages. The writer may append meanwhile.
+    pub(super) fn split_large_zeros(&self) {
+        let SegmentFile { file: Some(file), mapping, has_large_zeros, .. } = &self.segment_file else { return };
+        let unused = self.end().next_multiple_of(PREALLOCATE_STEP_BYTES)..self.segment_file.preallocated_bytes();
+        if has_large_zeros.swap(false, Ordering::Relaxed) && !unused.is_empty() {
+            mapping.release_pages(unused.clone());
+            file.split_cached_pages(unused.start as u64..unused.end as u64);
         }
     }
 
@@ -504,6 +524,7 @@ impl UncheckedSegment {
                 mapping: self.mapping,
                 preallocated_bytes: AtomicUsize::new(self.len),
                 preallocation_lock: Mutex::new(()),
+                has_large_zeros: AtomicBool::new(false),
             },
         }
     }

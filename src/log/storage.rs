@@ -56,6 +56,9 @@ pub trait StorageFile: Send + Sync {
     fn allocate(&self, _range: Range<u64>) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Asks the system to cache `range` in single pages, so that a store makes only its own page dirty. Changes no byte.
+    /// Has no effect on pages that are mapped or dirty.
+    fn split_cached_pages(&self, _range: Range<u64>) {}
     /// Writes the changed pages of `range` to the disk. This makes a later `sync` faster, but guarantees nothing.
     /// An error counts as a failed sync: Linux reports each write error only once, so the next `sync` may succeed.
     fn write_back(&self, range: Range<u64>) -> io::Result<()>;
