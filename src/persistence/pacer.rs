@@ -77,6 +77,12 @@ impl IdleCorePacer {
     pub fn new(share: CpuShare) -> IdleCorePacer {
         IdleCorePacer { pacer: CpuSharePacer::new(share), pauses_left: 0 }
     }
+
+    /// Like `pause`, but keeps to the share even if the core is idle.
+    #[inline]
+    pub fn pause_for_share(&mut self) {
+        self.pacer.pause();
+    }
 }
 
 impl Pacer for IdleCorePacer {

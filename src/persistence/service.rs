@@ -32,7 +32,7 @@ use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
-use super::pacer::{CpuShare, CpuSharePacer};
+use super::pacer::{CpuShare, IdleCorePacer};
 use super::write_activity::{ActivityWatch, WriteActivity};
 use super::{discarded_writes, functions, offline_log, restore};
 use crate::base::clock;
@@ -549,8 +549,10 @@ impl PersistenceService {
         let mut pacer = MonitoringPacer {
             service: self,
             log,
-            pacer: CpuSharePacer::new(self.checkpoint_cpu_share.clone()),
+            pacer: IdleCorePacer::new(self.checkpoint_cpu_share.clone()),
             updated_ms: 0,
+            appended_bytes: 0,
+            has_writes: true,
         };
         let started_ms = clock::steady_ms();
         let has_new_changes = log.journal.has_new_changes();
@@ -631,17 +633,27 @@ impl PersistenceService {
 struct MonitoringPacer<'s> {
     service: &'s PersistenceService,
     log: &'s LogStore,
-    pacer: CpuSharePacer,
+    pacer: IdleCorePacer,
     updated_ms: u64,
+    appended_bytes: u64,
+    /// True if the journal grew in the last tick. Without writes, the checkpoint may use a whole idle core, so that
+    /// it soon frees its memory and the journal.
+    has_writes: bool,
 }
 
 impl Pacer for MonitoringPacer<'_> {
     #[inline]
     fn pause(&mut self) {
-        self.pacer.pause();
+        if self.has_writes {
+            self.pacer.pause_for_share();
+        } else {
+            self.pacer.pause();
+        }
         let now_ms = clock::steady_ms();
         if now_ms >= self.updated_ms + TICK_PERIOD.as_millis() as u64 {
             self.updated_ms = now_ms;
+            let before = std::mem::replace(&mut self.appended_bytes, self.log.journal.appended_bytes());
+            self.has_writes = self.appended_bytes != before;
             self.service.update_log_status(Some(self.log));
         }
     }
