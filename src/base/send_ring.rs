@@ -66,6 +66,7 @@ impl SendRing {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind::{OutOfMemory, PermissionDenied, Unsupported};
     use std::io::{Read, Write};
     use std::os::fd::AsRawFd;
     use std::os::unix::net::UnixStream;
@@ -74,7 +75,13 @@ mod tests {
 
     #[test]
     fn a_full_or_closed_socket_delays_no_other_write() {
-        let Ok(mut ring) = SendRing::new() else { return eprintln!("This system has no io_uring.") };
+        let mut ring = match SendRing::new() {
+            Ok(ring) => ring,
+            // Only the system may refuse the ring. Any other error means that its parameters are wrong.
+            Err(error) => {
+                return assert!(matches!(error.kind(), PermissionDenied | Unsupported | OutOfMemory), "{error}");
+            }
+        };
         let [(open, mut reader), (mut full, _idle), (closed, _), (short, _slow)] =
             [(); 4].map(|()| UnixStream::pair().unwrap());
         full.set_nonblocking(true).unwrap();
