@@ -146,7 +146,7 @@ pub enum Action {
         until_ms: u64,
     },
     ResumeWrites,
-    /// Send CLUSTER FAILOVER FORCE to the replica at this address. It does not understand a request on the bus.
+    /// Send CLUSTER FAILOVER FORCE to the replica at this address. This replica ignores a request on the bus.
     ForceFailover(NodeAddress),
     /// Ask the replicas for their offsets, in the replication stream.
     RequestAcks,

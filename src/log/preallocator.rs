@@ -30,7 +30,7 @@ const RETRY_MS: u64 = 100;
 const FAST_BYTES_PER_MS: u64 = 12_000;
 /// Minimum time over which the growth is measured.
 const GROWTH_PERIOD_MS: u64 = 100;
-/// Time without fast growth after which large zeros are split. By then a sync has written them, which splitting needs.
+/// Time without fast growth after which large zeros are split. Only pages that a sync has written can be split.
 const SPLIT_DELAY_MS: u64 = 2000;
 
 /// Wakes and stops the preallocator.

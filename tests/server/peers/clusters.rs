@@ -138,6 +138,8 @@ fn a_primary_from_before_its_promotion_hands_over_to_valkey() {
     wait_for_health(&nodes);
     nodes[3].server.client().wait_for("SET bar 1", &Reply::ok());
     wait_until("Valkey has the key", || nodes[0].run("DBSIZE") == Reply::Integer(1));
+    // With this directive, Valkey refuses PING while its link is down.
+    check(&mut nodes[0].server.client(), "CONFIG SET replica-serve-stale-data no");
     nodes[3].server.kill();
     nodes[3].directory = older;
     nodes[3].restart();

@@ -47,8 +47,8 @@ pub async fn hand_over(engine: &Engine) {
 
 /// Asks a replica to take over at once, with the data that it has.
 pub(super) async fn force_failover(engine: Arc<Engine>, replica: NodeAddress) {
-    // A paused replica does not answer PING, so it never gets the command. It would run the command when it continues,
-    // and might then replace a new primary.
+    // PING keeps the command from a replica that is paused. Such a replica would run it later, and might then replace a
+    // new primary.
     let commands = [&["PING"][..], &["CLUSTER", "FAILOVER", "FORCE"]];
     let sent = timeout(TIME_LIMIT, send_commands(&engine, &replica, &commands)).await;
     if let Err(reason) = sent.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
@@ -58,6 +58,8 @@ pub(super) async fn force_failover(engine: Arc<Engine>, replica: NodeAddress) {
 }
 
 /// Logs in as the replication user, and sends each command after the reply to the previous one. Each reply must be one line.
+///
+/// Only the last reply decides, because the last command can succeed although AUTH or PING has failed.
 async fn send_commands(engine: &Engine, replica: &NodeAddress, commands: &[&[&str]]) -> Result<(), String> {
     let config = engine.config.load();
     let mut requests: Vec<Vec<u8>> = commands.iter().map(|words| encode(words)).collect();
@@ -68,15 +70,16 @@ async fn send_commands(engine: &Engine, replica: &NodeAddress, commands: &[&[&st
     let socket = TcpStream::connect((replica.ip.as_str(), replica.port)).await.map_err(failed)?;
     let tls = engine.tls.connector(config.tls_replication).map_err(failed)?;
     let mut replies = BufReader::new(tls.connect(&replica.ip, socket).await.map_err(failed)?).lines();
+    let mut errors = Vec::new();
     for request in requests {
         replies.get_mut().write_all(&request).await.map_err(failed)?;
         match replies.next_line().await.map_err(failed)? {
-            Some(line) if line.starts_with('-') => return Err(line),
-            Some(_) => {}
+            Some(line) if line.starts_with('-') => errors.push(line),
+            Some(_) => errors.clear(),
             None => return Err("the connection was closed".to_owned()),
         }
     }
-    Ok(())
+    if errors.is_empty() { Ok(()) } else { Err(errors.join(" ")) }
 }
 
 fn encode(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
