@@ -52,11 +52,14 @@ impl ClusterState {
     /// Returns the nodes that may have the writes since the promotion that this primary has forgotten. A replica that has
     /// failed still counts, because it would discard these writes when it returns.
     pub(super) fn replicas_with_later_writes(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
-        let may_have_writes = |node: &Node| {
+        let is_member = |node: &Node| node.shard_id == self.myself().shard_id;
+        let may_have_writes = move |node: &Node| {
             let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
             // The role of a node is unknown until its first heartbeat.
             let is_unheard = node.cairn_flags.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED);
-            node.primary == Some(self.myself) && !has_gap || node.shard_id == self.myself().shard_id && is_unheard
+            // Valkey and Redis follow the old primary of this node if they read its first heartbeats.
+            let is_indirect = node.cairn_flags.is_some() && node.primary.is_some_and(|key| is_member(self.node(key)));
+            (node.primary == Some(self.myself) || is_indirect) && !has_gap || is_member(node) && is_unheard
         };
         let nodes = self.awaits_successor().then(|| self.nodes()).into_iter().flatten();
         nodes.filter(move |(_, node)| may_have_writes(node))
@@ -77,7 +80,12 @@ impl ClusterState {
     /// Returns what an operator can do, if no replica takes over from this primary by itself.
     pub(super) fn advice_for_successor(&self) -> Option<String> {
         let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
-        let remedy = match replicas().find(|node| !node.is_failed() && !self.has_better_successor(node)) {
+        let is_best =
+            |node: &&Node| node.cairn_flags.is_some() && !node.is_failed() && !self.has_better_successor(node);
+        let remedy = match replicas().find(is_best) {
+            Some(best) if best.primary != Some(self.myself) => {
+                format!("Send CLUSTER REPLICATE {} to the replica {}", self.myself().id, best.id)
+            }
             Some(best) if best.may_be_empty() => format!(
                 "If the replica {} has data, send CLUSTER FAILOVER FORCE to it. Otherwise use `cairn cluster remove`",
                 best.id

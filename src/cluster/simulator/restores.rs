@@ -36,6 +36,12 @@ fn hand_over_to(world: &mut World, id: MachineId) {
     world.run_until(RECOVERY_MS, |world| world.accepts_writes(id) && in_sync_count(world, id) == Some(2));
 }
 
+/// Returns true if the last advice in the log of machine `id` has these words.
+fn has_advised(world: &World, id: MachineId, words: &str) -> bool {
+    let state = world.machines[id].state.as_ref().expect("the machine runs");
+    state.last_advice.as_ref().is_some_and(|(advice, _)| advice.contains(words))
+}
+
 /// Asserts that the shard serves its key again, and has lost none of these writes.
 fn assert_recovers(world: &mut World, acknowledged: Content) {
     world.run_until(RECOVERY_MS, |world| world.writer(first_slot()).is_some());
@@ -228,12 +234,24 @@ fn a_primary_from_before_its_promotion_does_not_hand_over_to_an_empty_valkey() {
     world.machines[0].valkey = Some(Valkey::default());
     [0, 3].into_iter().for_each(|id| world.start(id));
     assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
-    let logged = |world: &World, words| {
-        world.machines[3].state.as_ref().unwrap().last_advice.as_ref().unwrap().0.contains(words)
-    };
-    assert!(logged(&world, "has data, send CLUSTER FAILOVER FORCE"));
+    assert!(has_advised(&world, 3, "has data, send CLUSTER FAILOVER FORCE"));
     world.kill(0);
-    world.run_until(RECOVERY_MS, |world| logged(world, "Start the node"));
+    world.run_until(RECOVERY_MS, |world| has_advised(world, 3, "Start the node"));
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_waits_for_a_valkey_that_follows_its_old_primary() {
+    let (mut world, replicated) = restored_before_promotion(3, 2, true);
+    let old_primary = world.machines[0].state.as_ref().unwrap().myself().id;
+    world.machines[0].is_paused = true;
+    world.machines[6].valkey = Some(Valkey::default());
+    world.start(3);
+    world.run_until(RECOVERY_MS, |world| world.machines[3].state.as_ref().unwrap().awaits_successor());
+    world.machines[6].valkey.as_mut().unwrap().followed = Some(old_primary);
+    assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
+    assert!(has_advised(&world, 3, "CLUSTER REPLICATE"));
+    world.machines[6].valkey.as_mut().unwrap().followed = None;
+    assert_recovers(&mut world, replicated);
 }
 
 #[test]

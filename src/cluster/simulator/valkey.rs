@@ -19,12 +19,15 @@ pub struct Valkey {
     failure: Option<(NodeId, u64)>,
     /// True if the messages have [`flag::PRIMARY_FAILED`]. This stays true after a failover.
     has_flag: bool,
+    /// The primary that the messages name. If its primary says that it is a replica, Valkey follows the next node.
+    pub followed: Option<NodeId>,
 }
 
 impl Valkey {
     /// Changes a message of this machine to the one that Valkey sends.
     pub fn rewrite(&self, message: &mut Message) {
         message.header.is_cairn = false;
+        message.header.primary = self.followed.or(message.header.primary);
         message.header.node_flags |= flag::SHORT_HEADER | if self.has_flag { flag::PRIMARY_FAILED } else { 0 };
         if let Body::Heartbeat { extensions, .. } = &mut message.body {
             extensions.open_slots.clear();
@@ -46,13 +49,13 @@ impl World {
         let primary = state.my_primary().map(|key| state.node(key).id);
         match (valkey.failure, &message.body) {
             (None, Body::Fail(failed)) if Some(*failed) == primary => {
-                *valkey = Valkey { failure: Some((*failed, self.now_ms + 2 * TIMEOUT_MS)), has_flag: true };
+                *valkey = Valkey { failure: Some((*failed, self.now_ms + 2 * TIMEOUT_MS)), has_flag: true, ..*valkey };
                 self.administer(id, |state| state.begin_manual_failover(true));
             }
             (Some((failed, until_ms)), _)
                 if failed == message.header.sender && (self.now_ms > until_ms || message.header.primary.is_some()) =>
             {
-                *valkey = Valkey { failure: None, has_flag: Some(failed) != primary };
+                *valkey = Valkey { failure: None, has_flag: Some(failed) != primary, ..*valkey };
             }
             _ => {}
         }
