@@ -128,7 +128,7 @@ fn a_cluster_of_the_old_release_is_upgraded_node_by_node() {
 #[test]
 #[ignore = "`make replication-peers` runs it"]
 fn a_primary_from_before_its_promotion_hands_over_to_valkey() {
-    let mut nodes = start_cluster("vccc", SHARDS);
+    let mut nodes = start_cluster("vccccc", SHARDS);
     nodes[3].server.terminate();
     let older = nodes[3].directory.copy();
     nodes[3].restart();
