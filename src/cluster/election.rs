@@ -284,6 +284,12 @@ impl ClusterState {
         if header.slots.iter().any(|slot| self.owner(slot).is_some_and(has_newer_owner)) {
             return Err("it does not know the newest owner of its slots");
         }
+        // Valkey asks for votes even if it follows a former primary. If it won, it would drop the keys of its shard.
+        let serves_shard =
+            |(key, other): (NodeKey, &Node)| key != primary && other.is_voter() && other.shard_id == node.shard_id;
+        if header.slots.is_empty() && self.nodes().any(serves_shard) {
+            return Err("another node than its primary has the slots of its shard");
+        }
         node.link.filter(|_| node.is_connected).or(node.inbound_link).ok_or("there is no connection to it")
     }
 

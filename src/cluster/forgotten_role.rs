@@ -80,6 +80,10 @@ impl ClusterState {
     /// Returns what an operator can do, if no replica takes over from this primary by itself.
     pub(super) fn advice_for_successor(&self) -> Option<String> {
         let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
+        // Soon this replica answers or is suspected, and then another one may take over.
+        if replicas().any(|node| node.cairn_flags.is_none() && !node.has(flag::SUSPECTED | flag::FAILED)) {
+            return None;
+        }
         let is_best =
             |node: &&Node| node.cairn_flags.is_some() && !node.is_failed() && !self.has_better_successor(node);
         let remedy = match replicas().find(is_best) {

@@ -250,8 +250,21 @@ fn a_primary_from_before_its_promotion_waits_for_a_valkey_that_follows_its_old_p
     world.machines[6].valkey.as_mut().unwrap().followed = Some(old_primary);
     assert_first_key_refused(&mut world, 3 * TIMEOUT_MS);
     assert!(has_advised(&world, 3, "CLUSTER REPLICATE"));
+    // Valkey asks for votes even without slots. As a primary without slots, it would drop its keys.
+    world.administer(6, |state| state.begin_manual_failover(true));
+    world.run(3 * TIMEOUT_MS);
+    assert!(is_replica(&world, 6));
     world.machines[6].valkey.as_mut().unwrap().followed = None;
     assert_recovers(&mut world, replicated);
+}
+
+#[test]
+fn a_primary_from_before_its_promotion_gives_no_advice_if_it_needs_no_operator() {
+    let (mut world, replicated) = restored_before_promotion(3, 2, true);
+    world.machines[0].is_paused = true;
+    world.start(3);
+    assert_recovers(&mut world, replicated);
+    assert_eq!(world.machines[3].state.as_ref().unwrap().last_advice, None);
 }
 
 #[test]

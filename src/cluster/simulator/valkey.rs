@@ -19,7 +19,7 @@ pub struct Valkey {
     failure: Option<(NodeId, u64)>,
     /// True if the messages have [`flag::PRIMARY_FAILED`]. This stays true after a failover.
     has_flag: bool,
-    /// The primary that the messages name. If its primary says that it is a replica, Valkey follows the next node.
+    /// A node without slots that the messages name as the primary. If its primary says that it is a replica, Valkey follows the next node.
     pub followed: Option<NodeId>,
 }
 
@@ -27,7 +27,9 @@ impl Valkey {
     /// Changes a message of this machine to the one that Valkey sends.
     pub fn rewrite(&self, message: &mut Message) {
         message.header.is_cairn = false;
-        message.header.primary = self.followed.or(message.header.primary);
+        if self.followed.is_some() {
+            (message.header.primary, message.header.slots) = (self.followed, Default::default());
+        }
         message.header.node_flags |= flag::SHORT_HEADER | if self.has_flag { flag::PRIMARY_FAILED } else { 0 };
         if let Body::Heartbeat { extensions, .. } = &mut message.body {
             extensions.open_slots.clear();
