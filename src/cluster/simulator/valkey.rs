@@ -33,6 +33,8 @@ impl Valkey {
         message.header.node_flags |= flag::SHORT_HEADER | if self.has_flag { flag::PRIMARY_FAILED } else { 0 };
         if let Body::Heartbeat { extensions, .. } = &mut message.body {
             extensions.open_slots.clear();
+            // As a replica of Redis 7.0, which announces no shard id, Valkey keeps its own.
+            extensions.shard_id = self.followed.map(|_| message.header.sender).or(extensions.shard_id);
         }
         if let (Body::Heartbeat { gossip, .. }, Some((failed, _))) = (&mut message.body, self.failure) {
             gossip.iter_mut().filter(|entry| entry.id == failed).for_each(|entry| entry.flags |= flag::FAILED);
