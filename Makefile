@@ -188,7 +188,7 @@ bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
 
-bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes about 45 minutes
+bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes over an hour
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds 1
