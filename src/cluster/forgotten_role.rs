@@ -17,6 +17,11 @@ use super::state::ClusterState;
 use super::step::Action;
 use crate::base::slot_set::SlotSet;
 
+/// Returns true if another node has sent no heartbeat yet, but is not suspected. Its role is still unknown.
+fn is_unheard(node: &Node) -> bool {
+    node.cairn_flags.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED)
+}
+
 impl ClusterState {
     /// Returns true if the sender and this node each name the other as their primary, and the directory of this node may be
     /// an old copy. Until the roles are clear, this node keeps its record of the sender's epoch and slots.
@@ -55,11 +60,9 @@ impl ClusterState {
         let is_member = |node: &Node| node.shard_id == self.myself().shard_id;
         let may_have_writes = move |node: &Node| {
             let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
-            // The role of a node is unknown until its first heartbeat.
-            let is_unheard = node.cairn_flags.is_none() && !node.has(flag::MYSELF | flag::SUSPECTED | flag::FAILED);
             // Valkey and Redis follow the old primary of this node if they read its first heartbeats.
             let is_indirect = node.cairn_flags.is_some() && node.primary.is_some_and(|key| is_member(self.node(key)));
-            (node.primary == Some(self.myself) || is_indirect) && !has_gap || is_member(node) && is_unheard
+            (node.primary == Some(self.myself) || is_indirect) && !has_gap || is_member(node) && is_unheard(node)
         };
         let nodes = self.awaits_successor().then(|| self.nodes()).into_iter().flatten();
         nodes.filter(move |(_, node)| may_have_writes(node))
@@ -81,7 +84,7 @@ impl ClusterState {
     pub(super) fn advice_for_successor(&self) -> Option<String> {
         let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
         // Soon this replica answers or is suspected, and then another one may take over.
-        if replicas().any(|node| node.cairn_flags.is_none() && !node.has(flag::SUSPECTED | flag::FAILED)) {
+        if replicas().any(is_unheard) {
             return None;
         }
         let is_best =
