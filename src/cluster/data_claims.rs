@@ -24,7 +24,7 @@ use crate::replication::takeover::Obstacle;
 
 /// Without `replica-acks`, a restarted replica waits this many node timeouts for a replica with a better claim.
 const BETTER_REPLICA_TIMEOUTS: u64 = 3;
-/// Time between two equal warnings of a node that waits for other members.
+/// A node that waits for other members repeats the same warning after this time.
 const ADVICE_PERIOD_MS: u64 = 60_000;
 
 /// What a node tells its shard about its data.

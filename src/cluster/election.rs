@@ -285,7 +285,7 @@ impl ClusterState {
             return Err("it does not know the newest owner of its slots");
         }
         // Valkey asks for votes even if it follows a former primary. If it won, it would drop the keys of its shard.
-        // The ids differ if that primary is Redis 7.0, which announces none.
+        // Redis 7.0 announces no shard id, so its replica can have a different one.
         let shard_ids = [node.shard_id, self.node(primary).shard_id];
         let serves_shard =
             |(key, other): (NodeKey, &Node)| key != primary && other.is_voter() && shard_ids.contains(&other.shard_id);

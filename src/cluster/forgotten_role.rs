@@ -60,7 +60,7 @@ impl ClusterState {
         let is_member = |node: &Node| node.shard_id == self.myself().shard_id;
         let may_have_writes = move |node: &Node| {
             let has_gap = node.has_announced(cairn_flag::LACKS_WRITES | cairn_flag::DECLINES_TAKEOVER);
-            // Valkey and Redis follow the old primary of this node if they read its first heartbeats.
+            // At its start, this node says that it is a replica. Valkey and Redis may then follow the primary that it names.
             let is_indirect = node.cairn_flags.is_some() && node.primary.is_some_and(|key| is_member(self.node(key)));
             (node.primary == Some(self.myself) || is_indirect) && !has_gap || is_member(node) && is_unheard(node)
         };
@@ -83,7 +83,7 @@ impl ClusterState {
     /// Returns what an operator can do, if no replica takes over from this primary by itself.
     pub(super) fn advice_for_successor(&self) -> Option<String> {
         let replicas = || self.replicas_with_later_writes().map(|(_, node)| node);
-        // Soon this replica answers or is suspected, and then another one may take over.
+        // Such a replica soon answers or becomes suspected. Then a handover may work without an operator.
         if replicas().any(is_unheard) {
             return None;
         }

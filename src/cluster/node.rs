@@ -245,7 +245,7 @@ impl Node {
         self.cairn_flags.is_some() && !self.has_announced(cairn_flag::IN_SYNC_SETS)
     }
 
-    /// Returns true if this replica announces offset 0, and cannot announce whether it has lost its data.
+    /// Returns true if this replica may have no data: its offset is 0, and its program does not report a loss of data.
     pub fn may_be_empty(&self) -> bool {
         self.lacks_in_sync_sets() && self.offset == 0
     }

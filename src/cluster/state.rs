@@ -127,7 +127,7 @@ pub struct ClusterState {
     pub(super) has_resumed_role: bool,
     /// The position from the start of this node, until it is proven.
     pub(super) stored_claim: Option<StoredClaim>,
-    /// The last warning that this node waits for other members, and the earliest time at which it is repeated.
+    /// The last advice that this node has logged for the operator, and the time at which it may log this text again.
     pub(super) last_advice: Option<(String, u64)>,
     /// Time when this node last replaced its primary, or 0.
     pub(super) promoted_ms: u64,

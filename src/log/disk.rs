@@ -153,7 +153,8 @@ impl DiskFile {
         (range.start as libc::off_t, range.end.saturating_sub(range.start) as libc::off_t)
     }
 
-    /// Loads the missing pages of `range`. A page fault would load large units, and each sync writes a unit as a whole.
+    /// Loads `range` into the page cache as single pages. A page fault would load a large group of pages instead. After
+    /// a change of one byte, a sync would then write the whole group.
     fn load_single_pages(&self, range: Range<u64>) {
         for at in range.clone().step_by(ADVISED_BYTES_MAX as usize) {
             let len = NonZeroU64::new(ADVISED_BYTES_MAX.min(range.end - at));

@@ -167,7 +167,7 @@ pub struct SegmentFile {
     mapping: Mapping,
     preallocated_bytes: AtomicUsize,
     preallocation_lock: Mutex<()>,
-    /// True if the page cache may hold units of [`Preallocation::LargeZeros`].
+    /// True if [`Preallocation::LargeZeros`] has filled a part of the file since the last `split_large_zeros`.
     has_large_zeros: AtomicBool,
 }
 

@@ -78,7 +78,7 @@ impl IdleCorePacer {
         IdleCorePacer { pacer: CpuSharePacer::new(share), pauses_left: 0 }
     }
 
-    /// Like `pause`, but keeps to the share even if the core is idle.
+    /// Like `pause`, but limits the work to its CPU share even if the core is idle.
     #[inline]
     pub fn pause_for_share(&mut self) {
         self.pacer.pause();

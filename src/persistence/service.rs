@@ -635,7 +635,7 @@ struct MonitoringPacer<'s> {
     log: &'s LogStore,
     pacer: IdleCorePacer,
     updated_ms: u64,
-    /// Total of the journal at the last tick.
+    /// Number of bytes that the journal had received at the last tick.
     appended_bytes: u64,
     /// True if the journal grew in the last tick. Without writes, the checkpoint may use a whole idle core, so that
     /// it soon frees its memory and the journal.

@@ -19,7 +19,8 @@ pub struct Valkey {
     failure: Option<(NodeId, u64)>,
     /// True if the messages have [`flag::PRIMARY_FAILED`]. This stays true after a failover.
     has_flag: bool,
-    /// A node without slots that the messages name as the primary. If its primary says that it is a replica, Valkey follows the next node.
+    /// If set, the messages name this node as the primary, and claim no slots. Valkey does this when its own primary says
+    /// that it is a replica of this node.
     pub followed: Option<NodeId>,
 }
 

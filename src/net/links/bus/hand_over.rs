@@ -1,7 +1,7 @@
 //! Hands a primary over to its best replica before the process ends, so that clients need not wait for an election.
 //!
 //! A Cairn replica gets the request on the bus, so the replication user needs no further permission. Other replicas get
-//! the command CLUSTER FAILOVER, as from an operator. A primary that has lost writes asks such a replica with FORCE.
+//! the command CLUSTER FAILOVER, as from an operator. If the primary has lost writes, it adds the option FORCE.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub async fn hand_over(engine: &Engine) {
 
 /// Asks a replica to take over at once, with the data that it has.
 pub(super) async fn force_failover(engine: Arc<Engine>, replica: NodeAddress) {
-    // PING keeps the command from a replica that is paused. Such a replica would run it later, and might then replace a
-    // new primary.
+    // Send PING first, so that a paused replica does not get the command. It would run the command later, and might
+    // then replace a new primary.
     let commands = [&["PING"][..], &["CLUSTER", "FAILOVER", "FORCE"]];
     let sent = timeout(TIME_LIMIT, send_commands(&engine, &replica, &commands)).await;
     if let Err(reason) = sent.unwrap_or_else(|_| Err("it does not answer".to_owned())) {
