@@ -1,6 +1,6 @@
 //! Accepts connections and assigns each one to a worker. This runs on the main thread, and so do the handshakes of TLS.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::os::unix::net::UnixStream;
@@ -71,11 +71,20 @@ struct BoundListener {
     /// An address of the directive `bind`. A leading `-` marks an optional address.
     address: String,
     port: u16,
+    socket: Arc<TcpListener>,
     task: AbortHandle,
 }
 
-/// The listeners of a new configuration. New listeners are bound, but accept no connections yet. If this value is
-/// dropped, the server keeps its old listeners.
+impl Drop for BoundListener {
+    /// The task closes the socket later, on the main thread. The shutdown refuses new connections at once.
+    fn drop(&mut self) {
+        self.task.abort();
+        // A socket that listens has no reason to fail here.
+        let _ = SockRef::from(&*self.socket).shutdown(Shutdown::Read);
+    }
+}
+
+/// The listeners of a new configuration. New listeners are bound, but accept no connections yet.
 pub struct PreparedListeners {
     port: u16,
     /// All addresses of the new configuration.
@@ -89,25 +98,52 @@ impl TcpListeners {
         TcpListeners { transport, runtime, listeners: Mutex::default() }
     }
 
-    /// Stops all listeners. Their sockets close the next time that the runtime runs.
+    /// Stops all listeners.
     pub fn close(&self) {
-        self.listeners.lock().drain(..).for_each(|bound| bound.task.abort());
+        self.listeners.lock().clear();
     }
 
-    /// Binds the addresses in `config` that have no listener yet. The old listeners do not change before
-    /// [`TcpListeners::switch_to`], which cannot fail. An optional address is skipped if this machine does not have it.
+    /// Binds the addresses in `config` that have no listener yet. An optional address is skipped if this machine does
+    /// not have it. [`TcpListeners::switch_to`] then cannot fail.
+    ///
+    /// Linux refuses to listen on both `*` and `127.0.0.1` with one port. So if an address is in use, this function stops
+    /// the listeners of the port that `config` does not have. If the change then fails, call [`TcpListeners::restore`].
     pub fn prepare(&self, config: &Config) -> io::Result<PreparedListeners> {
+        let bind_all = || self.bind_missing(config).into_iter().collect::<io::Result<_>>();
+        let new = match bind_all() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                let port = self.transport.port(config);
+                self.listeners.lock().retain(|known| known.port != port || config.bind.contains(&known.address));
+                bind_all()
+            }
+            new => new,
+        }?;
+        Ok(self.prepared(config, new))
+    }
+
+    /// Listens on the addresses of `config` again after a failed change.
+    pub fn restore(&self, config: &Config, acceptor: &Arc<Acceptor>) {
+        let new = self.bind_missing(config).into_iter().filter_map(|bound| {
+            // The machine may have lost this address. The others must still get their listeners.
+            bound.inspect_err(|error| tracing::warn!("{error}")).ok()
+        });
+        self.switch_to(self.prepared(config, new.collect()), acceptor);
+    }
+
+    fn addresses<'a>(&self, config: &'a Config) -> &'a [String] {
+        if self.transport.port(config) == 0 { &[] } else { &config.bind }
+    }
+
+    fn bind_missing(&self, config: &Config) -> Vec<io::Result<(String, TcpListener)>> {
         let _entered = self.runtime.enter();
         let (bound, port) = (self.listeners.lock(), self.transport.port(config));
-        let addresses = if port == 0 { Vec::new() } else { config.bind.clone() };
-        let mut new = Vec::new();
-        for entry in &addresses {
-            if bound.iter().any(|known| known.port == port && known.address == *entry) {
-                continue;
-            }
-            new.extend(bind_entry(entry, port, config.tcp_backlog)?.map(|listener| (entry.clone(), listener)));
-        }
-        Ok(PreparedListeners { port, addresses, new })
+        let is_missing = |entry: &&String| !bound.iter().any(|known| known.port == port && known.address == **entry);
+        let bind = |entry: &String| Ok(bind_entry(entry, port, config.tcp_backlog)?.map(|new| (entry.clone(), new)));
+        self.addresses(config).iter().filter(is_missing).map(bind).filter_map(Result::transpose).collect()
+    }
+
+    fn prepared(&self, config: &Config, new: Vec<(String, TcpListener)>) -> PreparedListeners {
+        PreparedListeners { port: self.transport.port(config), addresses: self.addresses(config).to_vec(), new }
     }
 
     /// Accepts connections on the prepared listeners, and stops all listeners that are not in the new configuration.
@@ -115,12 +151,11 @@ impl TcpListeners {
     pub fn switch_to(&self, prepared: PreparedListeners, acceptor: &Arc<Acceptor>) -> usize {
         let PreparedListeners { port, addresses, new } = prepared;
         let mut bound = self.listeners.lock();
-        for removed in bound.extract_if(.., |known| known.port != port || !addresses.contains(&known.address)) {
-            removed.task.abort();
-        }
+        bound.retain(|known| known.port == port && addresses.contains(&known.address));
         bound.extend(new.into_iter().map(|(address, listener)| {
-            let task = self.runtime.spawn(acceptor.clone().serve_tcp(listener, self.transport));
-            BoundListener { address, port, task: task.abort_handle() }
+            let socket = Arc::new(listener);
+            let task = self.runtime.spawn(acceptor.clone().serve_tcp(Arc::clone(&socket), self.transport));
+            BoundListener { address, port, socket, task: task.abort_handle() }
         }));
         bound.len()
     }
@@ -229,7 +264,7 @@ pub struct Acceptor {
 }
 
 impl Acceptor {
-    async fn serve_tcp(self: Arc<Self>, listener: TcpListener, transport: Transport) {
+    async fn serve_tcp(self: Arc<Self>, listener: Arc<TcpListener>, transport: Transport) {
         loop {
             match listener.accept().await {
                 Ok((stream, peer)) => {
@@ -244,6 +279,8 @@ impl Acceptor {
                         Err(error) => tracing::debug!("Accepting client connection: {error}"),
                     }
                 }
+                // Another thread has just stopped this listener.
+                Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return,
                 Err(error) => pause_after(error).await,
             }
         }

@@ -33,7 +33,7 @@ use crate::engine::Engine;
 use crate::engine::cluster::{bus_port, cluster_settings};
 use crate::execution::{CommandLookup, acl_check, registry};
 use crate::net::links::{self, bus};
-use crate::net::listener::{self, Acceptor, TcpListeners, Transport};
+use crate::net::listener::{self, Acceptor, PreparedListeners, TcpListeners, Transport};
 use crate::net::worker;
 use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::{self, PersistenceService};
@@ -259,7 +259,6 @@ async fn run(
     drop(socket_file);
     // Close the listeners before the process ends. Then clients cannot connect again when their connections close.
     listeners.iter().for_each(TcpListeners::close);
-    tokio::task::yield_now().await;
     drop(pid_file);
     tracing::warn!("Cairn is now ready to exit, bye bye...");
     // The workers are still running. The exit stops them.
@@ -304,6 +303,31 @@ fn apply_to_process(
     })
 }
 
+/// Binds the addresses that are new in the configuration. Returns the directive that failed, and the reason.
+fn prepare_listeners<'a>(
+    all_listeners: &'a [TcpListeners],
+    old: &Config,
+    new: &Config,
+) -> Result<Vec<(&'a TcpListeners, PreparedListeners)>, (String, String)> {
+    let mut prepared_listeners = Vec::new();
+    for listeners in all_listeners {
+        let transport = listeners.transport;
+        let (directive, reason) = if transport.port(old) != transport.port(new) {
+            (transport.port_directive(), "Unable to listen on this port. Check server logs.")
+        } else if old.bind != new.bind {
+            ("bind", "Failed to bind to specified addresses.")
+        } else {
+            continue;
+        };
+        let prepared = listeners.prepare(new).map_err(|error| {
+            tracing::warn!("{error}");
+            because(directive, reason)
+        })?;
+        prepared_listeners.push((listeners, prepared));
+    }
+    Ok(prepared_listeners)
+}
+
 /// Installs the function that applies changes of the configuration to the process, for example after CONFIG SET. The
 /// steps that can fail come first.
 fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, acceptor: Arc<Acceptor>, title: Title) {
@@ -323,27 +347,15 @@ fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, accep
         if new.cluster_enabled && old.tls_port != new.tls_port && bus_port(old) != bus_port(new) {
             return Err(because("tls-port", "The port of the bus follows from it. Set cluster-port, and start again."));
         }
-        let mut prepared_listeners = Vec::new();
-        for listeners in listeners.iter() {
-            let transport = listeners.transport;
-            let (directive, reason) = if transport.port(old) != transport.port(new) {
-                (transport.port_directive(), "Unable to listen on this port. Check server logs.")
-            } else if old.bind != new.bind {
-                ("bind", "Failed to bind to specified addresses.")
-            } else {
-                continue;
-            };
-            let prepared = listeners.prepare(new).map_err(|error| {
-                tracing::warn!("{error}");
-                because(directive, reason)
-            })?;
-            prepared_listeners.push((listeners, prepared));
-        }
-        apply_to_process(old, new, reserve, &oom_score, &title).inspect_err(|_| {
-            // Undo the steps before the one that failed. If this fails, too, the client still gets only the first
-            // error.
-            let _ = apply_to_process(new, old, reserve, &oom_score, &title);
-        })?;
+        let prepared_listeners = prepare_listeners(&*listeners, old, new)
+            .and_then(|prepared| {
+                apply_to_process(old, new, reserve, &oom_score, &title).map(|()| prepared).inspect_err(|_| {
+                    // Undo the steps before the one that failed. If this fails, too, the client still gets only the
+                    // first error.
+                    let _ = apply_to_process(new, old, reserve, &oom_score, &title);
+                })
+            })
+            .inspect_err(|_| listeners.iter().for_each(|listeners| listeners.restore(old, &acceptor)))?;
         // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
         acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);

@@ -344,6 +344,34 @@ fn port_and_addresses_can_change_at_run_time() {
     assert!(Client::connect(("127.0.0.1", new_port.parse().expect("a port"))).is_err());
 }
 
+#[test]
+fn a_removed_address_refuses_connections_before_the_reply() {
+    let server = Server::start();
+    let mut client = server.client();
+    for _ in 0..200 {
+        assert_eq!(client.run("CONFIG SET bind \"\""), Reply::ok());
+        assert!(Client::connect(("127.0.0.1", server.port())).is_err());
+        assert_eq!(client.run("CONFIG SET bind 127.0.0.1"), Reply::ok());
+    }
+    assert_eq!(server.client().run("PING").text(), "PONG");
+}
+
+#[test]
+fn a_new_address_can_overlap_an_old_one() {
+    let server = Server::start();
+    let mut client = server.client();
+    let ping =
+        |address| Client::connect((address, server.port())).is_ok_and(|mut new| new.run("PING").text() == "PONG");
+    for failing in ["bind \"* 192.0.2.253\"", "bind * maxclients 4294967295"] {
+        assert!(client.run(&format!("CONFIG SET {failing}")).error().starts_with("ERR CONFIG SET failed"));
+        assert!(ping("127.0.0.1") && !ping("127.0.0.5"), "{failing}");
+    }
+    assert_eq!(client.run("CONFIG SET bind *"), Reply::ok());
+    assert!(ping("127.0.0.1") && ping("127.0.0.5"));
+    assert_eq!(client.run("CONFIG SET bind 127.0.0.5"), Reply::ok());
+    assert!(!ping("127.0.0.1") && ping("127.0.0.5"));
+}
+
 /// In protected mode the server accepts only clients of the same machine, as long as no password is set.
 #[test]
 fn protected_mode() {
