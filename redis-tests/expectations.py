@@ -99,6 +99,13 @@ EXPECTATIONS = (
         (_stopped("        $master set foo 0\n"), _stopped("        $master multi\n")),
     ),
     Expectation(
+        "tests/unit/shutdown.tcl",
+        "another thread handles signals, so the test waits until the log shows the signal",
+        "unit/shutdown",
+        ("SHUTDOWN ABORT can cancel SIGTERM",),
+        (("        after 10; ", '        wait_for_log_messages 0 {"*Received SIGTERM*"} 0 500 10\n        after 10; '),),
+    ),
+    Expectation(
         "tests/unit/maxmemory.tcl",
         "as in Redis 8, a reply shares a large string with its key, so the tests read a part that is copied",
         "unit/maxmemory",

@@ -136,7 +136,7 @@ fn clients_are_filtered_as_in_valkey() {
             CLIENT KILL NAME worker NOT-TYPE pubsub => :1
             "#,
         );
-        assert!(named.is_closed());
+        wait_until("the connection is closed", || named.is_closed());
     }
 }
 

@@ -218,7 +218,7 @@ fn commands_on_a_replica() {
     follow(&mut other, &primary);
     for client in &mut blocked {
         assert!(client.reply().error().starts_with("UNBLOCKED force unblock "), "the client gets an error");
-        assert!(client.is_closed());
+        wait_until("the connection is closed", || client.is_closed());
     }
 
     let mut client = replica.client();
