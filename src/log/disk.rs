@@ -221,8 +221,8 @@ impl StorageFile for DiskFile {
         let mut options = MmapOptions::new();
         options.len(len);
         let map = if self.is_writable { options.map_raw(&self.file) } else { options.map_raw_read_only(&self.file) }?;
-        // Appends and replays access the mapping from front to back. With this advice, the system reads ahead and frees
-        // pages early.
+        // Replays access the mapping from front to back. With this advice, the system reads ahead and frees pages
+        // early.
         map.advise(memmap2::Advice::Sequential)?;
         let address = map.as_mut_ptr();
         // SAFETY: the mapping does not move while its owner, this box, lives.
@@ -230,8 +230,8 @@ impl StorageFile for DiskFile {
     }
 }
 
-/// Loads pages for reading or writing, or unmaps them. If the disk cannot read a page, returns an error. A direct
-/// access to the page would raise a signal.
+/// Applies `access` to mapped pages. If the disk cannot read a page, returns an error. A direct access to the page
+/// would raise a signal.
 fn populate(address: *mut u8, len: usize, access: PageAccess) -> io::Result<()> {
     let advice = match access {
         PageAccess::Read => libc::MADV_POPULATE_READ,
@@ -239,10 +239,12 @@ fn populate(address: *mut u8, len: usize, access: PageAccess) -> io::Result<()> 
         // No stored bytes are lost: all these mappings are shared mappings of files, so the system keeps the content of
         // the pages.
         PageAccess::Release => libc::MADV_DONTNEED,
+        PageAccess::LoadSingly => libc::MADV_RANDOM,
+        PageAccess::ReadAhead => libc::MADV_SEQUENTIAL,
     };
     let misaligned = address as usize % process::page_bytes();
-    // SAFETY: the range lies in a live mapping, whose first byte is at the start of a page. The call loads or unmaps
-    // pages, and changes no byte of the file.
+    // SAFETY: the range lies in a live mapping, whose first byte is at the start of a page. No advice above
+    // changes a byte of the file.
     let outcome = unsafe { libc::madvise(address.sub(misaligned).cast(), len + misaligned, advice) };
     match outcome {
         0 => Ok(()),

@@ -9,6 +9,7 @@
 //! - It updates how much free space the disk has.
 //! - It turns released segments that nobody reads any more into spare files.
 //! - It removes written pages from the memory of the process, so that a long journal does not count as its memory.
+//! - It lets the system read ahead in written pages. The writer loads its pages one by one.
 //! - After a heavy load, it splits the unused zeros into single pages, so that the syncs of a light load write little.
 
 use std::io;
@@ -104,6 +105,7 @@ pub fn run(core: &JournalCore) {
         });
         for segment in segments {
             segment.release_pages();
+            segment.read_ahead();
             if segment.is_sealed() {
                 released.push(segment.number());
             } else if is_light {

@@ -176,6 +176,7 @@ impl SegmentFile {
     pub fn create(storage: &dyn Storage, number: u64, capacity: usize) -> io::Result<SegmentFile> {
         let file = storage.create(&segment_file_name(number))?;
         let mapping = file.map(capacity)?;
+        mapping.load_singly();
         Ok(SegmentFile {
             number,
             file: Some(file),
@@ -204,6 +205,7 @@ impl SegmentFile {
     /// anything is written.
     pub fn reuse(self, storage: &dyn Storage, number: u64) -> io::Result<SegmentFile> {
         storage.rename(&spare_file_name(self.number), &segment_file_name(number))?;
+        self.mapping.load_singly();
         Ok(SegmentFile {
             number,
             preallocated_bytes: AtomicUsize::new(0),
@@ -369,14 +371,23 @@ impl Segment {
         self.segment_file
     }
 
+    /// Returns the pages that the writer does not need any more.
+    fn finished_pages(&self) -> Range<usize> {
+        if self.is_sealed() {
+            return 0..self.segment_file.capacity();
+        }
+        let end = self.end();
+        0..end - end % PREALLOCATE_STEP_BYTES
+    }
+
     /// Removes the completely written pages from the memory of the process. Readers load them again when necessary.
     pub(super) fn release_pages(&self) {
-        if self.is_sealed() {
-            self.segment_file.release_pages();
-        } else {
-            let end = self.end();
-            self.segment_file.mapping.release_pages(0..end - end % PREALLOCATE_STEP_BYTES);
-        }
+        self.segment_file.mapping.release_pages(self.finished_pages());
+    }
+
+    /// Lets the system read ahead in the completely written pages.
+    pub(super) fn read_ahead(&self) {
+        self.segment_file.mapping.read_ahead(self.finished_pages());
     }
 
     /// Splits the unused units of [`Preallocation::LargeZeros`] into single pages. The writer may append meanwhile.

@@ -80,10 +80,14 @@ pub enum PageAccess {
     Write,
     /// Removes the pages from the memory of the process. Their content stays, and the next access loads them again.
     Release,
+    /// From now on, a page fault loads only its own page.
+    LoadSingly,
+    /// From now on, a page fault also loads the following pages. A new mapping does this.
+    ReadAhead,
 }
 
-/// Function that loads or releases mapped pages. Its arguments are the start address, the length in bytes, and the
-/// action.
+/// Function that applies a [`PageAccess`] to mapped pages. Its other arguments are the start address and the length in
+/// bytes.
 pub type PopulateFn = fn(*mut u8, usize, PageAccess) -> io::Result<()>;
 
 /// The bytes of a file in memory. Stores change the file.
@@ -190,6 +194,19 @@ impl Mapping {
     pub fn release_pages(&self, range: Range<usize>) {
         // If this fails, the pages stay in memory until the system needs the space.
         let _ = self.populate_for(range, PageAccess::Release);
+    }
+
+    /// Makes each page fault load only its own page. The system may drop unused pages at any time, and would load them
+    /// again in large groups. After a store into such a group, a sync writes all of it.
+    pub fn load_singly(&self) {
+        // If this fails, syncs write more bytes.
+        let _ = self.populate_for(0..self.len, PageAccess::LoadSingly);
+    }
+
+    /// Undoes [`Mapping::load_singly`] for `range`.
+    pub fn read_ahead(&self, range: Range<usize>) {
+        // If this fails, readers are slower.
+        let _ = self.populate_for(range, PageAccess::ReadAhead);
     }
 
     fn populate_for(&self, range: Range<usize>, access: PageAccess) -> io::Result<()> {
