@@ -12,6 +12,7 @@ import resource
 import sys
 import tempfile
 from collections import deque
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
@@ -19,7 +20,7 @@ from pathlib import Path
 
 from harness import command_rows, detail_rows, ordinary_day, report
 from harness.load import Load
-from harness.row import LOAD_CORE, SERVER_CORE, Row
+from harness.row import LOAD_CORE, SERVER_CORE, Rounds, Row
 from harness.server import HarnessError, Program, Server, pin_self, stop_all_at_exit
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -31,6 +32,12 @@ PEERS = {
 WORK = ROOT / "benches" / ".work"
 # The bus of a node adds 10,000 to its port, and must stay below the ports that the kernel gives to clients.
 PORTS = itertools.count(12001)
+
+
+def _step_concurrently(works: list[Rounds]) -> list[tuple[float, ...]]:
+    """Measures one round of each work. The kernel kills a server when the thread that started it ends."""
+    with ThreadPoolExecutor(len(works)) as threads:
+        return list(threads.map(next, works))
 
 
 def measure(row: Row, programs: dict[str, Program], load: Load, round_count: int) -> list[report.Result]:
@@ -57,8 +64,10 @@ def measure(row: Row, programs: dict[str, Program], load: Load, round_count: int
         rounds: dict[str, list[tuple[float, ...]]] = {side: [] for side in works}
         sides = deque(works)
         for _ in range(min(round_count, row.rounds_max or round_count) * row.turns):
-            for side in sides:
-                rounds[side].append(next(works[side]))
+            steps = [works[side] for side in sides]
+            values = _step_concurrently(steps) if row.is_concurrent else map(next, steps)
+            for side, figures in zip(sides, values, strict=True):
+                rounds[side].append(figures)
             sides.rotate(-1)
     return [
         report.Result(figure, **{side: [one[at] for one in found] for side, found in rounds.items()})

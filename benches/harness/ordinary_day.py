@@ -55,9 +55,9 @@ def _day(writes_per_s: int, names: tuple[str, ...], save_points: str = "", secon
     return work
 
 
-def _written(name: str, writes_per_s: int, seconds: int = ROUND_S) -> Row:
+def _written(name: str, writes_per_s: int, seconds: int = ROUND_S, is_concurrent: bool = False) -> Row:
     figure = Figure(f"{name}: written to the disk", "MB", 4.0)
-    return Row((figure,), _day(writes_per_s, ("written",), seconds=seconds), rounds_max=1)
+    return Row((figure,), _day(writes_per_s, ("written",), seconds=seconds), rounds_max=1, is_concurrent=is_concurrent)
 
 
 ROWS = (
@@ -72,8 +72,8 @@ ROWS = (
         rounds_max=3,
     ),
     Row((Figure("with save points: CPU time", "µs", 0.9),), _day(2000, ("cpu",), DEFAULT_SAVE_POINTS), rounds_max=1),
-    _written("ten minutes", 2000, LONG_ROUND_S),
-    _written("50 writes a second", 50),
+    _written("ten minutes", 2000, LONG_ROUND_S, is_concurrent=True),
+    _written("50 writes a second", 50, is_concurrent=True),
     _written("20,000 writes a second", 20_000),
     Row(
         (

@@ -58,6 +58,8 @@ class Row:
     turns: int = 1
     # False if the work needs a feature that only Cairn has.
     has_peers: bool = True
+    # True if the programs are measured at the same time. Only for light work whose figures are no times.
+    is_concurrent: bool = False
 
 
 def add_replica(start: Start, primary: Server, has_log: bool, cpus: str = LOAD_CORE) -> Server:
