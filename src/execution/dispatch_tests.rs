@@ -1,11 +1,15 @@
 //! Tests of requests that must wait or are rejected, and of the keys that are locked and checked.
 
+use std::sync::Arc;
+
 use super::delays::DelayReason;
 use super::dispatch::BatchProgress;
 use super::testing::TestServer;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::config::choices::ProtectedAction;
+use crate::log::journal::{Journal, JournalOptions};
+use crate::log::simulated_disk::SimulatedDisk;
 
 #[test]
 fn requests_wait_for_locked_slots() {
@@ -179,6 +183,19 @@ fn writes_of_clients_are_delayed_but_not_of_a_primary() {
     assert_eq!(progress, BatchProgress { completed: 0, delay_reason: Some(DelayReason::Throttle { delay_ms: 100 }) });
     server.session(1).relay_buffer = Some(Vec::new());
     assert_eq!(server.run_batch(1, &set, &[3]).0, BatchProgress { completed: 1, delay_reason: None });
+}
+
+#[test]
+fn a_write_that_the_log_refuses_is_not_delayed() {
+    let mut server = TestServer::new();
+    let options = JournalOptions { delay_start: true, ..JournalOptions::new(server.engine.background_lane() + 1) };
+    let journal = Journal::create(Arc::new(SimulatedDisk::new(1, 1 << 20)), options).unwrap();
+    journal.fail("a disk error");
+    server.engine.change_feeds(|feeds| feeds.set_log(Some(journal)));
+    server.engine.persistence.set_write_delay(100);
+    let (progress, reply) = server.run_batch(0, &[b"SET", b"a", b"1"], &[3]);
+    assert_eq!(progress, BatchProgress { completed: 1, delay_reason: None });
+    assert!(reply.starts_with(b"-MISCONF "), "{}", reply.escape_ascii());
 }
 
 #[test]
