@@ -35,6 +35,10 @@ def _day(writes_per_s: int, names: tuple[str, ...], save_points: str = "", secon
             time.sleep(SETTLE_S)
             for server in servers:
                 server.wait_until_quiet()
+            # Otherwise the fill would decide whether a peer rewrites its append-only file during the round.
+            primary.command("BGREWRITEAOF")
+            primary.wait_for("persistence", "aof_rewrite_in_progress", "0")
+            primary.wait_until_quiet()
             if save_points:
                 # The time of the save points counts from the last save.
                 primary.command("SAVE")
