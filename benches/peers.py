@@ -35,7 +35,7 @@ PORTS = itertools.count(12001)
 
 
 def _step_concurrently(works: list[Rounds]) -> list[tuple[float, ...]]:
-    """Measures one round of each work. The kernel kills a server when the thread that started it ends."""
+    """Measures one round of each work. Each round must start its own servers, because they end with its thread."""
     with ThreadPoolExecutor(len(works)) as threads:
         return list(threads.map(next, works))
 

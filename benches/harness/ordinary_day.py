@@ -35,7 +35,7 @@ def _day(writes_per_s: int, names: tuple[str, ...], save_points: str = "", secon
             time.sleep(SETTLE_S)
             for server in servers:
                 server.wait_until_quiet()
-            # Otherwise the fill would decide whether a peer rewrites its append-only file during the round.
+            # Without this rewrite, a peer may rewrite the data of the fill during the round.
             primary.command("BGREWRITEAOF")
             primary.wait_for("persistence", "aof_rewrite_in_progress", "0")
             primary.wait_until_quiet()

@@ -37,7 +37,7 @@ class Result:
 
     def line(self) -> str:
         values = " | ".join(map(_median_text, (self.redis, self.valkey, self.cairn)))
-        # A figure with the unit x compares each server with itself. A ratio of values that print as 0 says nothing.
+        # A figure with the unit x compares each server with itself. A value that prints as 0.00 gets no ratio.
         has_ratio = self.figure.unit != "x" and min((*self.redis, *self.valkey), default=0) >= 0.005
         ratio = f"{self.ratio:.2f} x" if has_ratio else ""
         return f"| {self.figure.name} | {self.figure.unit} | {values} | {ratio} |"

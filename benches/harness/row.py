@@ -58,7 +58,7 @@ class Row:
     turns: int = 1
     # False if the work needs a feature that only Cairn has.
     has_peers: bool = True
-    # True if the programs are measured at the same time. Only for light work whose figures are no times.
+    # True if the programs are measured at the same time. Only for light work that measures no time.
     is_concurrent: bool = False
 
 

@@ -129,7 +129,7 @@ impl BatchRunner<'_> {
     }
 
     /// Returns the delay in milliseconds if the request writes while checkpoints are behind. Each request is delayed
-    /// only once. While the log refuses writes, a delay would only hold back the error.
+    /// only once. While the log refuses writes, there is no delay, so that the client soon gets its error.
     fn throttle_delay_ms(self, session: &mut Session, request: Request<'_>) -> Option<u64> {
         let writes = request.command.has(RUNS_QUEUE) || may_write(self.worker, request.command, request.args);
         if !writes || std::mem::take(&mut session.throttled) {

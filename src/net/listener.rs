@@ -76,10 +76,10 @@ struct BoundListener {
 }
 
 impl Drop for BoundListener {
-    /// The task closes the socket later, on the main thread. The shutdown refuses new connections at once.
+    /// Shuts the socket down, so that it refuses new connections at once. The main thread closes it later.
     fn drop(&mut self) {
         self.task.abort();
-        // A socket that listens has no reason to fail here.
+        // Ignore errors: the socket is closed soon in any case.
         let _ = SockRef::from(&*self.socket).shutdown(Shutdown::Read);
     }
 }
@@ -104,10 +104,11 @@ impl TcpListeners {
     }
 
     /// Binds the addresses in `config` that have no listener yet. An optional address is skipped if this machine does
-    /// not have it. [`TcpListeners::switch_to`] then cannot fail.
+    /// not have it. After this step, [`TcpListeners::switch_to`] cannot fail.
     ///
-    /// Linux refuses to listen on both `*` and `127.0.0.1` with one port. So if an address is in use, this function stops
-    /// the listeners of the port that `config` does not have. If the change then fails, call [`TcpListeners::restore`].
+    /// An old listener can block a new one on the same port: for example, `*` blocks `127.0.0.1`. So if an address is
+    /// in use, this function stops each listener on this port whose address is not in `config`, and tries again.
+    /// If the change of the configuration fails, the caller must call [`TcpListeners::restore`].
     pub fn prepare(&self, config: &Config) -> io::Result<PreparedListeners> {
         let bind_all = || self.bind_missing(config).into_iter().collect::<io::Result<_>>();
         let new = match bind_all() {
@@ -124,7 +125,7 @@ impl TcpListeners {
     /// Listens on the addresses of `config` again after a failed change.
     pub fn restore(&self, config: &Config, acceptor: &Arc<Acceptor>) {
         let new = self.bind_missing(config).into_iter().filter_map(|bound| {
-            // The machine may have lost this address. The others must still get their listeners.
+            // If the machine no longer has one address, still listen on the other addresses.
             bound.inspect_err(|error| tracing::warn!("{error}")).ok()
         });
         self.switch_to(self.prepared(config, new.collect()), acceptor);

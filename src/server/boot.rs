@@ -356,7 +356,7 @@ fn install_config_hook(engine: &Engine, listeners: Arc<[TcpListeners; 2]>, accep
                 })
             })
             .inspect_err(|_| listeners.iter().for_each(|listeners| listeners.restore(old, &acceptor)))?;
-        // No later step can fail. So after an error, the old listeners, cluster settings and log are still in use.
+        // No later step can fail. So after an error, the old addresses, cluster settings and log are still in use.
         acceptor.engine.administer_cluster(|state| state.set_settings(cluster_settings(new)));
         acceptor.engine.feeds.replication_stream.set_backlog_bytes(new.repl_backlog_size);
         if old.replica_acks != new.replica_acks {
