@@ -297,10 +297,14 @@ fn apply_to_process(
         memory::set_background_purging(new.jemalloc_bg_thread)
             .map_err(|error| because("jemalloc-bg-thread", &error))?;
     }
-    title.apply(new).map_err(|error| {
-        tracing::warn!("{error}");
-        because("proc-title-template", "failed to set process title")
-    })
+    if let Err(error) = title.update(old, new) {
+        tracing::warn!("Can't set the process title: {error}");
+        // The title also shows the address. A new address works without it.
+        if old.proc_title_template != new.proc_title_template {
+            return Err(because("proc-title-template", "failed to set process title"));
+        }
+    }
+    Ok(())
 }
 
 /// Binds the addresses that are new in the configuration. Returns the directive that failed, and the reason.

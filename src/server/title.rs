@@ -31,7 +31,15 @@ impl Title {
 
     /// Sets the title for this configuration.
     pub fn apply(&self, config: &Config) -> std::io::Result<()> {
-        let Some(process_title) = &self.process_title else { return Ok(()) };
+        self.process_title.as_ref().zip(self.text(config)).map_or(Ok(()), |(title, text)| title.set(&text))
+    }
+
+    /// Sets the title if `new` changes it. Setting it needs a free file descriptor.
+    pub fn update(&self, old: &Config, new: &Config) -> std::io::Result<()> {
+        if self.text(old) == self.text(new) { Ok(()) } else { self.apply(new) }
+    }
+
+    fn text(&self, config: &Config) -> Option<String> {
         let port = config.any_port();
         let value = |name: &str| {
             Some(match name {
@@ -48,6 +56,5 @@ impl Title {
             })
         };
         expand_template(&config.proc_title_template.to_string(), value)
-            .map_or(Ok(()), |title| process_title.set(&title))
     }
 }

@@ -69,6 +69,7 @@ fn writes_saves_and_connections_work_again_after_a_lack_of_files() {
     });
     assert!(client.run("SET refused 1").error().ends_with("Too many open files"));
     assert_eq!(client.run("GET before"), Reply::bulk("1"));
+    assert_eq!(client.run("CONFIG SET timeout 600"), Reply::ok());
     set_file_limit(&server, 1024);
     assert_eq!(waiting.reply().text(), "PONG");
     client.wait_for("SET after 1", &Reply::ok());
