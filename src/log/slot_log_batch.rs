@@ -546,16 +546,17 @@ mod tests {
         write(1);
         let held = tablespace.current();
         write(2);
-        let space = tablespace.usage(None).unwrap();
-        assert_eq!((space.slots, space.records, space.files), (1, 1, 2));
+        let mut pauses = 0;
+        let space = tablespace.usage(None, &mut || pauses += 1).unwrap();
+        assert_eq!((space.slots, space.records, space.files, pauses), (1, 1, 2, 1));
         assert!(space.retired_bytes >= 200_000 && space.disk_bytes > 400_000, "{space:?}");
         drop(held);
         tablespace.free_unused_space(0, &mut || ());
-        let space = tablespace.usage(None).unwrap();
+        let space = tablespace.usage(None, &mut || {}).unwrap();
         assert!(space.retired_bytes == 0 && space.disk_bytes < 220_000, "{space:?}");
         (3..40).for_each(write);
         tablespace.free_unused_space(0, &mut || ());
-        let space = tablespace.usage(None).unwrap();
+        let space = tablespace.usage(None, &mut || {}).unwrap();
         assert!(space.disk_bytes < 220_000 && space.files == 2, "{space:?}");
         assert_eq!(space.dead_percent(), 0);
     }

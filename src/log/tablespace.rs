@@ -326,10 +326,17 @@ impl Tablespace {
     }
 
     /// Returns the disk usage. Without a `key_counter`, all records count as live.
-    pub fn usage(&self, key_counter: Option<&dyn LiveKeyCounter>) -> io::Result<TablespaceUsage> {
+    ///
+    /// This takes milliseconds. It calls `pause` before each slot, while it holds no lock.
+    pub fn usage(
+        &self,
+        key_counter: Option<&dyn LiveKeyCounter>,
+        pause: &mut dyn FnMut(),
+    ) -> io::Result<TablespaceUsage> {
         let version = self.current();
         let mut space = TablespaceUsage::default();
         for (slot, log) in version.slot_logs() {
+            pause();
             space.slots += u64::from(log.bytes > 0);
             space.records += log.records;
             space.log_bytes += log.bytes;

@@ -343,8 +343,8 @@ impl LogStore {
         self.journal.unreleased_bytes().saturating_sub(self.skipped_bytes.load(Ordering::Relaxed))
     }
 
-    pub fn usage(&self) -> TablespaceUsage {
-        self.tablespace.usage(Some(&*self.key_counter)).unwrap_or_default()
+    pub fn usage(&self, pause: &mut dyn FnMut()) -> TablespaceUsage {
+        self.tablespace.usage(Some(&*self.key_counter), pause).unwrap_or_default()
     }
 
     /// Waits for the running checkpoint and prevents new ones.

@@ -486,7 +486,9 @@ impl PersistenceService {
         if is_due {
             log.journal.check_disk();
         }
-        let space = is_due.then(|| (log.usage(), restore::earliest_in(&log.tablespace.current())));
+        // Without pauses, a worker on the same core would wait until all slots are counted.
+        let mut pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
+        let space = is_due.then(|| (log.usage(&mut || pacer.pause()), restore::earliest_in(&log.tablespace.current())));
         let has_new_changes = log.journal.has_new_changes();
         let mut state = self.state.lock();
         let can_free_space = has_new_changes || !state.is_compacted;
