@@ -480,9 +480,8 @@ impl PersistenceService {
             self.engine.persistence.set_log_status(LogStatus::default());
             return;
         };
-        let now_ms = clock::steady_ms();
         // The disk usage is not updated in every tick, because this counts the keys and locks all slots.
-        let is_due = now_ms >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
+        let is_due = clock::steady_ms() >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
         if is_due {
             log.journal.check_disk();
         }
@@ -507,7 +506,8 @@ impl PersistenceService {
             report.restorable_from_ms = earliest.map_or(0, |(earliest_ms, _)| earliest_ms);
             (report.slot_log_bytes, report.live_bytes) = (space.log_bytes, space.live_bytes);
             report.disk_bytes = space.disk_bytes + report.journal_bytes;
-            state.usage_updated_ms = now_ms;
+            // The period begins after the count, which can take longer than a period on a busy core.
+            state.usage_updated_ms = clock::steady_ms();
         }
         self.engine.persistence.set_log_status(state.log_status.clone());
         let percent_min = if state.is_checkpoint_awaited { AWAITED_CHECKPOINT_PERCENT } else { 0 };
