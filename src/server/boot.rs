@@ -299,7 +299,7 @@ fn apply_to_process(
     }
     if let Err(error) = title.update(old, new) {
         tracing::warn!("Can't set the process title: {error}");
-        // The title also shows the address. A new address works without it.
+        // If only the address in the title changes, CONFIG SET still succeeds.
         if old.proc_title_template != new.proc_title_template {
             return Err(because("proc-title-template", "failed to set process title"));
         }

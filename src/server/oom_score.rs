@@ -26,7 +26,9 @@ impl OomScore {
         }
         let mut original = self.0.lock();
         if new.oom_score_adj == OomScoreAdj::No {
-            return original.take().map_or(Ok(()), write);
+            original.map_or(Ok(()), write)?;
+            *original = None;
+            return Ok(());
         }
         let base = match *original {
             Some(base) => base,
