@@ -547,16 +547,16 @@ mod tests {
         let held = tablespace.current();
         write(2);
         let mut pauses = 0;
-        let space = tablespace.usage(None, &mut || pauses += 1).unwrap();
+        let space = tablespace.usage(None, &mut || pauses += 1);
         assert_eq!((space.slots, space.records, space.files, pauses), (1, 1, 2, 1));
         assert!(space.retired_bytes >= 200_000 && space.disk_bytes > 400_000, "{space:?}");
         drop(held);
         tablespace.free_unused_space(0, &mut || ());
-        let space = tablespace.usage(None, &mut || {}).unwrap();
+        let space = tablespace.usage(None, &mut || {});
         assert!(space.retired_bytes == 0 && space.disk_bytes < 220_000, "{space:?}");
         (3..40).for_each(write);
         tablespace.free_unused_space(0, &mut || ());
-        let space = tablespace.usage(None, &mut || {}).unwrap();
+        let space = tablespace.usage(None, &mut || {});
         assert!(space.disk_bytes < 220_000 && space.files == 2, "{space:?}");
         assert_eq!(space.dead_percent(), 0);
     }

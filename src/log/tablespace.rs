@@ -119,6 +119,15 @@ impl TablespaceVersion {
         existing_logs(&self.slot_logs)
     }
 
+    /// Returns the disk space of all files. A file that is unusable or returns an error counts as 0.
+    pub fn disk_bytes(&self) -> u64 {
+        let bytes = |state: &TablespaceFileState| match state {
+            TablespaceFileState::Ready(file) => file.file.disk_bytes().unwrap_or(0),
+            TablespaceFileState::Unusable(_) => 0,
+        };
+        self.files.values().map(bytes).sum()
+    }
+
     /// Returns the allocated bytes of all [`SlotLog`]s.
     pub(super) fn positions_bytes(&self) -> u64 {
         // An `Arc` has two counters.
@@ -328,11 +337,7 @@ impl Tablespace {
     /// Returns the disk usage. Without a `key_counter`, all records count as live.
     ///
     /// This takes milliseconds. It calls `pause` before each slot, while it holds no lock.
-    pub fn usage(
-        &self,
-        key_counter: Option<&dyn LiveKeyCounter>,
-        pause: &mut dyn FnMut(),
-    ) -> io::Result<TablespaceUsage> {
+    pub fn usage(&self, key_counter: Option<&dyn LiveKeyCounter>, pause: &mut dyn FnMut()) -> TablespaceUsage {
         let version = self.current();
         let mut space = TablespaceUsage::default();
         for (slot, log) in version.slot_logs() {
@@ -346,18 +351,16 @@ impl Tablespace {
         }
         for state in version.files.values() {
             space.files += 1;
-            match state {
-                TablespaceFileState::Ready(file) => space.disk_bytes += file.file.disk_bytes()?,
-                TablespaceFileState::Unusable(_) => space.unusable_files += 1,
-            }
+            space.unusable_files += u64::from(matches!(state, TablespaceFileState::Unusable(_)));
         }
+        space.disk_bytes = version.disk_bytes();
         // If a batch holds this lock, `retired_bytes` stays 0. The batch may wait for the disk, and INFO must not wait
         // for the batch.
         if let Some(writer) = self.writer.try_lock() {
             space.retired_bytes =
                 writer.retired_extents.iter().flat_map(|retired| &retired.extents).map(|extent| extent.bytes()).sum();
         }
-        Ok(space)
+        space
     }
 
     /// Frees the extents of replaced logs if they have no readers. Then returns free space to the file system. Keeps

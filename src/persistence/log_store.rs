@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::live_slots::EngineSlots;
 use super::log_directory::{LockedDirectory, NewLog};
 use super::slot_loader;
+use super::slot_log_totals::{CountInputs, SlotLogTotals};
 use crate::base::clock;
 use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
@@ -27,7 +28,7 @@ use crate::log::manifest::JournalBounds;
 use crate::log::segment::{self, SEGMENT_HEADER_BYTES};
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_batch::SlotLogChange;
-use crate::log::tablespace::{Tablespace, TablespaceUsage, TablespaceVersion};
+use crate::log::tablespace::{Tablespace, TablespaceVersion};
 use crate::store::entry_table::CURSOR_END;
 
 /// Options for opening a log.
@@ -92,6 +93,8 @@ pub struct LogStore {
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
+    /// The result of the last count. It is not locked during a count.
+    totals: Mutex<Option<SlotLogTotals>>,
     /// Locked while the log is open.
     pub directory: LockedDirectory,
 }
@@ -198,6 +201,7 @@ impl LogStore {
             engine: engine.clone(),
             dropped_records: Mutex::new(dropped),
             skipped_bytes: AtomicU64::new(0),
+            totals: Mutex::default(),
             directory: directory.clone(),
         };
         log.update_largest_slot();
@@ -343,8 +347,19 @@ impl LogStore {
         self.journal.unreleased_bytes().saturating_sub(self.skipped_bytes.load(Ordering::Relaxed))
     }
 
-    pub fn usage(&self, pause: &mut dyn FnMut()) -> TablespaceUsage {
-        self.tablespace.usage(Some(&*self.key_counter), pause).unwrap_or_default()
+    #[cfg(test)]
+    pub fn usage(&self) -> crate::log::tablespace::TablespaceUsage {
+        self.tablespace.usage(Some(&*self.key_counter), &mut || {})
+    }
+
+    /// Returns the totals of all slot logs. Counts them again if they are outdated. A count calls `pause` often.
+    pub(super) fn totals(&self, pause: &mut dyn FnMut()) -> SlotLogTotals {
+        let keys = self.engine.keyspace.counts.estimate().keys;
+        let inputs = CountInputs::now(&self.tablespace, self.journal.appended_bytes(), keys);
+        let kept = self.totals.lock().filter(|totals| totals.is_valid_for(inputs));
+        let totals = kept.unwrap_or_else(|| SlotLogTotals::count(&self.tablespace, &*self.key_counter, inputs, pause));
+        *self.totals.lock() = Some(totals);
+        totals
     }
 
     /// Waits for the running checkpoint and prevents new ones.

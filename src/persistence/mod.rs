@@ -36,6 +36,7 @@ pub mod slot_copy_loader;
 mod slot_copy_writer;
 mod slot_history;
 pub mod slot_loader;
+mod slot_log_totals;
 pub mod snapshot;
 mod snapshot_threads;
 mod write_activity;

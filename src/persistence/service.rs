@@ -34,7 +34,7 @@ use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, IdleCorePacer};
 use super::write_activity::{ActivityWatch, WriteActivity};
-use super::{discarded_writes, functions, offline_log, restore};
+use super::{discarded_writes, functions, offline_log};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
@@ -480,14 +480,14 @@ impl PersistenceService {
             self.engine.persistence.set_log_status(LogStatus::default());
             return;
         };
-        // The disk usage is not updated in every tick, because this counts the keys and locks all slots.
+        // The disk usage is not updated in every tick, because this can lock all slots.
         let is_due = clock::steady_ms() >= self.state.lock().usage_updated_ms + USAGE_PERIOD_MS;
         if is_due {
             log.journal.check_disk();
         }
         // Without pauses, a worker on the same core would wait until all slots are counted.
         let mut pacer = IdleCorePacer::new(self.checkpoint_cpu_share.clone());
-        let space = is_due.then(|| (log.usage(&mut || pacer.pause()), restore::earliest_in(&log.tablespace.current())));
+        let space = is_due.then(|| (log.totals(&mut || pacer.pause()), log.tablespace.current().disk_bytes()));
         let has_new_changes = log.journal.has_new_changes();
         let mut state = self.state.lock();
         let can_free_space = has_new_changes || !state.is_compacted;
@@ -502,10 +502,10 @@ impl PersistenceService {
         report.full_since_ms = log.journal.full_since_ms();
         report.can_free_space = can_free_space && log.journal.state() != JournalState::OutOfFiles;
         report.write_delay_ms = self.engine.persistence.write_delay_ms();
-        if let Some((space, earliest)) = space {
-            report.restorable_from_ms = earliest.map_or(0, |(earliest_ms, _)| earliest_ms);
-            (report.slot_log_bytes, report.live_bytes) = (space.log_bytes, space.live_bytes);
-            report.disk_bytes = space.disk_bytes + report.journal_bytes;
+        if let Some((totals, disk_bytes)) = space {
+            report.restorable_from_ms = totals.restorable_from_ms;
+            (report.slot_log_bytes, report.live_bytes) = (totals.log_bytes, totals.live_bytes);
+            report.disk_bytes = disk_bytes + report.journal_bytes;
             // The period begins after the count, which can take longer than a period on a busy core.
             state.usage_updated_ms = clock::steady_ms();
         }

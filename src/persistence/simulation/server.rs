@@ -129,7 +129,7 @@ impl SimulatedServer {
         let report = LogStatus {
             checkpoint_due_bytes: self.log.checkpoint_due_bytes(),
             free_bytes: self.log.journal.free_bytes(),
-            live_bytes: self.log.usage(&mut || {}).live_bytes,
+            live_bytes: self.log.usage().live_bytes,
             ..LogStatus::default()
         };
         (report.checkpoint_due_bytes, CheckpointTuning::of(&report, &self.engine.config.load(), WriteActivity::Ended))
@@ -151,7 +151,7 @@ impl SimulatedServer {
         assert_eq!(pressure.write_delay_ms, 0);
         self.checkpoint(true);
         self.log.tablespace.free_unused_space(0, &mut || {});
-        let space = self.log.usage(&mut || {});
+        let space = self.log.usage();
         assert_eq!(space.retired_bytes, 0, "{space:?}");
         // Besides the extents, the files use space for headers, and for gaps that are too short for hole punching.
         let gaps_max = space.extent_bytes / UNIT_BYTES + space.files;

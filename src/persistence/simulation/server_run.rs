@@ -218,7 +218,7 @@ impl<'l, 'a> BackgroundWork<'l, 'a> {
             ),
             12 | 13 if !self.pinned.is_empty() => self.check_pinned(oracle),
             14 => thread::sleep(Duration::from_micros(self.rng.below(3000))),
-            _ => drop(log.usage(&mut || {})),
+            _ => drop(log.usage()),
         }
     }
 
