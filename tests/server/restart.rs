@@ -161,6 +161,18 @@ fn old_values_and_deleted_keys_do_not_return_after_checkpoints_and_rewrites() {
 }
 
 #[test]
+fn the_live_size_of_the_log_follows_deletions_without_a_checkpoint() {
+    let server = Server::start();
+    let mut client = server.client();
+    send_all(&mut client, (0..100).map(|n| encode_command(&["SET", &format!("key:{n}"), "value"])));
+    rewrite(&mut client);
+    wait_until("the keys count as live", || client.info("persistence", "log_live_bytes") != "0");
+    send_all(&mut client, (0..100).map(|n| encode_command(&["DEL", &format!("key:{n}")])));
+    wait_until("nothing is live", || client.info("persistence", "log_live_bytes") == "0");
+    assert_ne!(client.info("persistence", "log_slot_log_bytes"), "0");
+}
+
+#[test]
 fn keys_that_expire_while_the_server_is_down_are_gone() {
     let directory = DataDirectory::new();
     let mut server = Server::start_on(&directory, &[]);
