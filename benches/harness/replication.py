@@ -9,7 +9,7 @@ import time
 from . import cpu
 from .load import Load, LoadOptions
 from .row import LOAD_CORE, SERVER_CORE, Figure, Rounds, Row, Start, Work, add_replica, follow
-from .server import HarnessError, Server
+from .server import STOP_TIMEOUT_S, HarnessError, Server
 
 # Operations in one round, by pipeline.
 OPERATIONS = {32: 3_000_000, 1: 400_000}
@@ -73,8 +73,10 @@ def _full_syncs_after_restarts(start: Start, _load: Load) -> Rounds:
             _wait_until_level(primary, replica)
             count -= 0 if is_primary else int(primary.info("stats")["sync_full"])
             stopped = primary if is_primary else replica
+            # Redis ignores SIGTERM while it writes its first append-only file.
+            stopped.wait_until_quiet()
             stopped.process.send_signal(number)
-            stopped.process.wait()
+            stopped.process.wait(STOP_TIMEOUT_S)
             stopped.stop()
             started = start(True, SERVER_CORE if is_primary else LOAD_CORE, stopped)
             primary, replica = (started, replica) if is_primary else (primary, started)
