@@ -93,7 +93,7 @@ pub struct LogStore {
     dropped_records: Mutex<Vec<DroppedRecords>>,
     /// Size of the segments that the last checkpoint had to keep, because they contain records of damaged slots.
     skipped_bytes: AtomicU64,
-    /// The result of the last count. It is not locked during a count.
+    /// The last totals of the slot logs. This lock is not held while they are counted.
     totals: Mutex<Option<SlotLogTotals>>,
     /// Locked while the log is open.
     pub directory: LockedDirectory,

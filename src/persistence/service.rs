@@ -506,7 +506,7 @@ impl PersistenceService {
             report.restorable_from_ms = totals.restorable_from_ms;
             (report.slot_log_bytes, report.live_bytes) = (totals.log_bytes, totals.live_bytes);
             report.disk_bytes = disk_bytes + report.journal_bytes;
-            // The period begins after the count, which can take longer than a period on a busy core.
+            // Read the time after the count. On a busy core, the count can take longer than `USAGE_PERIOD_MS`.
             state.usage_updated_ms = clock::steady_ms();
         }
         self.engine.persistence.set_log_status(state.log_status.clone());

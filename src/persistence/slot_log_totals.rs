@@ -8,12 +8,13 @@ use crate::base::clock;
 use crate::log::compaction::LiveKeyCounter;
 use crate::log::tablespace::Tablespace;
 
-/// The totals are outdated if the number of keys has changed by more than the old number divided by this.
+/// The totals are outdated if the number of keys has changed by more than `old keys / KEY_CHANGE_DIVISOR`.
 const KEY_CHANGE_DIVISOR: u64 = 64;
-/// Time after which any write outdates the totals. Collections can shrink while the number of keys stays the same.
+/// Maximum age of the totals if there were writes since the count. It is needed because a collection can shrink
+/// without a change in the number of keys.
 const AGE_MAX_MS: u64 = 30_000;
 
-/// The values on which the totals depend, at one time.
+/// The values that decide if the totals are outdated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CountInputs {
     manifest_number: u64,
@@ -46,7 +47,8 @@ pub(super) struct SlotLogTotals {
 }
 
 impl SlotLogTotals {
-    /// Calls `pause` before each slot. The caller must have read `inputs` before this call.
+    /// Counts the totals, and calls `pause` before each slot. `inputs` are the values from before the count, so that
+    /// the next check also sees changes during the count.
     pub fn count(
         tablespace: &Tablespace,
         key_counter: &dyn LiveKeyCounter,

@@ -34,7 +34,7 @@ impl Title {
         self.process_title.as_ref().zip(self.text(config)).map_or(Ok(()), |(title, text)| title.set(&text))
     }
 
-    /// Sets the title if `new` changes it. Setting it needs a free file descriptor.
+    /// Sets the title only if its text changes, because this opens a file and can fail.
     pub fn update(&self, old: &Config, new: &Config) -> std::io::Result<()> {
         if self.text(old) == self.text(new) { Ok(()) } else { self.apply(new) }
     }

@@ -26,8 +26,8 @@ const UPDATES_PER_TURNOVER: u64 = 64;
 const KEPT_PER_TURNOVER: f32 = 0.75;
 /// The initial guess weighs as much as this many observed keys in each group.
 const GUESS_KEYS: f32 = 4.0;
-/// The initial guess for the chance of a hit of a key in class 0. It applies to a period in which the age of the key
-/// grows by a factor of about 2.7.
+/// The initial guess for the chance that a key in class 0 gets a hit soon. "Soon" means before the key reaches about
+/// 2.7 times its present age.
 /// For class n, this chance is multiplied by n + 1.
 const GUESSED_HITS: f32 = 0.2;
 /// The expected ticks until the next hit of a hot key that was just used.
