@@ -22,13 +22,13 @@ use cairn::log::extents::Extent;
 use cairn::log::journal_recovery::{ExpectedJournal, RecoveredJournal, RecoveryMode, recover_journal};
 use cairn::log::manifest::{self, JournalBounds, SlotLog};
 use cairn::log::record::{self, Record, RecordHeader, RecordKind};
-use cairn::log::segment::{self, SegmentHeader};
-use cairn::log::slot_tailer::SlotTailer;
-use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
-use cairn::log::stream_file::{
+use cairn::log::replication::{
     self, Databases, LogWrite, StoredStream, StreamFile, StreamHeader, StreamMark, StreamWrite, StreamWriter,
     WriteOrigin,
 };
+use cairn::log::segment::{self, SegmentHeader};
+use cairn::log::slot_tailer::SlotTailer;
+use cairn::log::storage::{Mapping, PageAccess, Storage, StorageFile};
 use cairn::log::tablespace::{Tablespace, TablespaceVersion, tablespace_file_name};
 use cairn::replication::ids::ReplicationIds;
 use cairn::replication::resume::{self, LoadedLog};
@@ -445,14 +445,14 @@ fn resume_stream(input: &mut Input<'_>) {
     for _ in 0..input.byte() % 3 {
         // Damage a word near the start of the file, or near the start of the first queue.
         let at = [0, 1152 + LANES as u64 * 128 + 65_536][usize::from(input.byte() % 2)] + u64::from(input.byte()) * 8;
-        storage.open(stream_file::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
+        storage.open(replication::POSITION_FILE_NAME).unwrap().write_at(&input.number().to_le_bytes(), at).unwrap();
     }
     writer.add_mark(StreamMark { offset: input.number(), database: 0 }).unwrap();
-    storage.open(stream_file::MARKS_FILE_NAME).unwrap().write_at(input.bytes(40), 8).unwrap();
+    storage.open(replication::MARKS_FILE_NAME).unwrap().write_at(input.bytes(40), 8).unwrap();
     let Ok(Some(stored)) = StoredStream::read(&storage) else { return };
     let log = LoadedLog { sequences: &sequences, has_refused_slots: false, libraries: 1, boot_id: &[1] };
     if let Ok(stream) = resume::resume(&stored, log) {
-        assert!(stream.first_offset <= stream.end() && stream.start == stream_file::block_start(stream.start));
+        assert!(stream.first_offset <= stream.end() && stream.start == replication::block_start(stream.start));
         assert!(stream.marks.iter().all(|mark| (stream.first_offset..=stream.end()).contains(&mark.offset)));
     }
 }

@@ -15,7 +15,7 @@ use std::io::Read;
 use libfuzzer_sys::fuzz_target;
 
 use cairn::base::key_slot::SlotId;
-use cairn::persistence::slot_copy_loader::read_frames;
+use cairn::persistence::replication::slot_copy_loader::read_frames;
 use cairn::rdb::aof::{AofEvent, AofManifest, AofReadError, AofReadFault, AofReader};
 use cairn::rdb::{
     RdbError, RdbEvent, RdbFault, RdbReadOptions, RdbReader, RdbValue, RdbWriteOptions, RdbWriter, SavedKey,

@@ -12,7 +12,7 @@
 #![no_main]
 
 use cairn::base::key_slot::SlotId;
-use cairn::log::stream_file::StreamMark;
+use cairn::log::replication::StreamMark;
 use cairn::replication::history::History;
 use cairn::replication::parallel_run::{KeySlots, Plan, Planner, RequestKind, StreamState};
 use cairn::replication::primary_start::ReplicaHistory;

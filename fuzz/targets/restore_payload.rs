@@ -7,8 +7,8 @@
 #![no_main]
 
 use cairn::base::crc64::crc64;
-use cairn::engine::rdb_convert::{from_rdb_value, to_rdb_value};
 use cairn::rdb::RdbValue;
+use cairn::rdb::convert::{from_rdb_value, to_rdb_value};
 use cairn::rdb::payload::{PayloadBuffer, PayloadError, decode, encode};
 use cairn::store::digest::of_value;
 use cairn::store::{Entry, StringEncoding};

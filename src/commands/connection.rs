@@ -1,12 +1,18 @@
 //! Handlers for the state of a connection: PING, ECHO, SELECT, QUIT, RESET, AUTH, HELLO.
 
-use super::client::set_name;
+pub(super) mod client;
+pub(super) mod client_filter;
+pub(super) mod pubsub;
+pub(super) mod tracking;
+pub(super) mod transactions;
+
+use self::client::set_name;
 use crate::acl::log::{DenialContext, DenialReason};
 use crate::acl::user::DEFAULT_NAME;
 use crate::base::number::parse_i64;
 use crate::commands::arguments::ArgumentReader;
 use crate::engine::clients::flag;
-use crate::engine::session::{CloseMode, ReplyMode};
+use crate::engine::clients::session::{CloseMode, ReplyMode};
 use crate::execution::acl_check::{self, DeniedCall};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};
@@ -123,7 +129,7 @@ pub fn hello(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             credentials = Some((args[at + 1], args[at + 2]));
             at += 3;
         } else if option.eq_ignore_ascii_case(b"setname") && at + 1 < args.len() {
-            name = Some(super::client::check_client_name(args[at + 1])?);
+            name = Some(self::client::check_client_name(args[at + 1])?);
             at += 2;
         } else {
             return Err(ReplyError::with_quoted_bytes("ERR Syntax error in HELLO option '", option, "'"));

@@ -1,5 +1,13 @@
 //! Handlers of commands that work with keys of any type, or with whole databases.
 
+pub(super) mod dump;
+pub(super) mod expire;
+pub mod migrate;
+pub(super) mod object;
+pub(super) mod scan;
+pub(super) mod scan_options;
+pub(super) mod sort;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -8,10 +16,10 @@ use super::arguments::ArgumentReader;
 use crate::base::key_slot::SlotId;
 use crate::cluster::ClusterState;
 use crate::engine::CommandKeyspace;
-use crate::engine::effect::{Effect, EffectCommand};
-use crate::engine::notify::{GENERIC, NEW};
+use crate::engine::clients::session::BlockedOn;
+use crate::engine::messages::notify::{GENERIC, NEW};
 use crate::engine::persistence_state::JobKind;
-use crate::engine::session::BlockedOn;
+use crate::engine::propagation::effect::{Effect, EffectCommand};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::{log_stopped_error, reserve_log_space};
 use crate::execution::rebuild_commands::rebuild_effect;
@@ -344,7 +352,7 @@ pub fn swapdb(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::session::BlockedOn;
+    use crate::engine::clients::session::BlockedOn;
     use crate::execution::testing::TestServer;
     use crate::store::lazyfree::LAZYFREE_QUEUE;
 

@@ -3,12 +3,18 @@
 //! No command returns an expired field. If an argument names an expired field, most commands remove the field and
 //! propagate an HDEL. Commands such as HGETALL only skip expired fields. The expiry cycle removes them later.
 
+pub(super) mod expiry;
+mod options;
+pub(super) mod scan;
+#[cfg(test)]
+mod tests;
+
 use std::cell::Cell;
 
 use smallvec::SmallVec;
 
+use self::expiry::set_hdel_effect;
 use super::arguments::parse_integer;
-use super::hash_expiry::set_hdel_effect;
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
 use crate::engine::{Intent, OnExpired};

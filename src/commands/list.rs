@@ -1,7 +1,11 @@
 //! Handlers of list commands that use one key.
 
+pub(super) mod moves;
+#[cfg(test)]
+mod tests;
+
 use super::arguments::{ArgumentReader, INTEGER_MIN_ERROR, parse_count, parse_integer};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;

@@ -1,14 +1,16 @@
 //! Handlers of replication. Replicas send SYNC, PSYNC and REPLCONF. REPLICAOF makes this server a replica, and FAILOVER
 //! hands over to a replica. ROLE shows the state.
 
+pub(super) mod valkey_stream;
+
 use std::sync::Arc;
 
 use super::arguments::ArgumentReader;
 use crate::base::number::parse_i64;
 use crate::base::{clock, timestamp};
 use crate::cluster::NodeId;
-use crate::engine::replicas::Replica;
-use crate::engine::session::{AckSocketStep, BlockedOn};
+use crate::engine::clients::session::{AckSocketStep, BlockedOn};
+use crate::engine::replication::Replica;
 use crate::execution::admission::LOADING_DATA_SET;
 use crate::execution::context::{CommandResult, Cx};
 use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_ERROR};

@@ -1,8 +1,23 @@
 //! Handlers of TIME, SHUTDOWN and MONITOR.
 
+pub(super) mod acl;
+pub mod command;
+pub(super) mod config;
+pub(super) mod debug;
+pub(super) mod debug_data;
+pub(super) mod hot_keys;
+pub(super) mod info;
+pub(super) mod info_extras;
+pub(super) mod latency;
+pub(super) mod lolwut;
+pub(super) mod memory;
+pub(super) mod module;
+pub(super) mod persistence;
+pub(super) mod slow_log;
+
 use crate::base::clock;
 use crate::config::special_values::ShutdownFlags;
-use crate::engine::session::BlockedOn;
+use crate::engine::clients::session::BlockedOn;
 use crate::engine::shutdown::ShutdownRequest;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;

@@ -1,13 +1,21 @@
 //! Handlers of the string commands. They read and change keys through [`crate::engine::CommandKeyspace`].
 
+pub(super) mod bitfield;
+pub(super) mod bitmap;
+pub(super) mod hyperloglog;
+pub(super) mod increx;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use self::options::{ExpiryOption, ExpiryUnit, KeyCondition, SetOptions, string_digest};
 use super::arguments::{ArgumentReader, parse_integer};
 use super::generic::delete_key;
-use super::string_options::{ExpiryOption, ExpiryUnit, KeyCondition, SetOptions, string_digest};
 use crate::base::long_double::LongDouble;
 use crate::base::number::DecimalText;
 use crate::engine::Expiry;
-use crate::engine::attachments::ATTACHED_BYTES_MIN;
-use crate::engine::notify::{GENERIC, STRING};
+use crate::engine::clients::attachments::ATTACHED_BYTES_MIN;
+use crate::engine::messages::notify::{GENERIC, STRING};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::shared_replies::reply_string_part;
 use crate::resp::ReplyError;

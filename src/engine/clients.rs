@@ -4,7 +4,14 @@
 //! updates the values in the handle that CLIENT LIST shows. Other threads send messages and requests to the connection
 //! through its mailbox. Each connection has one [`ClientKind`], which decides its limits, and one [`ClientState`].
 
+pub mod attachments;
+pub mod blocking;
+pub mod client_memory;
 mod kind;
+pub mod mailbox;
+pub mod pause;
+pub mod registration_cleanup;
+pub mod session;
 mod state;
 
 use std::collections::HashSet;
@@ -16,11 +23,11 @@ use std::task::Waker;
 use dashmap::DashMap;
 use parking_lot::Mutex;
 
+use self::blocking::{BlockedClient, UnblockReason};
 pub use self::kind::ClientKind;
+use self::mailbox::{ConnectionRequests, Mailbox, Message, MessageBuffer, SocketWriter};
 use self::state::AtomicState;
 pub use self::state::ClientState;
-use super::blocking::{BlockedClient, UnblockReason};
-use super::mailbox::{ConnectionRequests, Mailbox, Message, MessageBuffer, SocketWriter};
 use crate::metrics::Counter;
 use crate::metrics::stats::PipelineCounts;
 use crate::resp::Protocol;
@@ -115,7 +122,7 @@ pub struct ClientHandle {
     pub queued_commands: AtomicI64,
     pub watched: Mutex<WatchSummary>,
     pub last_command: AtomicU16,
-    /// Number of subscriptions, indexed by [`SubscriptionKind`](super::pubsub::SubscriptionKind).
+    /// Number of subscriptions, indexed by [`SubscriptionKind`](super::messages::pubsub::SubscriptionKind).
     pub subscription_counts: [AtomicU32; 3],
     /// Number of prefixes whose keys the client tracks.
     pub tracked_prefix_count: AtomicU32,

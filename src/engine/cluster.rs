@@ -17,16 +17,23 @@
 //! `Cluster::state`, `Cluster::topology`, `Cluster::actions`. No other lock is taken while `Cluster::unsent_bytes` is
 //! locked.
 
+pub mod bus_outbox;
+pub mod foreign_keys;
+pub mod migration;
+pub mod slot_change;
+pub mod slot_imports;
+pub mod slots;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 
-use super::bus_outbox::{BusOutbox, Wake};
+use self::bus_outbox::{BusOutbox, Wake};
+use self::slot_imports::SlotImports;
+use super::messages::pubsub::SubscriptionKind;
 use super::persistence_state::restriction;
-use super::pubsub::SubscriptionKind;
-use super::slot_imports::SlotImports;
 use super::state::Engine;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;

@@ -1,11 +1,13 @@
 //! Counters and latencies of the whole server, for INFO, SLOWLOG and LATENCY.
 
+pub mod hot_keys;
+
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use self::hot_keys::HotKeys;
 use super::Engine;
-use super::hot_keys::HotKeys;
 use crate::base::{clock, random};
 use crate::metrics::counter::SharedCounter;
 use crate::metrics::error_counts::ErrorCounts;

@@ -6,9 +6,9 @@ mod probe;
 use std::sync::atomic::Ordering;
 
 use super::acl_check::{self, DeniedCall};
-use super::copy_check;
 use super::queue;
 use super::registry::Command;
+use super::replication::copy_check;
 use super::scripts;
 use super::spec::{
     ALLOWED_IN_PUBSUB, DENYOOM, LOADING, MAY_REPLICATE, NEVER_QUEUED, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
@@ -18,11 +18,11 @@ use crate::acl::log::DenialContext;
 use crate::base::clock;
 use crate::base::number::parse_i64;
 use crate::config::is_read_only_while_loading;
-use crate::engine::blocking::BlockedCall;
+use crate::engine::clients::blocking::BlockedCall;
 use crate::engine::clients::flag;
-use crate::engine::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
+use crate::engine::clients::session::Transaction;
 use crate::engine::persistence_state::restriction;
-use crate::engine::session::Transaction;
+use crate::engine::propagation::effect::{EffectSink, del_effect_bytes, effect_bytes_for_request};
 use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
 

@@ -3,7 +3,8 @@
 
 use super::context::Cx;
 use super::panic_guard::PanicGuard;
-use super::{copy_check, effects, key_events};
+use super::replication::copy_check;
+use super::{effects, key_events};
 
 /// Runs the handler of `cx.command` and propagates its effect. Writes an error as the reply. Returns true if the
 /// command failed.

@@ -12,9 +12,10 @@ use super::required_slots::RequiredSlots;
 use super::scripts;
 use super::spec::{MAY_REPLICATE, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::clock;
-use crate::engine::pause::PauseKind;
+use crate::engine::clients::pause::PauseKind;
+use crate::engine::locks::lock_timeout;
 use crate::engine::persistence_state::restriction;
-use crate::engine::{Session, Worker, lock_timeout};
+use crate::engine::{Session, Worker};
 use crate::resp::ReplyError;
 
 /// Why the next request of a client must wait.

@@ -10,7 +10,7 @@ use super::keys::{self, FindKeys, KeyPositions};
 use super::registry::Command;
 use crate::base::key_slot::SlotId;
 use crate::engine::OnExpired;
-use crate::engine::effect::{Effect, EffectCommand, effect_bytes_for_request};
+use crate::engine::propagation::effect::{Effect, EffectCommand, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;

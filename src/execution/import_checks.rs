@@ -2,9 +2,9 @@
 //! their slot, like the commands of a primary. But they may only use the slots of the move.
 
 use super::context::Cx;
-use super::copy_check;
+use super::replication::copy_check;
 use super::spec::{RUNS_SCRIPT, WRITE};
-use crate::engine::slot_imports::SlotImport;
+use crate::engine::cluster::slot_imports::SlotImport;
 use crate::engine::{Engine, Session};
 use crate::resp::ReplyError;
 

@@ -7,7 +7,7 @@ use super::context::Cx;
 use super::keys::{self, KeyRefs};
 use super::spec::{PUBSUB, READONLY, category};
 use crate::engine::command_keyspace::KeyChanges;
-use crate::engine::notify;
+use crate::engine::messages::notify;
 
 /// Sends invalidations to clients that cache a changed key, and then publishes the keyspace events of the command. So a
 /// client that reacts to an event reads no old value from its cache.

@@ -10,7 +10,6 @@ pub mod blocking;
 pub mod call;
 pub mod client_info;
 pub mod context;
-pub mod copy_check;
 mod database_check;
 pub mod delays;
 pub mod dispatch;
@@ -23,19 +22,15 @@ pub mod keys;
 pub mod lookup;
 mod name_index;
 pub mod panic_guard;
-pub mod parallel_apply;
 pub mod prefetch;
 mod queue;
-pub mod reach;
 pub mod rebuild_commands;
 pub mod redirect;
 pub mod registry;
-mod relay;
 pub mod replay;
+pub mod replication;
 mod request;
 pub mod required_slots;
-#[cfg(test)]
-mod role_tests;
 pub mod scripts;
 pub(crate) mod shared_replies;
 pub mod slot_filter;
@@ -45,7 +40,6 @@ pub mod statistics;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod testing;
 pub mod transactions;
-mod unacknowledged;
 
 pub use context::{CommandResult, Cx, Handler};
 pub use dispatch::Executor;

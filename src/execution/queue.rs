@@ -1,7 +1,7 @@
 //! Reads the commands that a transaction has queued.
 
 use super::registry::{self, Command, CommandId};
-use crate::engine::session::{QueuedCommand, Session};
+use crate::engine::clients::session::{QueuedCommand, Session};
 
 /// Returns the command and the arguments of a queued request.
 pub(super) fn request_of(queued: &QueuedCommand) -> (&'static Command, Vec<&[u8]>) {

@@ -11,8 +11,8 @@ use super::scripts::{self, ScriptRef};
 use super::spec::{ALLOW_BUSY, MIGRATES, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use crate::base::key_slot::SlotId;
 use crate::engine::command_keyspace::{KeyLocation, KnownKeys};
+use crate::engine::locks::slot_reservations::QueuedLock;
 use crate::engine::script::{Isolation, Runnable};
-use crate::engine::slot_reservations::QueuedLock;
 use crate::engine::{Engine, Session, Worker};
 use crate::store::DbIndex;
 

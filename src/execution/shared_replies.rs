@@ -1,11 +1,11 @@
-//! Writes replies that share a large string with its key. See [`crate::engine::attachments`].
+//! Writes replies that share a large string with its key. See [`crate::engine::clients::attachments`].
 
 use std::ops::Range;
 
 use super::context::Cx;
 use crate::base::number::parse_i64;
-use crate::engine::attachments::ATTACHED_BYTES_MIN;
-use crate::engine::session::ReplyMode;
+use crate::engine::clients::attachments::ATTACHED_BYTES_MIN;
+use crate::engine::clients::session::ReplyMode;
 
 /// The reply of a script is compared with at most this many large strings.
 const COMPARED_STRINGS_MAX: usize = 16;

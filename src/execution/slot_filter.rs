@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use super::CommandLookup;
-use super::reach::reach_of;
+use super::replication::reach::reach_of;
 use crate::base::number::DecimalText;
 use crate::base::slot_set::SlotSet;
 use crate::config::Config;
-use crate::log::stream_file::StreamMark;
+use crate::log::replication::StreamMark;
 use crate::replication::stream_parser::{InvalidStream, Reach, StreamParser};
 use crate::resp::write_command;
 use crate::store::DbIndex;

@@ -14,8 +14,8 @@ use super::request::Request;
 use super::spec::{ALL_SLOTS, RUNS_QUEUE, RUNS_SCRIPT, SCANS_SLOTS, WRITE};
 use super::{import_checks, keys, redirect, scripts};
 use crate::base::key_slot::SlotId;
-use crate::engine::global_lock::{ExclusiveGuard, SharedGuard};
-use crate::engine::lock_timeout::LockTimeout;
+use crate::engine::locks::global_lock::{ExclusiveGuard, SharedGuard};
+use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::persistence_state::restriction;
 use crate::engine::script::{Isolation, Runnable};
 use crate::engine::{Engine, OnExpired};
@@ -236,7 +236,7 @@ pub(super) fn check_refused_slots(engine: &Engine, command: &Command, args: &[&[
 pub fn reply_busy(cx: &mut Cx<'_>) -> bool {
     let error = scripts::busy_error(cx.engine());
     cx.reply.error(&error);
-    super::copy_check::note_failure(cx.session, Some(cx.command), &[], &error, false);
+    super::replication::copy_check::note_failure(cx.session, Some(cx.command), &[], &error, false);
     cx.engine().statistics.count_error(error.code());
     true
 }

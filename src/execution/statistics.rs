@@ -16,9 +16,9 @@ use super::spec::{ADMIN, FAST, RUNS_QUEUE, RUNS_SCRIPT, SKIP_MONITOR, SKIP_SLOWL
 use crate::base::clock;
 use crate::base::quoting::{escape, push_quoted};
 use crate::config::Config;
-use crate::engine::blocking::BlockedClient;
-use crate::engine::hot_keys::Usage;
-use crate::engine::session::{BlockedOn, ReplyMode};
+use crate::engine::clients::blocking::BlockedClient;
+use crate::engine::clients::session::{BlockedOn, ReplyMode};
+use crate::engine::statistics::hot_keys::Usage;
 use crate::engine::{Engine, Session, Worker};
 use crate::metrics::slow_log::LogKind;
 

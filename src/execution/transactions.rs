@@ -4,15 +4,16 @@
 use super::admission::{Admission, Caller, transaction_log_bytes};
 use super::call::run_handler;
 use super::context::{CommandResult, Cx};
+use super::effects;
 use super::queue;
+use super::replication::copy_check;
 use super::spec::{ADMIN, WRITE};
 use super::statistics::{self, Traffic};
-use super::{copy_check, effects};
 use crate::base::clock;
 use crate::engine::OnExpired;
-use crate::engine::effect::Effect;
-use crate::engine::feeds::Propagator;
-use crate::engine::session::Transaction;
+use crate::engine::clients::session::Transaction;
+use crate::engine::propagation::effect::Effect;
+use crate::engine::propagation::feeds::Propagator;
 use crate::resp::ReplyError;
 
 pub fn unwatch_all(cx: &mut Cx<'_>) {

@@ -26,6 +26,7 @@ mod log_crash_test;
 pub mod manifest;
 mod preallocator;
 pub mod record;
+pub mod replication;
 pub mod segment;
 #[cfg(test)]
 pub(crate) mod segment_image;
@@ -39,7 +40,6 @@ pub mod slot_log_reader;
 pub mod slot_tailer;
 pub mod storage;
 mod store_faults;
-pub mod stream_file;
 pub mod tablespace;
 #[cfg(test)]
 mod test_commands;

@@ -1,7 +1,7 @@
 //! Changes for the journal: a change of one slot, or all changes of a transaction.
 
 use super::record::{self, EncodedEffect, Record, RecordHeader, RecordKind};
-use super::stream_file::LogWrite;
+use super::replication::LogWrite;
 use crate::base::key_slot::SlotId;
 
 /// One effect on one slot.

@@ -7,10 +7,8 @@
 //! As in Redis, a connection with unsent replies continues to run requests. If there are too many unsent replies, the
 //! output buffer limits close the connection.
 
-mod ack_socket;
 mod blocked_client;
 mod busy_script;
-mod catch_up;
 mod deferred_replies;
 mod deferred_requests;
 mod delay;
@@ -19,7 +17,7 @@ mod held_replies;
 mod low_water_mark;
 mod output_buffer;
 mod read;
-mod replica_sender;
+mod replication;
 mod reply_batch;
 mod run;
 mod timer;
@@ -33,13 +31,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-use self::ack_socket::AckSocket;
-use self::catch_up::CatchUp;
 use self::deferred_replies::DeferredReplies;
 use self::delay::RequestDelay;
 use self::held_replies::HeldReplies;
 use self::output_buffer::OutputBuffer;
-use self::replica_sender::ReplicaSender;
+use self::replication::ack_socket::AckSocket;
+use self::replication::catch_up::CatchUp;
+use self::replication::replica_sender::ReplicaSender;
 use self::timer::{Timer, wake_at};
 use super::socket::ClientSocket;
 use super::worker::WorkerShared;
@@ -49,9 +47,9 @@ use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::cluster::moves::protocol::SyncCommand;
 use crate::cluster::topology::SlotOwner;
+use crate::engine::clients::session::{BlockedOn, CloseMode, ReplyMode};
 use crate::engine::clients::{ClientHandle, ClientKind, ClientState};
-use crate::engine::pubsub::SubscriptionKind;
-use crate::engine::session::{BlockedOn, CloseMode, ReplyMode};
+use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::{Session, Worker};
 use crate::execution::dispatch::CLIENT_TIME_SLICE_NS;
 use crate::replication::acks::Dependency;

@@ -9,5 +9,6 @@
 pub mod connection;
 pub mod links;
 pub mod listener;
+pub mod replication;
 pub mod socket;
 pub mod worker;

@@ -12,7 +12,7 @@ use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream, UnixStream, tcp, unix};
 
-use crate::engine::mailbox::SocketWriter;
+use crate::engine::clients::mailbox::SocketWriter;
 use crate::store::shared_string::SharedString;
 use crate::tls::{AsyncStream, BlockingStream, Stream};
 

@@ -18,9 +18,11 @@ use super::socket::AcceptedSocket;
 use crate::acl::user::SharedUser;
 use crate::base::process;
 use crate::engine::clients::ClientHandle;
-use crate::engine::mailbox::MessageBuffer;
-use crate::engine::replicas::local_sender;
-use crate::engine::{Engine, Worker, expiry, lock_timeout};
+use crate::engine::clients::mailbox::MessageBuffer;
+use crate::engine::locks::lock_timeout;
+use crate::engine::memory::expiry;
+use crate::engine::replication::local_sender;
+use crate::engine::{Engine, Worker};
 use crate::execution::{CommandLookup, Executor};
 use crate::replication::link_to_primary::LinkEnd;
 

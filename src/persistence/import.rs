@@ -27,18 +27,19 @@ use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::config::Config;
 use crate::config::choices::VersionCheck;
 use crate::engine::clients::{ClientHandle, Peer};
-use crate::engine::expiry::ExpiryCycle;
-use crate::engine::feeds::Propagator;
-use crate::engine::foreign_keys::ForeignSlots;
-use crate::engine::rdb_convert::from_rdb_value;
+use crate::engine::cluster::foreign_keys::ForeignSlots;
+use crate::engine::memory::expiry::ExpiryCycle;
+use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{Engine, Session, Worker};
 use crate::execution::rebuild_commands::emit_rebuild_commands;
-use crate::execution::{CommandLookup, Executor, RequestBatch, copy_check};
+use crate::execution::replication::copy_check;
+use crate::execution::{CommandLookup, Executor, RequestBatch};
 use crate::log::checkpoint::NoPacer;
 use crate::log::directory_lock;
 use crate::log::fsync::FsyncPolicy;
 use crate::rdb::aof::import_state::{self, BACKUP_SUFFIX, ImportState};
 use crate::rdb::aof::{AofEvent, AofFiles};
+use crate::rdb::convert::from_rdb_value;
 use crate::rdb::{
     CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey,
 };

@@ -8,11 +8,8 @@
 //! ```
 //! The server and the offline tool use the same parts.
 
-mod atomic_change;
 mod checkpoint_tuning;
 pub mod cluster_config;
-mod discarded_writes;
-mod full_sync;
 pub mod functions;
 pub mod import;
 mod initial_log_writer;
@@ -24,16 +21,13 @@ pub mod log_directory;
 pub mod log_snapshot;
 pub mod log_store;
 mod module_commands;
-mod new_data_set;
 pub mod offline_log;
 pub mod pacer;
+pub mod replication;
 pub mod restore;
-pub mod rewind;
 pub mod service;
 #[cfg(test)]
 pub(crate) mod simulation;
-pub mod slot_copy_loader;
-mod slot_copy_writer;
 mod slot_history;
 pub mod slot_loader;
 mod slot_log_totals;

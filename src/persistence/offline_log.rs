@@ -23,11 +23,11 @@ use crate::log::journal_recovery::{
 };
 use crate::log::manifest::{self, ManifestError, ReplaceError, SlotLog};
 use crate::log::record::Record;
+use crate::log::replication::StreamFile;
 use crate::log::segment;
 use crate::log::slot_index::SlotIndex;
 use crate::log::slot_log_reader::SlotFault;
 use crate::log::storage::Storage;
-use crate::log::stream_file::StreamFile;
 use crate::log::tablespace::TablespaceVersion;
 
 pub struct OfflineLog {

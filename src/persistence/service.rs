@@ -11,11 +11,9 @@
 
 mod export_slots;
 mod idle;
-mod load_full_sync;
 mod replace_data_set;
-mod rewind;
+mod replication;
 mod save;
-mod start_full_syncs;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -26,23 +24,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-pub use self::load_full_sync::SyncOffer;
+pub use self::replication::load_full_sync::SyncOffer;
 use super::checkpoint_tuning::{self, CheckpointTuning};
 use super::import::{self, ImportSource};
 use super::load_progress::LoadProgressLogger;
 use super::log_directory::LogDirectory;
 use super::log_store::{LogOptions, LogSizes, LogStore};
 use super::pacer::{CpuShare, IdleCorePacer};
+use super::replication::discarded_writes;
 use super::write_activity::{ActivityWatch, WriteActivity};
-use super::{discarded_writes, functions, offline_log};
+use super::{functions, offline_log};
 use crate::base::clock;
 use crate::base::lock_order::{LockRank, OrderedMutex, OrderedRwLock};
 use crate::base::memory;
 use crate::config::Config;
 use crate::config::choices::AppendFsync;
 use crate::engine::Engine;
-use crate::engine::effect::EffectSink;
 use crate::engine::persistence_state::{BackgroundTask, JobKind, LogStatus};
+use crate::engine::propagation::effect::EffectSink;
 use crate::engine::shutdown::ShutdownKind;
 use crate::log::checkpoint::{JournalSource, Pacer};
 use crate::log::fsync::FsyncPolicy;

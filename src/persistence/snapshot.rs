@@ -11,7 +11,7 @@ use crate::base::number::DecimalText;
 use crate::base::{clock, directory, process, write_back};
 use crate::config::Config;
 use crate::config::choices::SnapshotDialect;
-use crate::engine::rdb_convert::to_rdb_value;
+use crate::rdb::convert::to_rdb_value;
 use crate::rdb::{REPL_STREAM_DB, RdbDialect, RdbWriteOptions, RdbWriter, SavedKey};
 use crate::store::{DbIndex, EntryRef};
 

@@ -18,6 +18,7 @@
 pub mod aof;
 mod checksum_reader;
 mod checksum_writer;
+pub mod convert;
 mod error;
 pub mod filter;
 mod format;

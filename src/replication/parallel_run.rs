@@ -4,7 +4,7 @@
 //! select a database. It ends before any other unit. Slots that one unit uses together form a *group*, and each group
 //! belongs to one part. So a part has all requests of its slots in the order of the stream, and whole transactions.
 //!
-//! The functions here only read bytes. `execution/parallel_apply.rs` applies a run.
+//! The functions here only read bytes. `execution/replication/parallel_apply.rs` applies a run.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 
 use super::stream_parser::LIMITS;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::log::stream_file::BLOCK_BYTES;
+use crate::log::replication::BLOCK_BYTES;
 use crate::resp::parser::{Parsed, parse};
 
 /// Maximum length of a run. Clients wait while a run is applied, so it must be short.

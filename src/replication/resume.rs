@@ -17,7 +17,7 @@
 use std::fmt;
 
 use super::ids::ReplicationIds;
-use crate::log::stream_file::{
+use crate::log::replication::{
     LaneState, QueuedWrite, StoredStream, StreamFileError, StreamMark, StreamWrite, WriteOrigin, block_start,
 };
 use crate::resp::write_command;

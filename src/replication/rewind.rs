@@ -18,7 +18,7 @@ use super::psync::Exactness;
 use super::slot_copy::{CopyError, CopyStart};
 use super::stream_parser::{InvalidStream, Reach};
 use crate::base::slot_set::SlotSet;
-use crate::log::stream_file::StreamMark;
+use crate::log::replication::StreamMark;
 
 /// Number of attempts before a full sync.
 const ATTEMPTS_MAX: u32 = 3;

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_i64;
-use crate::log::stream_file::StreamMark;
+use crate::log::replication::StreamMark;
 use crate::resp::parser::{Parsed, PartialRequest, RequestLimits, resume_parse};
 
 /// Limits that accept all commands. The primary has checked its own limits when the commands first ran.

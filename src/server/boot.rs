@@ -32,8 +32,9 @@ use crate::config::{Config, LiveConfig, LoadedConfig, directives_without_effect}
 use crate::engine::Engine;
 use crate::engine::cluster::{bus_port, cluster_settings};
 use crate::execution::{CommandLookup, acl_check, registry};
-use crate::net::links::{self, bus};
+use crate::net::links::bus;
 use crate::net::listener::{self, Acceptor, PreparedListeners, TcpListeners, Transport};
+use crate::net::replication::primary;
 use crate::net::worker;
 use crate::persistence::log_directory::LogDirectory;
 use crate::persistence::{self, PersistenceService};
@@ -230,7 +231,7 @@ async fn run(
         bus::start(&engine, bus, service.clone())?;
     }
     service.start().map_err(|error| format!("Can't start the persistence thread: {error}"))?;
-    links::primary::start(acceptor.clone(), service.clone())
+    primary::start(acceptor.clone(), service.clone())
         .map_err(|error| format!("Can't start the thread for the link to a primary: {error}"))?;
     // The start has succeeded. So write the pid file now, even if it contains the id of another process.
     let pid_file = pid_file.or_else(|| PidFile::write(&config));

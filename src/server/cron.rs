@@ -10,9 +10,9 @@ use crate::base::{clock, memory, supervisor, time_slice};
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::engine::clients::ClientKind;
-use crate::engine::defrag::Defragmenter;
-use crate::engine::eviction::{self, Evictor};
-use crate::engine::expiry::{self, ExpiryCycle};
+use crate::engine::memory::defrag::Defragmenter;
+use crate::engine::memory::eviction::{self, Evictor};
+use crate::engine::memory::expiry::{self, ExpiryCycle};
 use crate::replication::primary::{self, PrimaryStatus};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
 

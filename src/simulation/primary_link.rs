@@ -1,4 +1,4 @@
-//! The input and output of a replica's attempt to sync. It takes the place of `net/links/primary.rs`, which has TCP
+//! The input and output of a replica's attempt to sync. It takes the place of `net/replication/primary.rs`, which has TCP
 //! sockets, blocking reads and timeouts. All decisions are calls of the real code.
 
 use std::io::Write;
@@ -11,10 +11,10 @@ use tokio::net::UnixStream;
 use super::network::Endpoint;
 use super::server::ServerState;
 use crate::engine::clients::ClientKind;
-use crate::engine::replicas::full_sync::unlinked_file;
+use crate::engine::replication::full_sync::unlinked_file;
 use crate::log::storage::UNLIMITED_BYTES;
 use crate::net::connection::Connection;
-use crate::persistence::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
+use crate::persistence::replication::rewind::{RewindFiles, check_copy, check_missed, cut_stream};
 use crate::persistence::service::SyncOffer;
 use crate::replication::history::{History, StreamPoint};
 use crate::replication::incoming_sync::IncomingSync;

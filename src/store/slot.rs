@@ -43,7 +43,7 @@ pub type WatchFlag = Arc<AtomicBool>;
 /// Value of [`Db::earliest_expiry_ms`] if no key expires.
 pub const NO_EXPIRY_MS: u64 = u64::MAX;
 
-/// Flags that restrict the use of a slot. Without flags, commands can use the slot. `engine/slots.rs` explains when the
+/// Flags that restrict the use of a slot. Without flags, commands can use the slot. `engine/cluster/slots.rs` explains when the
 /// flags are set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SlotState(u8);

@@ -7,7 +7,7 @@ use std::path::Path;
 use cairn::base::key_slot::SLOT_COUNT;
 use cairn::cluster::{ClusterState, Settings};
 use cairn::log::disk::Disk;
-use cairn::log::stream_file::{StoredStream, StreamMark};
+use cairn::log::replication::{StoredStream, StreamMark};
 use cairn::replication::resume::{LoadedLog, resume};
 use cairn::tool::ToolStatus;
 use cairn::tool::check::{CheckMode, check};

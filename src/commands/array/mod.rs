@@ -15,7 +15,7 @@ pub use read::{arcount, arget, argetrange, arinfo, arlastitems, arlen, armget, a
 pub use write::{ardel, ardelrange, arinsert, armset, arring, arseek, arset};
 
 use super::arguments::parse_integer;
-use super::scan_options::parse_cursor;
+use super::generic::scan_options::parse_cursor;
 use crate::engine::CommandKeyspace;
 use crate::resp::ReplyError;
 use crate::store::ValueType;

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::{Interval, parse_index, parse_position};
 use crate::base::number::parse_i64;
-use crate::engine::notify::ARRAY;
+use crate::engine::messages::notify::ARRAY;
 use crate::execution::{CommandResult, Cx};
 use crate::replication::features::Feature;
 use crate::resp::ReplyError;

@@ -19,7 +19,7 @@ pub use slot_stats::*;
 pub use slots::*;
 
 use super::arguments::parse_integer;
-use super::command::write_help;
+use super::server::command::write_help;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::cluster::{ClusterState, NodeId};
 use crate::execution::context::{CommandResult, Cx};

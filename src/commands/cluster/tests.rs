@@ -1,8 +1,8 @@
 //! Tests of the CLUSTER commands, and of the commands that select databases, on a node that owns all slots.
 
 use crate::cluster::{Action, ClusterState, Environment, Input, Settings};
-use crate::engine::bus_outbox::Wake;
 use crate::engine::cluster::ClusterDriver;
+use crate::engine::cluster::bus_outbox::Wake;
 use crate::execution::testing::TestServer;
 
 /// The cluster has a second primary without slots. The key "bar" is in slot 5061.

@@ -2,7 +2,7 @@
 
 use super::script_command::is_flush_mode;
 use crate::base::glob;
-use crate::commands::command::write_help;
+use crate::commands::server::command::write_help;
 use crate::engine::script::flags;
 use crate::engine::script::library::{Libraries, LibrarySet};
 use crate::engine::script::{CodeKind, Function, Library};

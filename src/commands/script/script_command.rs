@@ -2,7 +2,7 @@
 
 use super::eval::register_script;
 use crate::base::sha1;
-use crate::commands::command::write_help;
+use crate::commands::server::command::write_help;
 use crate::engine::script::{CodeKind, Retention};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::scripts::{compile_script, script_engine};

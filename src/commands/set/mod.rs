@@ -5,8 +5,8 @@ mod random_members;
 #[cfg(test)]
 mod tests;
 
-use super::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
-use crate::engine::notify;
+use super::generic::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::encoding_limits::EncodingLimits;

@@ -4,7 +4,7 @@
 use super::reply_member;
 use crate::base::random;
 use crate::commands::arguments::{parse_count, parse_signed_count};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::effects::reserve_log_space;
 use crate::log::record;
@@ -78,7 +78,7 @@ fn pop_members(cx: &mut Cx<'_>, args: &[&[u8]], key: &[u8], members: &[Vec<u8>])
     }
     super::remove_members(cx, key, members)?;
     cx.keyspace.notify_edit(notify::SET, "spop", key);
-    cx.keyspace.effect = crate::engine::effect::Effect::Commands(Vec::new());
+    cx.keyspace.effect = crate::engine::propagation::effect::Effect::Commands(Vec::new());
     effects.iter().for_each(|effect| cx.keyspace.effect.add(cx.keyspace.db, effect));
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::producers::{Token, first_use_bytes};
 use super::remove::{References, Removal, reserve_for_trim};
 use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;

@@ -4,7 +4,7 @@ use super::effects::{ConsumerRef, GroupPosition, TimesChange, times_after_replay
 use super::parse;
 use super::write::{write_entry, write_id};
 use crate::base::number::parse_i64;
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};

@@ -3,8 +3,8 @@
 use super::effects::{ConsumerRef, TimesChange};
 use super::parse;
 use crate::commands::arguments::parse_integer;
-use crate::commands::command::write_help;
-use crate::engine::notify;
+use crate::commands::server::command::write_help;
+use crate::engine::messages::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;

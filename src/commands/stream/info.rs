@@ -3,7 +3,7 @@
 use super::groups::no_such_group;
 use super::write::{write_entries, write_entry, write_id};
 use crate::commands::arguments::parse_integer;
-use crate::commands::command::write_help;
+use crate::commands::server::command::write_help;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;

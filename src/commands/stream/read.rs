@@ -5,7 +5,7 @@ use super::parse;
 use super::write::{write_claimed_entry, write_entries, write_entry, write_id};
 use crate::base::clock;
 use crate::base::number::parse_i64;
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_ms};
 use crate::execution::context::BlockMode;
 use crate::execution::effects::reserve_log_space;

@@ -8,7 +8,7 @@ use super::effects::{add_id_effects, id_effect_bytes};
 use super::parse;
 use super::producers::first_use_bytes;
 use crate::base::number::{DecimalText, parse_i64};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;

@@ -1,6 +1,6 @@
 //! Rows of the ACL commands.
 
-use crate::commands::acl;
+use crate::commands::server::acl;
 use crate::execution::Handler;
 use crate::execution::spec::*;
 

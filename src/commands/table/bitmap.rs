@@ -1,6 +1,6 @@
 //! Rows of the bitmap commands.
 
-use crate::commands::bitmap;
+use crate::commands::string::bitmap;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

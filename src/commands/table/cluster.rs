@@ -1,6 +1,7 @@
 //! Rows of the cluster commands.
 
-use crate::commands::{cluster, valkey_stream};
+use crate::commands::cluster;
+use crate::commands::replication::valkey_stream;
 use crate::execution::Handler;
 use crate::execution::keys::{NOT_KEY, key_at};
 use crate::execution::spec::*;

@@ -1,6 +1,7 @@
 //! Rows of the commands for connections and clients.
 
-use crate::commands::{client, connection, tracking};
+use crate::commands::connection;
+use crate::commands::connection::{client, tracking};
 use crate::execution::Handler;
 use crate::execution::spec::*;
 use category::CONNECTION;

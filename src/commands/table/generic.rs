@@ -1,6 +1,8 @@
 //! Rows of the commands for keys of any type.
 
-use crate::commands::{dump, expire, generic, migrate, object, persistence, scan, sort};
+use crate::commands::generic;
+use crate::commands::generic::{dump, expire, migrate, object, scan, sort};
+use crate::commands::server::persistence;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

@@ -1,6 +1,6 @@
 //! Rows of the geo commands.
 
-use crate::commands::geo;
+use crate::commands::zset::geo;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

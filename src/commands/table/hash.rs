@@ -1,6 +1,7 @@
 //! Rows of the hash commands. `hash_expiry.rs` has the commands for the expiry of fields.
 
-use crate::commands::{hash, hash_scan};
+use crate::commands::hash;
+use crate::commands::hash::scan;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;
@@ -57,7 +58,7 @@ pub static ROWS: &[CommandSpec] = &[
         .deprecated("4.0.0", "`HSET` with several fields and values")
         .keys(&[key_at(1, RW | UPDATE)])
         .args(&[key("key", 0), DATA]),
-    row("hrandfield", -2, READONLY, hash_scan::hrandfield)
+    row("hrandfield", -2, READONLY, scan::hrandfield)
         .doc("6.2.0", "Returns random fields of a hash.", "O(N), N: fields returned")
         .tips(&["nondeterministic_output"])
         .keys(&[key_at(1, RO | ACCESS)])
@@ -65,7 +66,7 @@ pub static ROWS: &[CommandSpec] = &[
             key("key", 0),
             block("options", &[integer("count"), word("withvalues", "WITHVALUES").optional()]).optional(),
         ]),
-    row("hscan", -3, READONLY, hash_scan::hscan)
+    row("hscan", -3, READONLY, scan::hscan)
         .doc(
             "2.8.0",
             "Iterates over the fields of a hash, a few with each call.",

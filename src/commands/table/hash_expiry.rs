@@ -1,7 +1,7 @@
 //! Rows of the commands for the expiry of hash fields.
 
 use super::string::{MILLISECONDS, SECONDS, UNIX_MILLISECONDS, UNIX_SECONDS};
-use crate::commands::hash_expiry;
+use crate::commands::hash::expiry;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;
@@ -34,24 +34,24 @@ const fn getter_row(spec: CommandSpec, summary: &'static str) -> CommandSpec {
 
 pub static ROWS: &[CommandSpec] = &[
     setter_row(
-        row("hexpire", -6, WRITE | FAST, hash_expiry::hexpire),
+        row("hexpire", -6, WRITE | FAST, expiry::hexpire),
         "Sets the time to live of fields of a hash, in seconds.",
         &[key("key", 0), integer("seconds"), CONDITION, FIELD_NAMES],
     ),
     setter_row(
-        row("hexpireat", -6, WRITE | FAST, hash_expiry::hexpireat),
+        row("hexpireat", -6, WRITE | FAST, expiry::hexpireat),
         "Sets when fields of a hash expire, as a Unix time in seconds.",
         &[key("key", 0), unix_time("unix-time-seconds"), CONDITION, FIELD_NAMES],
     ),
     getter_row(
-        row("hexpiretime", -5, READONLY | FAST, hash_expiry::hexpiretime),
+        row("hexpiretime", -5, READONLY | FAST, expiry::hexpiretime),
         "Returns when fields of a hash expire, as Unix times in seconds.",
     ),
-    row("hgetdel", -5, WRITE | FAST, hash_expiry::hgetdel)
+    row("hgetdel", -5, WRITE | FAST, expiry::hgetdel)
         .doc("8.0.0", "Reads fields of a hash and deletes them.", PER_FIELD)
         .keys(&[key_at(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0), FIELD_NAMES]),
-    row("hgetex", -5, WRITE | FAST, hash_expiry::hgetex)
+    row("hgetex", -5, WRITE | FAST, expiry::hgetex)
         .doc("8.0.0", "Reads fields of a hash and changes when they expire.", PER_FIELD)
         .keys(&[key_at(1, RW | ACCESS | UPDATE).notes("A write, because it changes when fields expire")])
         .args(&[
@@ -61,30 +61,30 @@ pub static ROWS: &[CommandSpec] = &[
             FIELD_NAMES,
         ]),
     setter_row(
-        row("hpersist", -5, WRITE | FAST, hash_expiry::hpersist),
+        row("hpersist", -5, WRITE | FAST, expiry::hpersist),
         "Removes the expiry of fields of a hash.",
         &[key("key", 0), FIELD_NAMES],
     ),
     setter_row(
-        row("hpexpire", -6, WRITE | FAST, hash_expiry::hpexpire),
+        row("hpexpire", -6, WRITE | FAST, expiry::hpexpire),
         "Sets the time to live of fields of a hash, in milliseconds.",
         &[key("key", 0), integer("milliseconds"), CONDITION, FIELD_NAMES],
     ),
     setter_row(
-        row("hpexpireat", -6, WRITE | FAST, hash_expiry::hpexpireat),
+        row("hpexpireat", -6, WRITE | FAST, expiry::hpexpireat),
         "Sets when fields of a hash expire, as a Unix time in milliseconds.",
         &[key("key", 0), unix_time("unix-time-milliseconds"), CONDITION, FIELD_NAMES],
     ),
     getter_row(
-        row("hpexpiretime", -5, READONLY | FAST, hash_expiry::hpexpiretime),
+        row("hpexpiretime", -5, READONLY | FAST, expiry::hpexpiretime),
         "Returns when fields of a hash expire, as Unix times in milliseconds.",
     ),
     getter_row(
-        row("hpttl", -5, READONLY | FAST, hash_expiry::hpttl),
+        row("hpttl", -5, READONLY | FAST, expiry::hpttl),
         "Returns the time to live of fields of a hash, in milliseconds.",
     )
     .tips(&["nondeterministic_output"]),
-    row("hsetex", -6, WRITE | DENYOOM | FAST, hash_expiry::hsetex)
+    row("hsetex", -6, WRITE | DENYOOM | FAST, expiry::hsetex)
         .doc("8.0.0", "Sets fields of a hash and when they expire.", PER_FIELD)
         .keys(&[key_at(1, RW | UPDATE)])
         .args(&[
@@ -97,7 +97,7 @@ pub static ROWS: &[CommandSpec] = &[
                 .token("FIELDS"),
         ]),
     getter_row(
-        row("httl", -5, READONLY | FAST, hash_expiry::httl),
+        row("httl", -5, READONLY | FAST, expiry::httl),
         "Returns the time to live of fields of a hash, in seconds.",
     )
     .tips(&["nondeterministic_output"]),

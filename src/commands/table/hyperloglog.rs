@@ -1,6 +1,6 @@
 //! Rows of the HyperLogLog commands.
 
-use crate::commands::hyperloglog;
+use crate::commands::string::hyperloglog;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

@@ -1,6 +1,7 @@
 //! Rows of the list commands.
 
-use crate::commands::{list, list_move};
+use crate::commands::list;
+use crate::commands::list::moves;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;
@@ -15,7 +16,7 @@ const FRACTIONAL_TIMEOUT: &[(&str, &str)] = &[("6.0.0", "`timeout` may have a fr
 const SEVERAL_ELEMENTS: &str = "Accepts several elements.";
 
 pub static ROWS: &[CommandSpec] = &[
-    row("blmove", 6, WRITE | DENYOOM | BLOCKING, LIST, list_move::blmove)
+    row("blmove", 6, WRITE | DENYOOM | BLOCKING, LIST, moves::blmove)
         .doc("6.2.0", "Moves an element from one list to another, or waits for one.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])
         .args(&[
@@ -25,7 +26,7 @@ pub static ROWS: &[CommandSpec] = &[
             one_of("whereto", SIDES),
             double("timeout"),
         ]),
-    row("blmpop", -5, WRITE | BLOCKING, LIST, list_move::blmpop)
+    row("blmpop", -5, WRITE | BLOCKING, LIST, moves::blmpop)
         .doc(
             "7.0.0",
             "Removes elements from the first list that is not empty, or waits for one.",
@@ -39,7 +40,7 @@ pub static ROWS: &[CommandSpec] = &[
             one_of("where", SIDES),
             integer("count").token("COUNT").optional(),
         ]),
-    row("blpop", -3, WRITE | BLOCKING, LIST, list_move::blpop)
+    row("blpop", -3, WRITE | BLOCKING, LIST, moves::blpop)
         .doc(
             "2.0.0",
             "Removes the first element of the first list that is not empty, or waits for one.",
@@ -48,7 +49,7 @@ pub static ROWS: &[CommandSpec] = &[
         .history(FRACTIONAL_TIMEOUT)
         .keys(&[keys_before_last(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0).multiple(), double("timeout")]),
-    row("brpop", -3, WRITE | BLOCKING, LIST, list_move::brpop)
+    row("brpop", -3, WRITE | BLOCKING, LIST, moves::brpop)
         .doc(
             "2.0.0",
             "Removes the last element of the first list that is not empty, or waits for one.",
@@ -57,7 +58,7 @@ pub static ROWS: &[CommandSpec] = &[
         .history(FRACTIONAL_TIMEOUT)
         .keys(&[keys_before_last(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0).multiple(), double("timeout")]),
-    row("brpoplpush", 4, WRITE | DENYOOM | BLOCKING, LIST, list_move::brpoplpush)
+    row("brpoplpush", 4, WRITE | DENYOOM | BLOCKING, LIST, moves::brpoplpush)
         .doc("2.2.0", "Moves the last element of a list to the head of another, or waits for one.", "O(1)")
         .deprecated("6.2.0", "`BLMOVE` with the `RIGHT` and `LEFT` arguments")
         .history(FRACTIONAL_TIMEOUT)
@@ -80,11 +81,11 @@ pub static ROWS: &[CommandSpec] = &[
         .doc("1.0.0", "Returns the length of a list.", "O(1)")
         .keys(&[key_at(1, RO)])
         .args(&[key("key", 0)]),
-    row("lmove", 5, WRITE | DENYOOM, LIST, list_move::lmove)
+    row("lmove", 5, WRITE | DENYOOM, LIST, moves::lmove)
         .doc("6.2.0", "Moves an element from one list to another.", "O(1)")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])
         .args(&[key("source", 0), key("destination", 1), one_of("wherefrom", SIDES), one_of("whereto", SIDES)]),
-    row("lmpop", -4, WRITE, LIST, list_move::lmpop)
+    row("lmpop", -4, WRITE, LIST, moves::lmpop)
         .doc(
             "7.0.0",
             "Removes elements from the first list that is not empty.",
@@ -143,7 +144,7 @@ pub static ROWS: &[CommandSpec] = &[
         .history(&[("6.2.0", "Accepts `count`.")])
         .keys(&[key_at(1, RW | ACCESS | DELETE)])
         .args(&[key("key", 0), integer("count").since("6.2.0").optional()]),
-    row("rpoplpush", 3, WRITE | DENYOOM, LIST, list_move::rpoplpush)
+    row("rpoplpush", 3, WRITE | DENYOOM, LIST, moves::rpoplpush)
         .doc("1.2.0", "Moves the last element of a list to the head of another.", "O(1)")
         .deprecated("6.2.0", "`LMOVE` with the `RIGHT` and `LEFT` arguments")
         .keys(&[key_at(1, RW | ACCESS | DELETE), key_at(2, RW | INSERT)])

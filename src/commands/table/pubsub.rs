@@ -1,6 +1,6 @@
 //! Rows of the publish and subscribe commands.
 
-use crate::commands::pubsub;
+use crate::commands::connection::pubsub;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

@@ -1,10 +1,11 @@
 //! Rows of the commands for configuration, statistics, replication, persistence and debugging.
 
 use super::generic::{RESTORE_ARGS, RESTORE_COMPLEXITY, RESTORE_HISTORY};
-use crate::commands::{
-    command, config, debug, dump, generic, hot_keys, info, latency, lolwut, memory, module, persistence, replication,
-    scan, server, slow_log,
+use crate::commands::generic::{dump, scan};
+use crate::commands::server::{
+    command, config, debug, hot_keys, info, latency, lolwut, memory, module, persistence, slow_log,
 };
+use crate::commands::{generic, replication, server};
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

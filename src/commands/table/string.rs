@@ -1,6 +1,7 @@
 //! Rows of the string commands.
 
-use crate::commands::{increx, string};
+use crate::commands::string;
+use crate::commands::string::increx;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

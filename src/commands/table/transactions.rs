@@ -1,6 +1,6 @@
 //! Rows of the transaction commands.
 
-use crate::commands::transactions;
+use crate::commands::connection::transactions;
 use crate::execution::Handler;
 use crate::execution::keys::*;
 use crate::execution::spec::*;

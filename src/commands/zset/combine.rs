@@ -3,7 +3,7 @@
 use super::replies::{self, limits};
 use crate::base::double::parse_double;
 use crate::commands::arguments::{ArgumentReader, parse_integer};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::resp::ReplyError;

@@ -1,6 +1,7 @@
 //! Handlers of the sorted set commands. [`crate::store::zset`] has the data structures.
 
 mod combine;
+pub(super) mod geo;
 mod pop;
 mod range;
 mod read;

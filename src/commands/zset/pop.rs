@@ -8,7 +8,7 @@ use super::replies::limits;
 use crate::base::clock;
 use crate::base::number::DecimalText;
 use crate::commands::arguments::{ArgumentReader, parse_count};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::blocking::{BlockRequest, deadline_from_seconds};
 use crate::execution::context::{BlockMode, CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError};

@@ -6,7 +6,7 @@ use super::combine::store_zset;
 use super::replies::{self, limits, read_zset};
 use crate::base::number::DecimalText;
 use crate::commands::arguments::{ArgumentReader, parse_integer};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::ValueType;

@@ -6,7 +6,7 @@ use super::replies::{self, read_zset};
 use crate::base::number::format_double;
 use crate::base::random;
 use crate::commands::arguments::{ArgumentReader, parse_signed_count};
-use crate::commands::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
+use crate::commands::generic::scan_options::{ExtraOption, ScanOptions, parse_cursor, reply_scan};
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::ValueType;

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::replies::limits;
 use crate::base::double::parse_double;
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::execution::context::{CommandResult, Cx};
 use crate::resp::ReplyError;
 use crate::store::zset::{ZaddOptions, ZaddResult, ZsetMut};

@@ -10,7 +10,7 @@
 use super::{CommandKeyspace, Intent};
 use crate::base::key_slot::SlotId;
 use crate::base::random;
-use crate::engine::effect::del_effect_bytes;
+use crate::engine::propagation::effect::del_effect_bytes;
 use crate::log::journal_health::JournalError;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::lazyfree;

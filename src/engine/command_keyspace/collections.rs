@@ -2,7 +2,7 @@
 //! collection is empty.
 
 use super::{CommandKeyspace, Intent, KeyLocation};
-use crate::engine::notify;
+use crate::engine::messages::notify;
 use crate::resp::ReplyError;
 use crate::store::entry_table::EntryPosition;
 use crate::store::lazyfree;

@@ -3,8 +3,8 @@
 use smallvec::SmallVec;
 
 use super::{CommandKeyspace, Intent};
-use crate::engine::effect::hdel_effect_bytes;
-use crate::engine::notify;
+use crate::engine::messages::notify;
+use crate::engine::propagation::effect::hdel_effect_bytes;
 use crate::store::entry_table::scan_position;
 use crate::store::hash::HashMut;
 use crate::store::lazyfree;

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use smallvec::{SmallVec, smallvec};
 
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
-use crate::engine::lock_timeout::LockTimeout;
+use crate::engine::locks::lock_timeout::LockTimeout;
 use crate::engine::script::{SerialGuard, SerialLock};
 use crate::store::entry_table::EntryPosition;
 use crate::store::key_counts::DbCounts;

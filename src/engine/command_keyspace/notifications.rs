@@ -1,7 +1,7 @@
 //! Collects what a command must report to other clients when the command is done: keyspace events for subscribers,
 //! changed keys for clients that cache them, and changed keys on which clients are blocked.
 
-use crate::engine::notify::KeyEvent;
+use crate::engine::messages::notify::KeyEvent;
 use crate::store::DbIndex;
 use crate::store::blocked_clients::ReadyKey;
 
@@ -23,7 +23,7 @@ pub struct KeyChanges {
 
 #[derive(Default)]
 pub struct Notifications {
-    /// The keyspace events that are recorded, as bits of [`notify`](crate::engine::notify).
+    /// The keyspace events that are recorded, as bits of [`notify`](crate::engine::messages::notify).
     pub enabled_events: u32,
     /// Allocated for the first notification, because most commands have none.
     collected: Option<Box<CollectedNotifications>>,

@@ -6,9 +6,9 @@
 use super::CommandKeyspace;
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
-use crate::engine::effect::EffectCommand;
-use crate::engine::feeds::Propagator;
-use crate::engine::replicas::replication_stream::ReplicationCommands;
+use crate::engine::propagation::effect::EffectCommand;
+use crate::engine::propagation::feeds::Propagator;
+use crate::engine::replication::replication_stream::ReplicationCommands;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::{SlotChange, TransactionBuffer};
 use crate::store::DbIndex;

@@ -8,7 +8,7 @@
 //! - Parallel scripts and other commands lock all their slots before they run. If they wait too long for a slot, they
 //!   release the others.
 //!
-//! MIGRATE also takes this lock when it begins; see `engine/migration.rs`.
+//! MIGRATE also takes this lock when it begins; see `engine/cluster/migration.rs`.
 
 use parking_lot::{Mutex, MutexGuard};
 

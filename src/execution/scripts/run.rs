@@ -8,14 +8,15 @@ use std::sync::Arc;
 
 use super::context::ScriptContext;
 use super::find::is_read_only;
-use crate::engine::effect::Effect;
 use crate::engine::persistence_state::restriction;
+use crate::engine::propagation::effect::Effect;
 use crate::engine::script::flags::{ALLOW_STALE, EVAL_COMPAT_MODE, NO_CLUSTER, NO_WRITES, ScriptFlags, needs_memory};
 use crate::engine::script::{Runnable, Script, ScriptEngine, ScriptResult};
 use crate::execution::admission::{READ_ONLY_REPLICA, STALE_REPLICA, check_good_replicas, is_stale_replica};
 use crate::execution::context::{CommandResult, Cx};
+use crate::execution::effects;
+use crate::execution::replication::copy_check;
 use crate::execution::shared_replies::share_script_reply;
-use crate::execution::{copy_check, effects};
 use crate::resp::ReplyError;
 
 pub fn script_engine<'e>(cx: &Cx<'e>) -> Result<&'e dyn ScriptEngine, ReplyError> {

@@ -9,8 +9,8 @@
 use super::run::parse_limits;
 use super::{Connection, RequestDelay};
 use crate::engine::clients::flag;
-use crate::engine::mailbox::MessageBuffer;
-use crate::engine::session::CloseMode;
+use crate::engine::clients::mailbox::MessageBuffer;
+use crate::engine::clients::session::CloseMode;
 use crate::execution::{Executor, RequestBatch};
 use crate::resp::ReplyWriter;
 use crate::resp::parser::{self, Parsed, PartialRequest};

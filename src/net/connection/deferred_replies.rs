@@ -13,7 +13,7 @@ use super::Connection;
 use super::reply_batch::BatchedReplies;
 use super::write::clear_output;
 use crate::engine::Worker;
-use crate::engine::attachments::Attachments;
+use crate::engine::clients::attachments::Attachments;
 use crate::execution::Executor;
 use crate::net::worker;
 

@@ -1,7 +1,7 @@
 //! Holds replies back until the replicas have the changes. The worker serves other clients meanwhile.
 //!
 //! 1. The other ready clients run first. So one write to the socket of a replica contains the changes of all clients.
-//! 2. The sockets of the replicas get the stream (`engine/replicas/live_links.rs`).
+//! 2. The sockets of the replicas get the stream (`engine/replication/live_links.rs`).
 //! 3. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
 //!    an error takes the place of each reply that still waits.
 //!
@@ -13,8 +13,8 @@ use super::output_buffer::MOVED_BYTES_PER_STEP;
 use super::{Connection, Timer, wake_at};
 use crate::base::clock;
 use crate::engine::Worker;
-use crate::engine::attachments::Attachments;
-use crate::engine::session::DependentReply;
+use crate::engine::clients::attachments::Attachments;
+use crate::engine::clients::session::DependentReply;
 use crate::execution::Executor;
 use crate::replication::acks::AckStatus;
 

@@ -7,7 +7,8 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::task::Context;
 
-use super::{AckSocket, Connection, Timer};
+use super::replication::ack_socket::AckSocket;
+use super::{Connection, Timer};
 use crate::base::tcp;
 
 /// The mark is raised if at least this much of a request is missing. With less, its two system calls save nothing.

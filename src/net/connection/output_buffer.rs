@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::engine::attachments::Attachments;
+use crate::engine::clients::attachments::Attachments;
 
 /// Sizes of a chunk. The allocator does not round these sizes up, so the counted memory is the memory in use.
 const CHUNK_BYTES_MIN: usize = 16 * 1024;

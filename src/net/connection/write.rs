@@ -12,9 +12,9 @@ use crate::base::clock;
 use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
-use crate::engine::attachments::{ATTACHED_BYTES_MIN, Attachments};
 use crate::engine::clients::ClientState;
-use crate::engine::session::CloseMode;
+use crate::engine::clients::attachments::{ATTACHED_BYTES_MIN, Attachments};
+use crate::engine::clients::session::CloseMode;
 use crate::execution::Executor;
 use crate::net::worker::{self, WorkerShared};
 

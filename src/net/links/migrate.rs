@@ -24,11 +24,12 @@ use tokio::time::timeout;
 use crate::base::clock::{self, Ticks};
 use crate::base::number::DecimalText;
 use crate::base::open_files;
-use crate::commands::migrate::finish_migration;
-use crate::engine::migration::{
+use crate::commands::generic::migrate::finish_migration;
+use crate::engine::Engine;
+use crate::engine::cluster::migration::{
     Credentials, MigrateJob, MigrateProgress, MigrateRequest, MigrateResult, MigrateTransport, MigratedKey,
 };
-use crate::engine::{Engine, lock_timeout};
+use crate::engine::locks::lock_timeout;
 use crate::net::worker::with_executor;
 use crate::resp::write_command;
 use crate::tls::{AsyncStream, BlockingStream};

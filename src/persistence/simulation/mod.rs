@@ -30,4 +30,4 @@ mod server;
 mod server_run;
 
 pub(crate) use self::change_history::visit_digests;
-pub(crate) use super::full_sync::run_full_sync;
+pub(crate) use super::replication::full_sync::run_full_sync;

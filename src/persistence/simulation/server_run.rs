@@ -18,7 +18,7 @@ use crate::base::digest::Digest;
 use crate::base::key_slot::SlotId;
 use crate::base::lock_order;
 use crate::base::random::Rng;
-use crate::engine::expiry::ExpiryCycle;
+use crate::engine::memory::expiry::ExpiryCycle;
 use crate::execution::replay::ScratchKeyspace;
 use crate::log::checkpoint::Pacer;
 use crate::log::fsync::FsyncPolicy;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::*;
 use crate::base::key_slot::{SLOT_COUNT, SlotId};
 use crate::base::random::Rng;
-use crate::log::simulated_disk::SimulatedDisk;
-use crate::log::storage::Storage;
-use crate::log::stream_file::{
+use crate::log::replication::{
     BLOCK_BYTES, Databases, LogWrite, POSITION_FILE_NAME, QUEUED_BYTES_MAX, QueuePosition, StreamFile, StreamHeader,
     StreamWriter,
 };
+use crate::log::simulated_disk::SimulatedDisk;
+use crate::log::storage::Storage;
 use crate::replication::ids::ResumePoint;
 
 const LANES: usize = 3;

@@ -32,7 +32,7 @@ use crate::cluster::published::Receiver;
 use crate::cluster::step::PeerAddress;
 use crate::cluster::{Input, LinkId, wire};
 use crate::engine::Engine;
-use crate::engine::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
+use crate::engine::cluster::bus_outbox::{BACKLOG_BYTES_MAX, Batch};
 use crate::net::socket::connect_from;
 use crate::tls::{AsyncStream, Stream};
 

@@ -11,7 +11,7 @@ use crate::cluster::node::flag;
 use crate::cluster::published::{PublishedHeader, Receiver};
 use crate::cluster::short_heartbeat::ShortHeartbeats;
 use crate::cluster::wire::{self, InvalidMessage};
-use crate::engine::bus_outbox::Batch;
+use crate::engine::cluster::bus_outbox::Batch;
 
 /// The kind of server at the other end, according to its last message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

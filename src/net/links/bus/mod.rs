@@ -8,7 +8,7 @@
 //!           messages              sent by the thread "cluster-bus"
 //!           new role, new owners  applied by the thread "cluster-role", because this waits for running commands
 //!
-//! PUBLISH --> `engine/bus_outbox.rs` --> `send_queue` --> another node: `reader` --> its subscribers
+//! PUBLISH --> `engine/cluster/bus_outbox.rs` --> `send_queue` --> another node: `reader` --> its subscribers
 //! ```
 
 mod actions;

@@ -16,7 +16,7 @@ use crate::cluster::step::PeerAddress;
 use crate::cluster::wire::{self, HEADER_BYTES, InvalidMessage};
 use crate::cluster::{ClusterState, Input, LinkId, NodeId};
 use crate::engine::Engine;
-use crate::engine::mailbox::PendingWakes;
+use crate::engine::clients::mailbox::PendingWakes;
 use crate::tls::Stream;
 
 /// Size of the buffer of an idle connection.

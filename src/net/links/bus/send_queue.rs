@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::base::memory::Gauge;
 use crate::cluster::published::{LIGHT_BYTES_MIN, Published, PublishedHeader};
-use crate::engine::bus_outbox::Batch;
+use crate::engine::cluster::bus_outbox::Batch;
 
 /// Small messages are joined until a write has this size.
 pub const WRITE_BYTES: usize = 64 << 10;

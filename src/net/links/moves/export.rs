@@ -17,7 +17,7 @@ use crate::cluster::moves::{ExportPhase, MoveEvent, Phase};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
 use crate::engine::cluster::ExportProgress;
-use crate::engine::replicas::replication_stream::ReplicationCursor;
+use crate::engine::replication::replication_stream::ReplicationCursor;
 use crate::execution::slot_filter::{FilterError, SlotFilter};
 use crate::persistence::service::PersistenceService;
 use crate::replication::replica_progress::output_limit;

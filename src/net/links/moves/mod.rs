@@ -1,7 +1,7 @@
 //! Does the tasks of atomic moves. `cluster::moves` decides them.
 //!
 //! ```text
-//! source: thread "slot-export" writes the keys and their changes --> target: a worker runs them (`engine/slot_imports.rs`)
+//! source: thread "slot-export" writes the keys and their changes --> target: a worker runs them (`engine/cluster/slot_imports.rs`)
 //!         thread "slot-signals" reads the signals of the target <---
 //! ```
 //! [`Mover::run`] is called by the thread that changed the cluster state, so it never waits.

@@ -9,7 +9,7 @@ use crate::base::slot_set::SlotSet;
 use crate::base::supervisor;
 use crate::cluster::moves::{MoveEvent, MoveName, Phase};
 use crate::engine::Engine;
-use crate::engine::foreign_keys::ForeignSlots;
+use crate::engine::cluster::foreign_keys::ForeignSlots;
 
 #[derive(Debug)]
 pub struct Removal {

@@ -9,7 +9,7 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::stray_keys::{Finding, OwnerReply, StrayTask};
 use crate::cluster::node::NodeAddress;
 use crate::engine::Engine;
-use crate::engine::foreign_keys::ForeignSlots;
+use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::persistence::service::PersistenceService;
 
 /// Starts a task, which reports its result to the cluster state. The caller must not be carrying out actions.

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 
 use crate::base::digest::Digest;
 use crate::base::directory;
-use crate::engine::rdb_convert::from_rdb_value;
+use crate::rdb::convert::from_rdb_value;
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::resp::write_command;
 use crate::store::digest;

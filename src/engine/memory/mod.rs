@@ -1,0 +1,5 @@
+//! The work that gives memory back: expiry, eviction and defragmentation.
+
+pub(crate) mod defrag;
+pub mod eviction;
+pub mod expiry;

@@ -1,0 +1,179 @@
+//! Replicas that lack a [`Feature`], such as arrays or hash fields that expire.
+//!
+//! Such a replica ignores a command that it does not know, with its whole transaction, and still acknowledges it. So
+//! while it is online, clients and moves cannot use the feature. A write can use it anyway, for example on the primary of
+//! this server or during a full sync. Then the link is closed before the command reaches the stream. From then on the
+//! replica needs a full sync, which fails while the data set needs the feature.
+//!
+//! If it is unknown whether a replica has a feature, clients may use the feature. Its first use closes the link. The
+//! next full sync then has an RDB version that only a Redis with this feature loads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use parking_lot::Mutex;
+
+use super::replica_list::Replica;
+use crate::base::clock;
+use crate::engine::clients::ClientHandle;
+use crate::engine::{Engine, Session};
+use crate::log::replication::NewerWrites;
+use crate::replication::features::{Feature, Features};
+use crate::replication::replica_options::ReplicaOptions;
+use crate::resp::ReplyError;
+
+/// For this time after a refused full sync, no other one begins for a replica that lacks the same feature.
+const REFUSAL_MS: u64 = 3000;
+/// INFO shows a refusal for this time. A replica that keeps trying is refused again sooner.
+const REPORT_MS: u64 = 60_000;
+
+struct Link {
+    replica: Arc<Replica>,
+    missing: Features,
+    /// The features that the replica lacks or may lack. A write with one of them closes the link.
+    avoided: Features,
+}
+
+struct Refusal {
+    time_ms: u64,
+    feature: Feature,
+    reason: String,
+}
+
+#[derive(Default)]
+pub struct OlderReplicas {
+    /// The [`Features`] that commands have used since the start, also during the replay of the log.
+    written: AtomicU8,
+    /// The writes of earlier processes in the stored stream. After a compaction, the log no longer shows them.
+    before_start: Mutex<NewerWrites>,
+    /// The [`Features`] that any link avoids. It changes only under the lock of `links`.
+    avoided: AtomicU8,
+    links: Mutex<Vec<Link>>,
+    last_refusal: Mutex<Option<Refusal>>,
+}
+
+impl OlderReplicas {
+    /// Must be called before the replica gets a position in the stream. Sets the RDB version in `options`. Returns the
+    /// first offset from which the replica can run the stream, or `None` if it needs a new full sync.
+    pub(super) fn add(&self, replica: &Arc<Replica>, options: &mut ReplicaOptions) -> Option<u64> {
+        let (missing, unknown) = (options.rdb_content.missing, options.unknown_features());
+        let needed = Features(self.written.load(Ordering::SeqCst) & unknown.0);
+        let version = needed.iter().filter_map(Feature::rdb_version).max();
+        options.rdb_content.rdb_version = version;
+        let still_unknown = unknown.iter().filter(|feature| feature.rdb_version() > version);
+        let avoided: Features = missing.iter().chain(still_unknown).collect();
+        if !avoided.is_empty() {
+            self.change_links(|links| links.push(Link { replica: replica.clone(), missing, avoided }));
+        }
+        // Read `written` again: a write before this point may not have seen the link.
+        let (before_start, may_lack) = (*self.before_start.lock(), missing.0 | unknown.0);
+        let first_offset = if before_start.features & may_lack == 0 { 0 } else { before_start.end_offset };
+        (self.written.load(Ordering::SeqCst) & may_lack == 0).then_some(first_offset)
+    }
+
+    /// Remembers the newer writes from before the restart. `stream_end` is the end of the stored stream.
+    pub(super) fn resume(&self, stored: NewerWrites, stream_end: u64) {
+        *self.before_start.lock() = NewerWrites { end_offset: stored.end_offset.min(stream_end), ..stored };
+    }
+
+    /// Returns the newer writes of this process and of earlier ones.
+    pub(super) fn newer_writes(&self) -> NewerWrites {
+        self.before_start.lock().with(self.written.load(Ordering::SeqCst))
+    }
+
+    pub(super) fn remove(&self, client: &ClientHandle) {
+        self.change_links(|links| links.retain(|link| link.replica.client.id != client.id));
+    }
+
+    fn change_links(&self, change: impl FnOnce(&mut Vec<Link>)) {
+        let mut links = self.links.lock();
+        change(&mut links);
+        self.avoided.store(links.iter().fold(0, |all, link| all | link.avoided.0), Ordering::SeqCst);
+    }
+
+    /// Records that a full sync has failed, because `subject` needs a feature. Returns the reason.
+    pub fn on_refused_sync(&self, subject: &str, feature: Feature) -> String {
+        let reason = format!("{subject} needs a replica that is {}", feature.servers());
+        *self.last_refusal.lock() = Some(Refusal { time_ms: clock::steady_ms(), feature, reason: reason.clone() });
+        reason
+    }
+
+    /// Fails soon after a refused full sync. A replica logs an error with this code, and tries again after a second.
+    pub fn check_sync(&self, missing: Features) -> Result<(), ReplyError> {
+        match self.refusal_within(REFUSAL_MS).filter(|(feature, _)| missing.contains(*feature)) {
+            Some((_, reason)) => Err(ReplyError::Text(format!("NOMASTERLINK Can't SYNC: {reason}").into())),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the feature that has caused a recent refusal, unless a replica without this feature has synced since.
+    pub fn refused_feature(&self) -> Option<Feature> {
+        let (feature, _) = self.refusal_within(REPORT_MS)?;
+        self.online_without(feature).is_empty().then_some(feature)
+    }
+
+    fn refusal_within(&self, age_ms: u64) -> Option<(Feature, String)> {
+        let refusal = self.last_refusal.lock();
+        let recent = refusal.as_ref().filter(|refusal| clock::steady_ms() < refusal.time_ms + age_ms)?;
+        Some((recent.feature, recent.reason.clone()))
+    }
+
+    pub fn online_without(&self, feature: Feature) -> Vec<Arc<Replica>> {
+        let is_match = |link: &&Link| link.missing.contains(feature) && link.replica.progress().is_online();
+        self.links.lock().iter().filter(is_match).map(|link| link.replica.clone()).collect()
+    }
+
+    #[cold]
+    fn refuse_if_online(&self, feature: Feature) -> Result<(), ReplyError> {
+        let Some((host, port)) = self.online_without(feature).first().map(|replica| replica.address()) else {
+            return Ok(());
+        };
+        let (data, servers) = (feature.description(), feature.servers());
+        Err(ReplyError::Text(
+            format!("ERR the replica {host}:{port} cannot hold {data}. Remove it, or use {servers}").into(),
+        ))
+    }
+
+    #[cold]
+    fn close_links(&self, feature: Feature) {
+        self.change_links(|links| {
+            for Link { replica, missing, .. } in links.extract_if(.., |link| link.avoided.contains(feature)) {
+                replica.client.kill();
+                let (peer, data) = (replica.client.peer.address(), feature.description());
+                let verb = if missing.contains(feature) { "cannot hold" } else { "may be too old for" };
+                tracing::warn!("Closed the link to the replica {peer}: it {verb} {data}.");
+            }
+        });
+    }
+}
+
+impl Engine {
+    /// Fails if an online replica lacks the feature. A command must call this before it uses the feature.
+    /// Closing the link would be worse: the replica could take over without the later writes.
+    #[inline]
+    pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
+        let older = &self.replication.replicas.older;
+        let may_refuse =
+            Features(older.avoided.load(Ordering::Relaxed)).contains(feature) && !session.has_final_writes();
+        if may_refuse { older.refuse_if_online(feature) } else { Ok(()) }
+    }
+
+    /// A command must call this if it has used a feature, before its effect is propagated.
+    #[inline]
+    pub fn on_newer_write(&self, feature: Feature) {
+        let older = &self.replication.replicas.older;
+        if !Features(older.written.load(Ordering::SeqCst)).contains(feature) {
+            // Update the file first. When `written` has the feature, other threads assume that the file has it too.
+            self.feeds.replication_stream.store_features(feature.bit());
+            older.written.fetch_or(feature.bit(), Ordering::SeqCst);
+        }
+        if Features(older.avoided.load(Ordering::SeqCst)).contains(feature) {
+            older.close_links(feature);
+        }
+    }
+
+    /// Does both steps, for a command that will use the feature unless this call fails.
+    pub fn begin_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
+        self.check_newer_write(feature, session).map(|()| self.on_newer_write(feature))
+    }
+}

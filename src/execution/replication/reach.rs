@@ -1,0 +1,70 @@
+//! Finds out from the command table which data a command of the replication stream uses.
+
+use smallvec::SmallVec;
+
+use crate::execution::CommandLookup;
+use crate::execution::keys;
+use crate::execution::spec::{ADMIN, PUBSUB, RUNS_SCRIPT, WRITE};
+use crate::replication::stream_parser::Reach;
+
+pub fn reach_of(lookup: &CommandLookup, args: &[&[u8]]) -> Reach {
+    if args.is_empty() {
+        return Reach::Nothing;
+    }
+    let Some(command) = lookup.resolve(args).ok().filter(|command| command.spec.accepts(args.len())) else {
+        return Reach::Unknown;
+    };
+    let name = command.full_name.as_str();
+    match name {
+        "ping" | "replconf" | "select" => return Reach::Nothing,
+        "multi" => return Reach::Multi,
+        "exec" => return Reach::Exec,
+        "flushall" | "flushdb" | "swapdb" => return Reach::Everything,
+        _ if name.starts_with("function|") => return Reach::Libraries,
+        _ if command.has(PUBSUB) => return Reach::Nothing,
+        _ if command.has(ADMIN) && !command.has(WRITE) => return Reach::Server,
+        _ => {}
+    }
+    let mut slots = SmallVec::new();
+    keys::add_slots(command, args, &mut slots);
+    // Scripts and SORT with patterns can use keys that are not in their arguments.
+    if slots.is_empty() || command.has(RUNS_SCRIPT) || command.needs_all_slots(args) {
+        return Reach::Unknown;
+    }
+    Reach::Keys { slots, is_per_key: matches!(name, "mset" | "del" | "unlink") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::key_slot::SlotId;
+
+    #[test]
+    fn the_reach_of_commands() {
+        crate::commands::install();
+        let lookup = CommandLookup::with_default_names();
+        let keys = |keys: &str, is_per_key| Reach::Keys {
+            slots: keys.bytes().map(|key| SlotId::of_key(&[key])).collect(),
+            is_per_key,
+        };
+        for (line, reach) in [
+            ("REPLCONF GETACK *", Reach::Nothing),
+            ("SPUBLISH channel text", Reach::Nothing),
+            ("SET a 1", keys("a", false)),
+            ("XGROUP SETID a group 0", keys("a", false)),
+            ("MSET a 1 b 2", keys("ab", true)),
+            ("MSETNX a 1 b 2", keys("ab", false)),
+            ("RENAME a b", keys("ab", false)),
+            ("SORT a STORE b", keys("ab", false)),
+            ("SORT a BY weight* STORE b", Reach::Unknown),
+            ("EVAL code 1 a", Reach::Unknown),
+            ("OTHER a", Reach::Unknown),
+            ("FUNCTION DELETE library", Reach::Libraries),
+            ("SWAPDB 0 1", Reach::Everything),
+            ("CLUSTER SETSLOT 1 STABLE", Reach::Server),
+        ] {
+            let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            assert_eq!(reach_of(&lookup, &args), reach, "{line}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Asks a replica which commands it knows, because Redis does not announce its version.
+//!
+//! The probe sends commands without arguments, which change nothing. Redis reports an unknown command before it asks for
+//! a password, so the probe sends none. It connects only to the IP address of the replica's own connection. Behind a
+//! tunnel, another server can answer there, often this one. So the probe accepts only the answers of a Redis.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+
+use crate::engine::Engine;
+use crate::engine::clients::Peer;
+use crate::engine::replication::Replica;
+use crate::net::socket::connect_from;
+use crate::replication::features::{Feature, Features};
+use crate::resp::write_command;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const REPLY_BYTES_MAX: u64 = 4096;
+/// A command that Cairn and Valkey have, but Redis lacks.
+const VALKEY_COMMAND: &str = "DELIFEQ";
+
+/// Adds the features that the replica lacks to its options. Logs a warning if the replica gives no clear answer.
+pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, has_tls: bool) {
+    let outcome = timeout(TIMEOUT, find_missing(&engine, &replica, has_tls)).await;
+    match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(missing) => replica.options.lock().rdb_content.missing.0 |= missing.0,
+        Err(error) => {
+            replica.options.lock().is_unchecked = true;
+            let (host, port) = replica.address();
+            tracing::warn!(
+                "Cannot ask the replica {host}:{port} which commands it knows: {error}. After a write of newer data, it \
+                 needs a full sync, which an older Redis cannot load. Let this server reach its port: check its bind and \
+                 protected-mode."
+            );
+        }
+    }
+}
+
+async fn find_missing(engine: &Engine, replica: &Replica, has_tls: bool) -> io::Result<Features> {
+    let Peer::Tcp { peer, .. } = replica.client.peer else { return Err(io::Error::other("it has no IP address")) };
+    let address = SocketAddr::new(peer.ip().to_canonical(), replica.options.lock().listening_port);
+    let config = engine.config.load();
+    let socket = connect_from(&config.bind_source_addr, address).await?;
+    let mut socket = BufReader::new(engine.tls.connector(has_tls)?.connect("", socket).await?);
+    if has_command(&mut socket, VALKEY_COMMAND).await? {
+        return Err(io::Error::other("the server on this port is not Redis"));
+    }
+    let mut missing = Features::default();
+    for (feature, command) in Feature::ALL.into_iter().filter_map(|feature| Some((feature, feature.command()?))) {
+        if !has_command(&mut socket, command).await? {
+            missing.0 |= feature.bit();
+        }
+    }
+    Ok(missing)
+}
+
+async fn has_command(socket: &mut (impl AsyncBufRead + AsyncWrite + Unpin), command: &str) -> io::Result<bool> {
+    let (mut request, mut reply) = (Vec::new(), Vec::new());
+    write_command(&mut request, &[command.as_bytes()]);
+    socket.write_all(&request).await?;
+    socket.take(REPLY_BYTES_MAX).read_until(b'\n', &mut reply).await?;
+    let exists = reply.starts_with(b"-ERR wrong number");
+    if exists || reply.starts_with(b"-ERR unknown command") {
+        return Ok(exists);
+    }
+    let code = reply.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+    Err(io::Error::other(format!("it replies \"{}\"", code.escape_ascii())))
+}

@@ -1,0 +1,357 @@
+//! Saves the writes that a sync discards: changes of this server that its new primary has never received.
+//!
+//! This happens to a primary that was replaced, and to a replica that was ahead of the promoted one. The writes are
+//! copied to a file in the data directory, as Redis commands, and the server logs a warning. A person must decide what
+//! to do with the file, because clients may have changed the same keys on the new primary.
+//!
+//! | source | when | content |
+//! |---|---|---|
+//! | the backlog | it has the offset at which both streams branch | exactly the discarded writes, in their order |
+//! | the log | otherwise, on a former primary | all changes since it last had a replica, slot by slot |
+//!
+//! A file from the backlog leaves out the expiries and evictions that `OwnRemovals` still has: no client has sent them.
+//!
+//! A file gets its name only when it is complete. `replication::loss_file` decides if it replaces the last file. Otherwise
+//! an empty file claims a new name just before the rename, because servers without a log can share a directory.
+
+use std::collections::BTreeSet;
+use std::fmt::{Display, Write as _};
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Write as _};
+use std::path::{Path, PathBuf};
+
+use crate::base::key_slot::SlotId;
+use crate::base::quoting::push_quoted;
+use crate::base::{clock, directory, timestamp};
+use crate::engine::Engine;
+use crate::engine::replication::backlog_commands::BacklogError;
+use crate::execution::CommandLookup;
+use crate::execution::keys::{KeyRefs, find_keys};
+use crate::execution::replication::reach::reach_of;
+use crate::log::slot_log_reader::SlotFault;
+use crate::persistence::import;
+use crate::persistence::log_store::LogStore;
+use crate::persistence::slot_history::visit_slot_history;
+use crate::replication::history::Loss;
+use crate::replication::loss_file::{LossFile, SavedWrites};
+use crate::replication::stream_parser::Reach;
+use crate::resp::write_command;
+use crate::store::DbIndex;
+
+/// Limit for a file with changes from the log.
+const FILE_BYTES_MAX: u64 = 1 << 30;
+/// Limits for the warning in the server log: the number of example keys, and the bytes shown of each key.
+const NAMED_KEYS_MAX: usize = 10;
+const KEY_NAME_BYTES_MAX: usize = 100;
+
+enum Output {
+    /// No change was found yet.
+    Unopened,
+    Open(BufWriter<File>),
+    /// A write has failed. The file keeps what it has.
+    Incomplete(io::Error),
+    /// The file cannot be created.
+    Failed(io::Error),
+}
+
+/// Where the next change is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transaction {
+    Outside,
+    /// The file has no MULTI yet, because the transaction may consist of messages only.
+    Begun,
+    Written,
+}
+
+struct DiscardedWrites<'a> {
+    directory: &'a Path,
+    /// The path of the file until it is complete.
+    temporary: PathBuf,
+    lookup: CommandLookup,
+    output: Output,
+    file_bytes: u64,
+    selected_db: Option<DbIndex>,
+    transaction: Transaction,
+    count: u64,
+    named_keys: BTreeSet<Vec<u8>>,
+    /// Sentences for the warning.
+    remarks: BTreeSet<String>,
+}
+
+fn path_of(directory: &Path, seconds: u64) -> PathBuf {
+    directory.join(format!("discarded-writes-{seconds}.aof"))
+}
+
+/// Returns the current Unix time in seconds, or the next later one that no file has in its name. Creates an empty file
+/// with this name, so that no other server can choose it.
+fn claim_seconds(directory: &Path) -> io::Result<u64> {
+    let mut seconds = clock::unix_ms() / 1000;
+    loop {
+        match File::create_new(path_of(directory, seconds)) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => seconds += 1,
+            created => return created.map(|_| seconds),
+        }
+    }
+}
+
+impl DiscardedWrites<'_> {
+    fn new<'d>(engine: &Engine, directory: &'d Path, has_log: bool) -> DiscardedWrites<'d> {
+        // A server with a log overwrites the file that a kill has left. Servers without a log can share a directory.
+        let name = if has_log { "temp-discarded".into() } else { format!("temp-discarded-{}", std::process::id()) };
+        DiscardedWrites {
+            directory,
+            temporary: directory.join(name),
+            lookup: CommandLookup::for_stream(&engine.config.load()),
+            output: Output::Unopened,
+            file_bytes: 0,
+            selected_db: None,
+            transaction: Transaction::Outside,
+            count: 0,
+            named_keys: BTreeSet::new(),
+            remarks: BTreeSet::new(),
+        }
+    }
+
+    fn read_backlog(&mut self, engine: &Engine, offset: u64) -> Result<(), BacklogError> {
+        let mut removals = engine.replication.unshared_writes.own_removals.finder_from(offset);
+        let visited = engine.visit_backlog(offset, |command| match reach_of(&self.lookup, command.arguments) {
+            Reach::Nothing | Reach::Server => {}
+            Reach::Multi => self.transaction = Transaction::Begun,
+            Reach::Exec => {
+                if std::mem::replace(&mut self.transaction, Transaction::Outside) == Transaction::Written {
+                    self.write(&[b"EXEC"]);
+                }
+            }
+            Reach::Keys { .. } if removals.is_own_removal(command.offset, command.database, command.arguments) => {}
+            Reach::Keys { .. } | Reach::Unknown => self.add(command.database, command.arguments),
+            Reach::Everything | Reach::Libraries => {
+                self.remarks.insert("Take care: FLUSHALL, FLUSHDB, SWAPDB or FUNCTION is among them".into());
+                self.add(command.database, command.arguments);
+            }
+        });
+        visited.map(drop)
+    }
+
+    fn read_log(&mut self, log: &LogStore, since_ms: u64) {
+        log.with_history(|version, index| {
+            let mut buffer = Vec::new();
+            for slot in SlotId::all() {
+                let mut has_changes = false;
+                let read = visit_slot_history(version, index, slot, &mut buffer, |record| {
+                    has_changes |= record.header.time_ms >= since_ms;
+                    if has_changes {
+                        self.add_record(record.header.database, &record.effect.arguments().collect::<Vec<_>>());
+                    }
+                    Ok::<(), SlotFault>(())
+                });
+                if let Err(fault) = read {
+                    self.add_gap(fault);
+                }
+                if has_changes && version.slot_log(slot).restorable_from_ms > since_ms {
+                    self.add_gap("a checkpoint has combined some of them, and left out removed keys");
+                }
+            }
+        });
+    }
+
+    fn add_record(&mut self, db: DbIndex, arguments: &[&[u8]]) {
+        match arguments {
+            // In the log, these commands only apply to one slot.
+            [b"FLUSHDB" | b"SWAPDB", ..] => self.add_gap("FLUSHALL, FLUSHDB and SWAPDB are left out"),
+            _ if self.file_bytes > FILE_BYTES_MAX => {
+                self.add_gap(format_args!("the file ends after {FILE_BYTES_MAX} bytes"))
+            }
+            _ => self.add(db, arguments),
+        }
+    }
+
+    fn add_gap(&mut self, reason: impl Display) {
+        self.remarks.insert(format!("Changes are missing in the file: {reason}"));
+    }
+
+    fn add(&mut self, db: DbIndex, arguments: &[&[u8]]) {
+        self.count += 1;
+        let mut keys = KeyRefs::new();
+        if self.named_keys.len() < NAMED_KEYS_MAX
+            && self.lookup.resolve(arguments).is_ok_and(|command| {
+                command.spec.accepts(arguments.len()) && find_keys(command, arguments, &mut keys).is_ok()
+            })
+            && let Some(key) = keys.first().map(|key| arguments[key.index as usize])
+        {
+            self.named_keys.insert(key[..key.len().min(KEY_NAME_BYTES_MAX)].to_vec());
+        }
+        if self.selected_db.replace(db) != Some(db) {
+            self.write(&[b"SELECT", db.to_string().as_bytes()]);
+        }
+        if self.transaction == Transaction::Begun {
+            self.transaction = Transaction::Written;
+            self.write(&[b"MULTI"]);
+        }
+        self.write(arguments);
+    }
+
+    fn write(&mut self, arguments: &[&[u8]]) {
+        if matches!(self.output, Output::Unopened) {
+            self.output = File::create(&self.temporary).map(BufWriter::new).map_or_else(Output::Failed, Output::Open);
+        }
+        let mut command = Vec::new();
+        write_command(&mut command, arguments);
+        self.file_bytes += command.len() as u64;
+        self.with_file(|file| file.write_all(&command));
+    }
+
+    /// Runs `work` if the file is open. After an error, the file keeps what it has, and gets nothing more.
+    fn with_file(&mut self, work: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {
+        if let Output::Open(file) = &mut self.output
+            && let Err(error) = work(file)
+        {
+            self.output = Output::Incomplete(error);
+        }
+    }
+
+    fn remove_file(self) {
+        // The file may not exist. If it stays, it has only writes that are discarded.
+        let _ = fs::remove_file(self.temporary);
+    }
+
+    /// Gives the file its name, and returns its path. An incomplete file never replaces another file.
+    fn publish(&mut self, engine: &Engine, writes: SavedWrites) -> io::Result<PathBuf> {
+        let (is_complete, ids) = (matches!(self.output, Output::Open(_)), engine.replication.ids.lock().clone());
+        let seconds = match engine.replication.unshared_writes.last_file() {
+            Some(last) if is_complete && last.is_replaced_by(&writes, &ids) => {
+                self.remarks.insert("The file replaces the one of an earlier attempt to sync".into());
+                last.seconds
+            }
+            Some(last) => {
+                let path = path_of(self.directory, last.seconds);
+                self.remarks.insert(format!("Take care: {} can have some of them, too", path.display()));
+                claim_seconds(self.directory)?
+            }
+            None => claim_seconds(self.directory)?,
+        };
+        engine.note_loss_file(LossFile { seconds, writes });
+        let path = path_of(self.directory, seconds);
+        directory::rename(&self.temporary, &path).map(|()| path)
+    }
+
+    /// Makes the file durable. `writes` describes its content. Returns the end of the warning.
+    fn finish(mut self, engine: &Engine, writes: SavedWrites) -> String {
+        self.with_file(|file| file.flush().and_then(|()| file.get_ref().sync_all()));
+        let has_file = matches!(self.output, Output::Open(_) | Output::Incomplete(_));
+        let published = has_file.then(|| self.publish(engine, writes));
+        let mut text = String::new();
+        for (number, key) in self.named_keys.iter().enumerate() {
+            text.push_str(if number == 0 { ", for example of the keys " } else { ", " });
+            push_quoted(&mut text, key);
+        }
+        // Writing to a string cannot fail.
+        let _ = match (&self.output, published) {
+            (Output::Failed(error), _) => write!(text, ". They cannot be saved to a file: {error}"),
+            (_, None) => Ok(()),
+            (_, Some(Err(error))) => write!(text, ". {} cannot be renamed: {error}", self.temporary.display()),
+            (Output::Incomplete(error), Some(Ok(path))) => {
+                write!(text, ". They cannot be saved to a file: {} is incomplete: {error}", path.display())
+            }
+            (_, Some(Ok(path))) => write!(
+                text,
+                ". {} has them as commands. Compare them with the data of the new primary before you repeat them: \
+                 redis-cli -h HOST -p PORT --pipe < FILE",
+                path.display()
+            ),
+        };
+        self.remarks.iter().fold(text, |text, remark| text + ". " + remark)
+    }
+}
+
+/// Saves the writes that this server loses if it takes the data of its primary, and logs a warning if there are any.
+/// `shared_offset` is the offset at which both streams branch, if it is known. `primary_id` is the replication id in the
+/// reply to PSYNC.
+pub fn save(engine: &Engine, log: Option<&LogStore>, directory: &Path, shared_offset: Option<u64>, primary_id: &str) {
+    let (history, unshared) = (engine.stream_history(), &engine.replication.unshared_writes);
+    let since_ms = unshared.since_ms();
+    // A server that has never had a stream or a key has nothing to lose.
+    let was_primary = since_ms.is_some() && (history.end.offset > 0 || import::key_count(engine) > 0);
+    let loss = history.loss(shared_offset, primary_id, was_primary);
+    let warn_inexact = |reason: &dyn Display| {
+        let details = save_from_log(engine, log, directory, since_ms);
+        tracing::warn!("The new primary may not have received the last writes of this server. {reason}. {details}.");
+    };
+    match loss {
+        Loss::Nothing => {}
+        _ if unshared.is_reported(loss, &history.end) => {}
+        Loss::Unknown => warn_inexact(&"It is not known which, because both have no replication id in common"),
+        Loss::From(offset) => {
+            let mut found = DiscardedWrites::new(engine, directory, log.is_some());
+            match found.read_backlog(engine, offset) {
+                Ok(()) if found.count == 0 => {}
+                Ok(()) => {
+                    let writes = SavedWrites::FromBacklog { start: offset, end: history.end.clone() };
+                    let (count, details) = (found.count, found.finish(engine, writes));
+                    tracing::warn!(
+                        "The new primary has not received the last writes of this server. {count} changes after the \
+                         offset {offset} are discarded{details}."
+                    );
+                }
+                Err(error) => {
+                    found.remove_file();
+                    let bytes = history.end.offset - offset;
+                    warn_inexact(&format_args!("It lacks {bytes} bytes of the replication stream, but {error}"));
+                }
+            }
+        }
+    }
+    if loss != Loss::Nothing {
+        engine.note_reported_loss(loss, &history.end);
+        engine.end_unshared_writes();
+    }
+}
+
+/// Saves all changes since a Unix time in milliseconds. Returns the end of the warning.
+fn save_from_log(engine: &Engine, log: Option<&LogStore>, directory: &Path, since_ms: Option<u64>) -> String {
+    let Some(since_ms) = since_ms else {
+        return "They are not saved here. The old primary saves them if it returns".into();
+    };
+    let Some(log) = log else { return "They are discarded, and cannot be saved, because appendonly is off".into() };
+    let (mut found, since) = (DiscardedWrites::new(engine, directory, true), timestamp::format(since_ms));
+    found.read_log(log, since_ms);
+    if found.count > 0 {
+        found.remarks.insert("The new primary may already have some of them".into());
+    }
+    let (count, records) = (found.count, engine.keyspace.sequences().iter().sum());
+    format!(
+        "Another server had its writes until about {since}. The log has {count} changes since then{}",
+        found.finish(engine, SavedWrites::FromLog { since_ms, records })
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::execution::testing::TestServer;
+
+    #[test]
+    fn two_servers_choose_different_names_before_either_renames_its_file() {
+        let directory = std::env::temp_dir().join(format!("cairn-discarded-{}", std::process::id()));
+        fs::create_dir_all(&directory).unwrap();
+        clock::SIMULATED_MS.set(Some(7000));
+        fs::write(path_of(&directory, 8), "writes").unwrap();
+        assert_eq!([(); 2].map(|()| claim_seconds(&directory).unwrap()), [7, 9]);
+        assert_eq!(fs::read(path_of(&directory, 8)).unwrap(), b"writes");
+        fs::remove_dir_all(&directory).unwrap();
+        assert!(claim_seconds(&directory).is_err());
+    }
+
+    /// Otherwise the next attempt would only cut the stream, although the operator has asked for a full sync.
+    #[test]
+    fn a_server_without_a_loss_counts_as_a_former_primary_until_its_full_sync_succeeds() {
+        let mut server = TestServer::new();
+        for line in ["REPLICAOF 127.0.0.1 1", "REPLICAOF NO ONE", "REPLICAOF 127.0.0.1 1"] {
+            server.expect(&[(line, "+OK\r\n")]);
+        }
+        let (engine, unshared) = (&server.engine, &server.engine.replication.unshared_writes);
+        save(engine, None, Path::new("unused"), Some(0), "other");
+        assert!(unshared.since_ms().is_some());
+        engine.forget_old_data_set();
+        assert_eq!(unshared.since_ms(), None);
+    }
+}

@@ -1,0 +1,154 @@
+//! The data set of a full sync, while it is loaded: a keyspace of its own, its libraries, and a new log.
+//!
+//! Clients cannot see this data set, so the loading threads need no global lock. Dropping the data set frees its memory
+//! and removes its files.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::sync::Arc;
+
+use super::slot_copy_loader;
+use crate::base::clock;
+use crate::base::key_slot::{SLOT_COUNT, SlotId};
+use crate::config::LiveConfig;
+use crate::engine::Engine;
+use crate::engine::clients::mailbox::PendingWakes;
+use crate::execution::registry;
+use crate::log::checkpoint::{JournalSource, NoPacer};
+use crate::persistence::functions;
+use crate::persistence::import::{self, SyncHeader};
+use crate::persistence::initial_log_writer::BaseWriter;
+use crate::persistence::live_reader::LiveReader;
+use crate::persistence::live_slots::RecordEncoder;
+use crate::persistence::log_directory::NewLog;
+use crate::persistence::log_store::{JournalStart, LogOptions, LogStore};
+use crate::replication::incoming_sync::{SyncError, SyncFormat};
+use crate::store::{DbIndex, SlotData};
+
+pub(in crate::persistence) struct NewDataSet<'e> {
+    server: &'e Arc<Engine>,
+    /// A separate engine without workers. It owns the new keyspace and the new libraries.
+    content: Arc<Engine>,
+    log: Option<Arc<LogStore>>,
+    /// The directory of `log`. `None` after this log has become the current log.
+    directory: Option<NewLog>,
+}
+
+fn has_keys(slot: &SlotData) -> bool {
+    slot.dbs().any(|(_, db)| !db.is_empty())
+}
+
+impl<'e> NewDataSet<'e> {
+    /// Creates an empty data set without a log.
+    pub fn new(server: &'e Arc<Engine>) -> NewDataSet<'e> {
+        let config = LiveConfig::new((*server.config.load()).clone(), None);
+        let content = Arc::new(Engine::new(config, 1, registry::count(), server.keyspace.hasher().clone()));
+        NewDataSet { server, content, log: None, directory: None }
+    }
+
+    /// Opens an empty log in `directory`. Its journal takes no disk space before the data is loaded.
+    pub fn add_log(&mut self, directory: NewLog, options: &LogOptions) -> Result<(), String> {
+        functions::set_storage(&self.content, Some(&directory.locked.storage))?;
+        self.log = Some(Arc::new(LogStore::open_with(&directory.locked, self.server, options, JournalStart::Later)?));
+        self.directory = Some(directory);
+        Ok(())
+    }
+
+    /// Loads a full sync, and makes the log durable.
+    pub fn load(&self, format: SyncFormat, source: &mut (dyn Read + Send)) -> Result<SyncHeader, SyncError> {
+        let next_sequences = || self.server.keyspace.sequences().iter().map(|sequence| sequence + 1).collect();
+        let new_bases = || self.log.as_ref().map(|log| BaseWriter::new(log, next_sequences(), clock::unix_ms()));
+        let (header, bases) = match format {
+            SyncFormat::SlotCopy => {
+                let (thread_count, mut bases) = (self.server.statistics.workers.len(), new_bases());
+                (slot_copy_loader::load(source, &self.content, thread_count, bases.as_mut())?, bases)
+            }
+            SyncFormat::Rdb => {
+                let header = import::load_snapshot(&mut *source, &self.content).map_err(SyncError::Invalid)?;
+                let (keyspace, mut bases) = (&self.content.keyspace, new_bases());
+                let reader = LiveReader::new(keyspace, 0..SLOT_COUNT, Box::new(RecordEncoder::unnumbered()));
+                bases.as_mut().map_or(Ok(()), |bases| bases.add_keys(&reader, keyspace, &mut NoPacer, &|| Ok(())))?;
+                (header, bases)
+            }
+        };
+        // Read the end mark, if there is one.
+        std::io::copy(source, &mut std::io::sink())?;
+        if !header.library_codes.is_empty() {
+            let libraries = functions::compile_all(self.server, &header.library_codes).map_err(SyncError::Invalid)?;
+            let stored = self.content.scripting.libraries.update(|set| Ok(std::mem::replace(set, libraries)));
+            stored.map_err(SyncError::from_storage)?;
+        }
+        bases.map_or(Ok(()), |bases| bases.publish(&self.sequences_after_swap(), &mut NoPacer))?;
+        self.log.as_ref().map_or(Ok(()), |log| log.start_journal())?;
+        Ok(header)
+    }
+
+    /// Returns the sequence number of each slot after the swap. The number increases if the slot has old or new keys.
+    fn sequences_after_swap(&self) -> Vec<u64> {
+        let number = |id| {
+            let has_new_keys = has_keys(&self.content.keyspace.lock(id));
+            let slot = self.server.keyspace.lock(id);
+            slot.sequence() + u64::from(has_new_keys || has_keys(&slot))
+        };
+        SlotId::all().map(number).collect()
+    }
+
+    /// Makes the new log the current log on the disk. The data set of the server must not change any more. After an
+    /// error, the old log is still the current log.
+    pub fn activate_log(&mut self) -> Result<(), SyncError> {
+        let Some(log) = &self.log else { return Ok(()) };
+        // A writable replica may have changed its old data set while the new one was loaded.
+        log.raise_sequences(&self.sequences_after_swap()).and_then(|()| log.journal.sync())?;
+        self.directory.take().map_or(Ok(()), NewLog::activate).map_err(SyncError::from_storage)
+    }
+
+    /// Gives the keys, the libraries and the log to the server. Clients see this as one atomic change. The caller must
+    /// call `activate_log` first. Returns the new log, and an engine that owns the old keys.
+    pub fn swap_in(mut self) -> (Option<Arc<LogStore>>, Arc<Engine>) {
+        assert!(self.directory.is_none(), "the disk has the new data set first");
+        let (server, log) = (self.server, self.log.take());
+        server.change_feeds(|feeds| {
+            for (id, sequence) in SlotId::all().zip(self.sequences_after_swap()) {
+                self.swap_slot(id, sequence);
+            }
+            server.slots.accept_all(&server.keyspace);
+            server.scripting.libraries.take_from(&self.content.scripting.libraries);
+            feeds.set_log(log.as_ref().map(|log| log.journal.clone() as _));
+            if server.keyspace.is_tracking_active() {
+                let mut wakes = PendingWakes::for_background();
+                server.tracking.invalidate_all(&server.clients, &mut wakes);
+                wakes.wake_all();
+            }
+        });
+        (log, self.content.clone())
+    }
+
+    fn swap_slot(&self, id: SlotId, sequence: u64) {
+        let keyspace = &self.server.keyspace;
+        let (mut old, mut new) = (keyspace.lock(id), self.content.keyspace.lock(id));
+        for (index, key) in old.watched_keys() {
+            let has_key = |slot: &SlotData| slot.db(index).and_then(|db| db.find(keyspace.hasher().hash(key), key));
+            if has_key(&old).or(has_key(&new)).is_some() {
+                // Ignore the result: blocked clients are served only after the next change of the key.
+                let _ = old.touch_watched_key(index, key);
+            }
+        }
+        let indexes: BTreeSet<DbIndex> = old.dbs().chain(new.dbs()).map(|(index, _)| index).collect();
+        for index in indexes {
+            let (old_db, new_db) = (old.take_db(index), new.take_db(index));
+            old.put_db(index, new_db);
+            keyspace.update_earliest_expiry(old.db_or_empty(index).earliest_expiry_ms());
+            new.put_db(index, old_db);
+        }
+        old.set_sequence(sequence);
+    }
+}
+
+impl Drop for NewDataSet<'_> {
+    fn drop(&mut self) {
+        // The threads of the log must stop before its directory is removed.
+        if let Some(log) = self.log.take() {
+            let _ = log.close();
+        }
+    }
+}
