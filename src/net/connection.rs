@@ -83,14 +83,12 @@ pub struct Connection {
     /// Replies that the next poll sends. If there are any, `unsent` is empty.
     deferred: Option<DeferredReplies>,
     unsent: OutputBuffer,
-    /// Output that waits for the replicas. It follows `unsent`.
+    /// Output that waits for the replicas or the disk. It follows `unsent`.
     held: Option<HeldReplies>,
     /// What a reply has waited for in vain. Only set while the input of this client has no gap.
     timed_out: Option<Dependency>,
     /// Why requests must wait, or `None` if they can run.
     delay: Option<RequestDelay>,
-    /// Log position that must be on disk before the replies in `unsent` are sent. Only set with `appendfsync always`.
-    awaited_ticket: Option<u64>,
     /// Wakes the task at the deadline of a blocked command.
     wait_timer: Option<Timer>,
     /// Set while the low-water mark of the socket is raised.
@@ -175,7 +173,6 @@ impl Connection {
             held: None,
             timed_out: None,
             delay: None,
-            awaited_ticket: None,
             wait_timer: None,
             low_water_timer: None,
             is_waker_set: false,
@@ -211,14 +208,6 @@ impl Connection {
             let is_holding = self.held.is_some() && self.must_hold_replies(cx, &shared.executor);
             if self.deferred.is_some() {
                 return Poll::Pending;
-            }
-            if self.awaited_ticket.is_some() {
-                match self.poll_fsync(cx, shared) {
-                    Poll::Pending => return Poll::Pending,
-                    // The log has failed, and the writes may be lost. So close the connection without a reply.
-                    Poll::Ready(false) => return Poll::Ready(ConnectionEnd::Closed),
-                    Poll::Ready(true) => {}
-                }
             }
             if self.unsent.len() > 0 {
                 self.send_unsent(cx);

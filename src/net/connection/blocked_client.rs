@@ -161,7 +161,6 @@ impl Connection {
         };
         let worker = &shared.executor.worker;
         // The changes of the command are already in the log and in the replication stream.
-        self.wait_for_fsync(worker);
         let stream = &worker.engine.feeds.replication_stream;
         let dependency = &mut self.session.unacknowledged.of_blocked;
         if dependency.is_some() || worker.config().replica_acks > 0 && !worker.engine.is_replica() {

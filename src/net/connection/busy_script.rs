@@ -30,14 +30,10 @@ impl Connection {
     }
 
     fn read_and_reply(&mut self, executor: &mut Executor) {
-        let is_durable = |ticket: &mut u64| executor.worker.effect_sink().is_some_and(|sink| sink.is_durable(*ticket));
-        let has_become_durable = self.awaited_ticket.take_if(is_durable).is_some();
-        if has_become_durable || self.held.is_some() {
-            if self.held.is_some() {
-                let Ok((mut bytes, attachments)) = self.release_replies(&executor.worker) else { return };
-                self.unsent.take_output(&mut bytes, attachments, 0);
-            }
-            if self.awaited_ticket.is_none() && self.write_unsent().is_err() {
+        if self.held.is_some() {
+            let Ok((mut bytes, attachments)) = self.release_replies(&executor.worker, None) else { return };
+            self.unsent.take_output(&mut bytes, attachments, 0);
+            if self.write_unsent().is_err() {
                 self.on_write_error();
             }
             self.handle.wake();
@@ -48,7 +44,7 @@ impl Connection {
             self.delay = None;
             self.handle.set_flag(flag::BLOCKED, false);
         }
-        let is_waiting = self.delay.is_some() || self.awaited_ticket.is_some() || self.session.blocked_on.is_some();
+        let is_waiting = self.delay.is_some() || self.session.blocked_on.is_some();
         // Commands from the primary or from the source of a move must run in their order. They cannot run now, so they wait.
         if is_waiting || self.must_stop_running() || self.session.must_obey() {
             return;

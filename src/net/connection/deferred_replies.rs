@@ -36,7 +36,7 @@ impl Connection {
         {
             return self.send(cx, output, executor);
         }
-        self.delay_until_safe(&executor.worker);
+        self.hold_if_needed(&executor.worker, executor.worker.take_propagated());
         if self.can_write() {
             self.count_output(self.session.output_len(output), &executor.worker);
             let attachments = std::mem::take(&mut self.session.attachments);

@@ -1,17 +1,19 @@
-//! Holds replies back until the replicas have the changes. The worker serves other clients meanwhile.
+//! Holds replies back until the replicas and the disk have the changes. The worker serves other clients meanwhile.
 //!
 //! 1. The other ready clients run first. So one write to the socket of a replica contains the changes of all clients.
 //! 2. The sockets of the replicas get the stream (`engine/replication/live_links.rs`).
-//! 3. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
+//! 3. With `appendfsync always`, the log is synced. If the log fails, the connection closes without the replies.
+//! 4. With `replica-acks`, enough replicas acknowledge the changes that the replies show. After `replica-acks-timeout`,
 //!    an error takes the place of each reply that still waits.
 //!
 //! Meanwhile, the client runs no further request, and its new output is also held back.
 
-use std::task::Context;
+use std::task::{Context, Waker};
 
 use super::output_buffer::MOVED_BYTES_PER_STEP;
 use super::{Connection, Timer, wake_at};
 use crate::base::clock;
+use crate::config::choices::AppendFsync;
 use crate::engine::Worker;
 use crate::engine::clients::attachments::Attachments;
 use crate::engine::clients::session::DependentReply;
@@ -27,6 +29,8 @@ pub(super) struct HeldReplies {
     attachments: Attachments,
     /// The sockets of the replicas must get the stream up to this offset.
     offset: u64,
+    /// The log must be on the disk up to this ticket.
+    ticket: Option<u64>,
     /// The replies in `bytes` that wait for acknowledgements, in their order.
     dependent: Vec<DependentReply>,
     /// Value of `clock::steady_ms` at which the wait for acknowledgements ends. `None` means no limit.
@@ -86,6 +90,12 @@ impl Connection {
     #[inline]
     pub(super) fn hold_if_needed(&mut self, worker: &Worker, has_changed: bool) {
         let engine = &worker.engine;
+        if has_changed
+            && worker.config().appendfsync == AppendFsync::Always
+            && let Some(sink) = worker.effect_sink()
+        {
+            self.held.get_or_insert_default().ticket = Some(sink.ticket());
+        }
         let is_replicated = has_changed
             && engine.replication.replicas.live_links.can_delay_replies()
             && engine.feeds.replication_stream.accepts_effects();
@@ -121,7 +131,7 @@ impl Connection {
             cx.waker().wake_by_ref();
             return true;
         }
-        match self.release_replies(&executor.worker) {
+        match self.release_replies(&executor.worker, Some(cx.waker())) {
             Ok((mut bytes, attachments)) => self.send_released(cx, &mut bytes, attachments, &executor.worker),
             Err(retry_ms) => {
                 let held = self.held.as_mut().expect("the replies are still held");
@@ -132,10 +142,22 @@ impl Connection {
     }
 
     /// Counts and returns the held output if its wait is over. Otherwise returns the deadline for the next call as the error.
-    /// `None` means no deadline. If the wait ends earlier, the client is woken.
-    pub(super) fn release_replies(&mut self, worker: &Worker) -> Result<(Vec<u8>, Attachments), Option<u64>> {
+    /// `None` means no deadline. If the wait ends earlier, the client is woken. Only a call with a `waker` starts a
+    /// sync of the log.
+    pub(super) fn release_replies(
+        &mut self,
+        worker: &Worker,
+        waker: Option<&Waker>,
+    ) -> Result<(Vec<u8>, Attachments), Option<u64>> {
         let Some(held) = &mut self.held else { return Ok(Default::default()) };
         let (engine, stream) = (&worker.engine, &worker.engine.feeds.replication_stream);
+        let log = held.ticket.zip(worker.effect_sink());
+        let unsynced_log = log.filter(|(ticket, log)| !log.is_durable(*ticket));
+        match (unsynced_log, waker) {
+            (Some((_, log)), _) if log.has_failed() => self.handle.kill(),
+            (Some((ticket, log)), Some(waker)) => log.wake_when_durable(ticket, waker),
+            (Some(_), None) | (None, _) => {}
+        }
         let dependencies = held.dependent.iter().map(|reply| reply.dependency);
         let (first, last) = (dependencies.clone().min(), dependencies.max());
         if last.is_some_and(|last| engine.request_acks_for(last.offset)) {
@@ -144,6 +166,9 @@ impl Connection {
         // After a change of the role, the stream can have lower offsets.
         let offset = held.offset.min(stream.end());
         engine.replication.replicas.live_links.send_to_all(offset, &self.handle, &worker.stats)?;
+        if unsynced_log.is_some() {
+            return Err(None);
+        }
         if let (Some(first), Some(last)) = (first, last) {
             match stream.acks.poll(last, &self.handle) {
                 AckStatus::Acknowledged if first.term == last.term => {}

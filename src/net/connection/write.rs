@@ -9,7 +9,6 @@ use bytes::Bytes;
 use super::output_buffer::MOVED_BYTES_PER_STEP;
 use super::{Connection, HeldReplies, ReplicaSender};
 use crate::base::clock;
-use crate::config::choices::AppendFsync;
 use crate::config::special_values::OutputBufferLimit;
 use crate::engine::Worker;
 use crate::engine::clients::ClientState;
@@ -38,12 +37,12 @@ impl Connection {
         if output.is_empty() {
             return;
         }
-        self.delay_until_safe(&executor.worker);
+        self.hold_if_needed(&executor.worker, executor.worker.take_propagated());
         self.send_replies(cx, output, executor);
         clear_output(output);
     }
 
-    /// Sends `output` with the attachments of the session. The caller has called [`Connection::delay_until_safe`].
+    /// Sends `output` with the attachments of the session. The caller has called [`Connection::hold_if_needed`].
     #[inline]
     pub(super) fn send_replies(&mut self, cx: &mut Context<'_>, output: &mut Vec<u8>, executor: &Executor) {
         if self.session.attachments.is_empty() && output.len() <= MOVED_BYTES_PER_STEP {
@@ -59,20 +58,10 @@ impl Connection {
         }
     }
 
-    /// Makes new replies wait for the disk or for replicas, if the configuration asks for this.
-    #[inline]
-    pub(super) fn delay_until_safe(&mut self, worker: &Worker) {
-        let has_changed = worker.take_propagated();
-        if has_changed {
-            self.wait_for_fsync(worker);
-        }
-        self.hold_if_needed(worker, has_changed);
-    }
-
     /// Returns true if new output may go straight to the socket.
     #[inline]
     pub(super) fn can_write(&self) -> bool {
-        self.deferred.is_none() && self.unsent.len() == 0 && self.held.is_none() && self.awaited_ticket.is_none()
+        self.deferred.is_none() && self.unsent.len() == 0 && self.held.is_none()
     }
 
     /// Like [`Connection::write_or_queue`], but keeps no second copy of `output`, and no copy of an attachment.
@@ -272,33 +261,6 @@ impl Connection {
             self.handle.peer.address()
         );
         worker.engine.statistics.totals.output_buffer_limit_disconnections.add(1);
-    }
-
-    /// With `appendfsync always`, delays the replies until the changes of their requests are durable.
-    #[inline]
-    pub(super) fn wait_for_fsync(&mut self, worker: &Worker) {
-        if worker.config().appendfsync == AppendFsync::Always
-            && let Some(sink) = worker.effect_sink()
-        {
-            self.awaited_ticket = Some(sink.ticket());
-        }
-    }
-
-    /// Returns true when the delayed replies can be sent, or false if the log has failed.
-    pub(super) fn poll_fsync(&mut self, cx: &mut Context<'_>, shared: &WorkerShared) -> Poll<bool> {
-        let (Some(ticket), Some(sink)) = (self.awaited_ticket, shared.executor.worker.effect_sink()) else {
-            self.awaited_ticket = None;
-            return Poll::Ready(true);
-        };
-        if sink.is_durable(ticket) {
-            self.awaited_ticket = None;
-            return Poll::Ready(true);
-        }
-        if sink.has_failed() {
-            return Poll::Ready(false);
-        }
-        sink.wake_when_durable(ticket, cx.waker());
-        Poll::Pending
     }
 
     /// Lets other threads write messages to the socket, if the client has subscriptions or tracking, and nothing else
