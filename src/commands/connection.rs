@@ -23,7 +23,7 @@ pub fn ping(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::wrong_arity(&cx.command.full_name));
     }
     // In RESP2, a client with subscriptions expects the format of a message.
-    if cx.session.in_pubsub_mode {
+    if cx.session.in_pubsub_mode() {
         cx.reply.array(2);
         cx.reply.bulk(b"pong");
         cx.reply.bulk(args.get(1).copied().unwrap_or_default());

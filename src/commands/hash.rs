@@ -45,7 +45,7 @@ pub(super) fn remove_expired_named(
     key: &[u8],
     names: &[&[u8]],
 ) -> Result<(), ReplyError> {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let Some(entry) = cx.keyspace.collection_for_change(key, ValueType::Hash)? else { return Ok(()) };
     let fields = HashRef::new(entry);
     if !fields.may_have_expiries() {
@@ -69,7 +69,7 @@ fn read_field(
     args: &[&[u8]],
     write: impl FnOnce(&mut ReplyWriter<'_>, Option<Element<'_>>),
 ) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let entry = cx.keyspace.read_collection(args[1], ValueType::Hash)?;
     let field = entry.and_then(|entry| HashRef::new(entry).get(args[2]));
     let expired = field.is_some_and(|field| field.is_expired(now_ms));
@@ -105,7 +105,7 @@ pub fn hmget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Replies with the values of fields and removes the expired ones. Only a read counts as a hit or a miss.
 pub(super) fn reply_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let entry = match cx.command.has(WRITE) {
         false => cx.keyspace.read_collection(key, ValueType::Hash)?,
         true => cx.keyspace.collection_for_change(key, ValueType::Hash)?,
@@ -145,7 +145,7 @@ enum FieldPart {
 }
 
 fn reply_all_fields(cx: &mut Cx<'_>, key: &[u8], part: FieldPart) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let hash = cx.keyspace.read_collection(key, ValueType::Hash)?.map(HashRef::new);
     let len = hash.map_or(0, |hash| hash.unexpired_len(now_ms));
     match part {
@@ -248,7 +248,7 @@ pub(super) fn remove_fields<'a>(
     names: &[&'a [u8]],
 ) -> Result<SmallVec<[&'a [u8]; 8]>, ReplyError> {
     let mut removed = SmallVec::new();
-    let (keeps_expired, now_ms) = (cx.keyspace.on_expired == OnExpired::RemoveIfWritten, cx.keyspace.now_ms);
+    let (keeps_expired, now_ms) = (cx.keyspace.on_expired == OnExpired::RemoveIfWritten, cx.keyspace.now_ms());
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
         let mut hash = HashMut::for_removal(entry);
         removed.extend(names.iter().copied().filter(|name| {

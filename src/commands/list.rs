@@ -281,7 +281,7 @@ pub fn linsert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn lrem(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, count) = (args[1], parse_integer(args[2])?);
     // A replay accepts this count, because earlier releases and Redis 7.0 do.
-    if count == i64::MIN && cx.keyspace.now_ms != 0 {
+    if count == i64::MIN && !cx.keyspace.is_replay() {
         return Err(INTEGER_MIN_ERROR);
     }
     let limit = if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };

@@ -1,15 +1,11 @@
 //! The keyspace as one command sees it: the slots that it locked, one database, and one point in time.
 //!
 //! Commands read and change keys only through [`CommandKeyspace`]. It handles expiry, access times, statistics and
-//! watched keys. The time `now_ms` does not change while a command runs. Three parts have their own types:
+//! watched keys. The [`ExpiryTime`] does not change while a command runs. Three parts have their own types:
 //!
 //! - [`LockedSlots`] locks the slots of the command.
 //! - [`PendingEffects`] collects changes for the log and the replicas.
 //! - [`Notifications`] collects changes that other clients wait for or have subscribed to.
-//!
-//! In two cases `now_ms` is 0, so that no key expires: while effects from the log are replayed, and while a replica
-//! runs the commands of its primary. In both cases, only a DEL command removes an expired key. For the source of an
-//! import, `now_ms` is 1.
 
 mod all_slots;
 mod collections;
@@ -55,6 +51,18 @@ pub enum Expiry {
     At(u64),
 }
 
+/// The time that decides which keys and fields have expired.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExpiryTime {
+    /// The current Unix time in milliseconds.
+    Now(u64),
+    /// Nothing expires, because the command comes from the log or from the primary. Only DEL removes an expired key.
+    /// Handlers skip the checks that the command passed when it first ran.
+    Replay,
+    /// Nothing expires, because the client is the source of an import.
+    Import,
+}
+
 /// What a command does with the expired keys and fields that it finds. It never sees their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExpired {
@@ -98,10 +106,8 @@ pub struct CommandKeyspace<'a> {
     stats: &'a WorkerStats,
     pub known_keys: KnownKeys,
     pub db: DbIndex,
-    /// Unix time in milliseconds that decides which keys have expired.
-    pub now_ms: u64,
-    /// Current Unix time in milliseconds. Relative expiry times are added to it. It is also set on a replica, where
-    /// `now_ms` is 0.
+    pub expiry_time: ExpiryTime,
+    /// Current Unix time in milliseconds. Relative expiry times are added to it. It is also set during a replay.
     pub wall_ms: u64,
     /// The time in microseconds that TIME returns in a transaction or script. Set by the first TIME.
     pub exec_time_us: Option<u64>,
@@ -141,7 +147,7 @@ impl<'a> CommandKeyspace<'a> {
             stats,
             known_keys: KnownKeys::default(),
             db,
-            now_ms,
+            expiry_time: ExpiryTime::Now(now_ms),
             wall_ms: now_ms,
             exec_time_us: None,
             updates_lru,
@@ -165,31 +171,33 @@ impl<'a> CommandKeyspace<'a> {
     ) -> CommandKeyspace<'a> {
         let clock = keyspace.access_clock(used_ms);
         let mut view = CommandKeyspace::new(keyspace, stats, db, used_ms, clock, true, None);
-        view.disable_expiry();
+        view.expiry_time = ExpiryTime::Replay;
         view
     }
 
-    /// Switches expiry off, for the commands that a replica gets from its primary.
-    pub fn disable_expiry(&mut self) {
-        self.now_ms = 0;
+    /// Returns the Unix time in milliseconds before which keys and fields have expired.
+    #[inline(always)]
+    pub fn now_ms(&self) -> u64 {
+        match self.expiry_time {
+            ExpiryTime::Now(now_ms) => now_ms,
+            ExpiryTime::Replay | ExpiryTime::Import => 0,
+        }
     }
 
-    /// Makes all keys count as not expired, for the source of an import. Sets `now_ms` to 1.
-    /// The value 0 means a replay, in which handlers skip some checks.
-    pub fn show_expired_keys(&mut self) {
-        self.now_ms = 1;
+    pub fn is_replay(&self) -> bool {
+        self.expiry_time == ExpiryTime::Replay
     }
 
     /// Returns a limit for new expiries. An expiry at or before this time deletes the key or field at once.
     pub fn deleting_expiry_ms(&self) -> u64 {
-        if self.on_expired == OnExpired::RemoveIfWritten { 0 } else { self.now_ms }
+        if self.on_expired == OnExpired::RemoveIfWritten { 0 } else { self.now_ms() }
     }
 
-    /// Sets the time to now, between two commands that use the same locks. Does nothing if `now_ms` is 0.
+    /// Sets the time to now, between two commands that use the same locks. Does nothing during a replay.
     pub fn refresh_time(&mut self) {
-        if self.now_ms != 0 {
+        if !self.is_replay() {
             let now_ms = clock::unix_ms();
-            (self.now_ms, self.wall_ms) = (now_ms, now_ms);
+            (self.expiry_time, self.wall_ms) = (ExpiryTime::Now(now_ms), now_ms);
         }
     }
 
@@ -235,7 +243,7 @@ impl<'a> CommandKeyspace<'a> {
     #[inline(always)]
     fn find_no_touch(&mut self, intent: Intent, key: &[u8]) -> (KeyLocation, Option<EntryPosition>) {
         let location = self.locate(key);
-        let (index, now_ms) = (self.db, self.now_ms);
+        let (index, now_ms) = (self.db, self.now_ms());
         let db = self.slots.slot(location.slot).db_or_empty(index);
         match db.find(location.hash, key) {
             Some(at) if db.entry(at).is_expired(now_ms) => {
@@ -651,7 +659,7 @@ impl<'a> CommandKeyspace<'a> {
     /// Returns the type of a key in a locked slot, or `None` if the key does not exist or has expired. Changes nothing.
     pub fn value_type(&mut self, db: DbIndex, key: &[u8]) -> Option<ValueType> {
         let (slot, hash) = (SlotId::of_key(key), self.shared_keyspace.hasher().hash(key));
-        let now_ms = self.now_ms;
+        let now_ms = self.now_ms();
         let db = self.slots.slot(slot).db(db)?;
         let entry = db.entry(db.find(hash, key)?);
         (!entry.is_expired(now_ms)).then(|| entry.value_type())

@@ -19,6 +19,6 @@ pub mod worker;
 
 pub use self::clients::session::Session;
 pub use self::propagation::effect::EffectSink;
-pub use command_keyspace::{CommandKeyspace, Expiry, Intent, OnExpired};
+pub use command_keyspace::{CommandKeyspace, Expiry, ExpiryTime, Intent, OnExpired};
 pub use state::Engine;
 pub use worker::Worker;

@@ -119,7 +119,7 @@ impl Admission<'_> {
             }
         }
         self.check_resources(Purpose::Run, session, command, args)?;
-        if session.in_pubsub_mode && !command.has(ALLOWED_IN_PUBSUB) {
+        if session.in_pubsub_mode() && !command.has(ALLOWED_IN_PUBSUB) {
             let name = command.full_name.as_str();
             let text = format!(
                 "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed \

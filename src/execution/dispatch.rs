@@ -10,12 +10,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::admission::{Admission, Caller, is_write};
+use super::admission::{Admission, Caller};
 use super::blocking;
-use super::call::run_handler;
-use super::context::{BlockMode, Cx};
-use super::delays::{Access, DelayReason, SLOTS_BUSY};
-use super::key_events;
+use super::delays::DelayReason;
+use super::execute::Output;
 use super::keys::KeyPositions;
 use super::lookup::{CommandLookup, UnknownCommand};
 use super::prefetch::Prefetcher;
@@ -23,20 +21,15 @@ use super::redirect;
 use super::registry::Command;
 use super::replication::copy_check;
 use super::replication::relay;
-use super::replication::unacknowledged;
 use super::request::{Request, RequestBatch};
-use super::required_slots::RequiredSlots;
-use super::slot_locks::reply_busy;
-use super::spec::{ADMIN, ALLOW_BUSY, ASKS, RUNS_QUEUE};
-use super::statistics::{self, Traffic};
+use super::spec::{ADMIN, ASKS, RUNS_QUEUE};
+use super::statistics;
 use crate::base::clock::{self, RawTicks};
+use crate::engine::clients::ClientState;
 use crate::engine::clients::session::{CloseMode, DependentReply, ReplyMode};
-use crate::engine::clients::{ClientState, flag};
-use crate::engine::command_keyspace::{CommandKeyspace, KeyLocation};
+use crate::engine::command_keyspace::KeyLocation;
 use crate::engine::locks::global_lock::SharedGuard;
-use crate::engine::locks::lock_timeout::LockTimeout;
-use crate::engine::propagation::feeds::Propagator;
-use crate::engine::{Engine, OnExpired, Session, Worker};
+use crate::engine::{Engine, Session, Worker};
 use crate::resp::{ReplyError, ReplyWriter};
 use crate::store::DbIndex;
 use crate::store::blocked_clients::ReadyKey;
@@ -83,12 +76,6 @@ impl ResolvedRequest {
     fn with_args<'a>(&self, args: &'a [&'a [u8]]) -> Result<Request<'a>, UnknownCommand> {
         self.command.map(|command| Request { command, args, key_location: self.key_location })
     }
-}
-
-/// The output of a client. Messages can come before the reply to the running request.
-struct Output<'o> {
-    bytes: &'o mut Vec<u8>,
-    reply_start: &'o mut usize,
 }
 
 /// Why a request did not run.
@@ -316,7 +303,7 @@ impl<'e> BatchRunner<'e> {
     /// Sends the commands of the primary to the replicas of this server. A transaction is sent as a whole when it is
     /// complete. A request that has failed is sent only if this server continues without it.
     #[inline]
-    fn relay_from_primary(self, session: &mut Session, bytes: &[u8]) {
+    pub(super) fn relay_from_primary(self, session: &mut Session, bytes: &[u8]) {
         if session.relay_buffer.is_some() {
             relay::after_request(self.worker, session, bytes);
         }
@@ -473,175 +460,6 @@ impl<'e> BatchRunner<'e> {
     fn abort_transaction(self, session: &mut Session) {
         session.take_transaction();
         session.unwatch(self.engine, |_, _| false);
-    }
-
-    #[inline]
-    fn propagator(self, session: &Session, command: &Command) -> Option<Propagator<'e>> {
-        Propagator::for_engine(self.engine, self.worker.effect_sink(), self.worker.index, is_write(session, command))
-    }
-
-    /// Locks the slots, runs one command and records its statistics. Returns the time at which the command ended. If a
-    /// long command holds a needed slot, changes nothing and returns [`NotRun::Delayed`].
-    #[inline]
-    fn execute(
-        self,
-        session: &mut Session,
-        request: Request<'_>,
-        request_bytes: usize,
-        Output { bytes: out, reply_start }: Output<'_>,
-        shared_guard: &mut Option<SharedGuard<'e>>,
-        started: RawTicks,
-    ) -> Result<RawTicks, NotRun> {
-        let Request { command, args, key_location } = request;
-        let (mut exclusive_guard, mut unserved_keys, attached_before) = (None, Vec::new(), session.attachments.bytes());
-        let busy = self.engine.scripting.busy.busy_flag();
-        let mut lock_timeout = match &session.slot_reservation {
-            None if session.waits_for_locks => LockTimeout::never(busy),
-            None => LockTimeout::for_slots(busy),
-            Some(_) => LockTimeout::for_retry(busy),
-        };
-        let (failed, missed_slot) = {
-            // The context is large. It is created here and never moved, because copying it costs more than locking a
-            // slot.
-            let mut cx = Cx {
-                worker: self.worker,
-                lookup: self.lookup,
-                keyspace: CommandKeyspace::new(
-                    &self.engine.keyspace,
-                    &self.worker.stats,
-                    session.db,
-                    self.worker.now_ms,
-                    self.worker.access_clock,
-                    !session.no_touch,
-                    self.propagator(session, command),
-                ),
-                reply: ReplyWriter::new(out, session.protocol),
-                session,
-                command,
-                in_exec: false,
-                script: None,
-                block_mode: BlockMode::Allowed,
-                bus_delay: None,
-            };
-            cx.keyspace.notifications.enabled_events = self.worker.enabled_events();
-            cx.keyspace.slots.waits_for_locks = cx.session.waits_for_locks;
-            // A write that was admitted just before a pause began must run as usual.
-            if self.access_during_pause(cx.session, request) == Some(Access::Reads) {
-                cx.keyspace.on_expired = OnExpired::Keep;
-            }
-            if self.engine.is_replica() || cx.session.must_obey() {
-                set_replica_expiry(&mut cx);
-            } else if self.worker.config().import_mode {
-                set_import_expiry(&mut cx);
-            }
-            // Most commands need the global lock. Commands with `ALLOW_BUSY` run without it if a busy script holds it.
-            if shared_guard.is_none() && !command.has(ALLOW_BUSY) {
-                *shared_guard = self.relock_shared();
-            }
-            let locked = match request.slots(self.worker, cx.session, &mut cx.script) {
-                RequiredSlots::None => shared_guard.is_some() || command.has(ALLOW_BUSY),
-                _ if shared_guard.is_none() => false,
-                RequiredSlots::One(location) => {
-                    cx.keyspace.known_keys.set_only(request.single_key(), location);
-                    cx.keyspace.slots.lock_one(location.slot, || lock_timeout.keep_waiting())
-                }
-                RequiredSlots::Several(slots, keys) => {
-                    cx.keyspace.known_keys = keys;
-                    self.lock_slots(&mut cx, slots, &mut lock_timeout)
-                }
-                RequiredSlots::Serial(slots) => self.lock_serial(&mut cx, args, slots, &mut lock_timeout),
-                RequiredSlots::All => self.lock_all_slots(&mut cx, request, shared_guard, &mut exclusive_guard),
-            };
-            if !locked && (!busy.load(Ordering::Acquire) || command.has(ALLOW_BUSY)) {
-                if let Some(location) = key_location.filter(|_| shared_guard.is_some()) {
-                    cx.session.reserve_slots(&self.worker.engine).reserve_slots(location.slot, &[location.slot]);
-                }
-                return Err(NotRun::Delayed(SLOTS_BUSY));
-            }
-            let needs_acks = self.worker.config().replica_acks > 0 && locked;
-            let ack_term = if needs_acks { unacknowledged::term_of(&cx) } else { None };
-            if locked && let Err(not_run) = self.check_slots(&mut cx, args) {
-                if let Some(term) = ack_term.filter(|_| unacknowledged::shows_missing_key(&not_run)) {
-                    unacknowledged::note_dependency(&mut cx, term);
-                }
-                return Err(not_run);
-            }
-            if cx.session.relay_buffer.is_some() {
-                if relay::is_outdated(cx.session) {
-                    return Err(NotRun::Delayed(SLOTS_BUSY));
-                }
-                relay::before_request(self.worker, cx.session, command);
-            }
-            // The command sees all changes from before the lock. So their messages must come before its reply.
-            if cx.session.handle.has_messages() {
-                cx.session.write_new_messages(&mut cx.reply);
-                *reply_start = cx.reply.len();
-            }
-            let failed = if locked { run_handler(&mut cx, args) } else { reply_busy(&mut cx) };
-            if cx.keyspace.notifications.has_ready_keys() {
-                unserved_keys = blocking::serve_blocked_clients(&mut cx);
-                key_events::publish_events(&mut cx);
-            }
-            if cx.keyspace.slots.skipped_busy_slot {
-                cx.reply.truncate(*reply_start);
-                cx.session.attachments.truncate(*reply_start);
-            } else if let Some(term) = ack_term {
-                unacknowledged::note_dependency(&mut cx, term);
-            }
-            (failed, cx.keyspace.slots.skipped_busy_slot)
-        };
-        // Relay the command while the global lock is still held. Then a thread with the exclusive lock sees both the
-        // change and the relayed command, or neither.
-        self.relay_from_primary(session, &[]);
-        if exclusive_guard.take().is_some() {
-            *shared_guard = self.relock_shared();
-        }
-        if !unserved_keys.is_empty() {
-            match shared_guard {
-                Some(_) => blocking::serve_after_unlock(self.worker, self.lookup, unserved_keys),
-                None => self.worker.unserved_keys.borrow_mut().add(unserved_keys),
-            }
-        }
-        if missed_slot {
-            session.reserve_slots(&self.worker.engine).reserve_all_slots();
-            return Err(NotRun::Delayed(SLOTS_BUSY));
-        }
-        let ended = clock::raw_ticks();
-        let (took_ns, reply_bytes) =
-            (ended.nanos_since(started), session.output_len(out).saturating_sub(*reply_start + attached_before));
-        statistics::record_traffic(
-            self.worker,
-            session,
-            command,
-            args,
-            took_ns,
-            Traffic { request_bytes, reply_bytes },
-        );
-        statistics::record_call(self.worker, session, command, args, took_ns, failed);
-        Ok(ended)
-    }
-}
-
-/// Sets how a command treats expired keys on a replica, where the primary decides when keys expire. Commands of the
-/// primary ignore expiry times. Reads hide expired keys but do not remove them. Writes of clients on a writable replica
-/// remove the expired keys that they access.
-#[cold]
-fn set_replica_expiry(cx: &mut Cx<'_>) {
-    if cx.session.must_obey() {
-        cx.keyspace.disable_expiry();
-    } else if cx.config().replica_read_only || !is_write(cx.session, cx.command) {
-        cx.keyspace.on_expired = OnExpired::Keep;
-    } else {
-        copy_check::begin_local_write(cx);
-    }
-}
-
-/// Sets how a command treats expired keys with `import-mode`.
-#[cold]
-fn set_import_expiry(cx: &mut Cx<'_>) {
-    cx.keyspace.on_expired = OnExpired::RemoveIfWritten;
-    if cx.session.handle.has_flag(flag::IMPORT_SOURCE) {
-        cx.keyspace.show_expired_keys();
     }
 }
 

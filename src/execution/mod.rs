@@ -16,6 +16,7 @@ pub mod dispatch;
 #[cfg(test)]
 mod dispatch_tests;
 pub mod effects;
+mod execute;
 pub mod import_checks;
 pub mod key_events;
 pub mod keys;

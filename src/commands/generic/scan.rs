@@ -74,7 +74,7 @@ impl ScanPage {
 
     /// Adds some keys of a slot. Returns the next position, or `None` at the end of the slot.
     pub fn scan_slot(&mut self, cx: &mut Cx<'_>, options: &ScanOptions<'_>, slot: SlotId, from: u32) -> Option<u32> {
-        let (now_ms, mut expired) = (cx.keyspace.now_ms, Vec::new());
+        let (now_ms, mut expired) = (cx.keyspace.now_ms(), Vec::new());
         let mut bulks = ReplyWriter::new(&mut self.keys, cx.reply.protocol);
         let next = cx.keyspace.scan_slot(slot, from, options.count - self.seen, |entry| {
             self.seen += 1;
@@ -125,7 +125,7 @@ pub fn scan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn keys(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let wanted = ScanOptions::with_pattern(args[1]);
     let only = wanted.pattern.and_then(slot_of_pattern);
-    let (now_ms, db_slots) = (cx.keyspace.now_ms, cx.keyspace.shared_keyspace().slots_of(cx.keyspace.db));
+    let (now_ms, db_slots) = (cx.keyspace.now_ms(), cx.keyspace.shared_keyspace().slots_of(cx.keyspace.db));
     let (mut found, mut keys) = (0, Vec::new());
     let mut bulks = ReplyWriter::new(&mut keys, cx.reply.protocol);
     let mut walk = |id| {

@@ -72,7 +72,7 @@ impl<'a> SortPattern<'a> {
             SortPattern::Constant => return Ok(None),
             SortPattern::Key { before, after, field } => (before, after, field),
         };
-        let (now_ms, key) = (cx.keyspace.now_ms, [before, item, after].concat());
+        let (now_ms, key) = (cx.keyspace.now_ms(), [before, item, after].concat());
         let Some(entry) = cx.keyspace.read(&key) else {
             return cx.engine().slots.require_intact(SlotId::of_key(&key)).map(|()| None);
         };

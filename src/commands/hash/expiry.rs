@@ -195,7 +195,7 @@ fn set_field_expiry(
     condition: FieldExpireCondition,
 ) -> Result<Vec<i64>, ReplyError> {
     remove_expired_named(cx, Intent::Read, key, names)?;
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let (limits, is_past) = (limits(cx), expiry_ms <= cx.keyspace.deleting_expiry_ms());
     if !is_past {
         cx.engine().check_newer_write(Feature::FieldExpiry, cx.session)?;
@@ -274,7 +274,7 @@ pub fn hpersist(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// Removes the expiry of fields. Returns a result code for each field.
 fn persist_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<Vec<i64>, ReplyError> {
-    let (limits, now_ms) = (limits(cx), cx.keyspace.now_ms);
+    let (limits, now_ms) = (limits(cx), cx.keyspace.now_ms());
     let mut codes = Vec::with_capacity(names.len());
     let mut changed: SmallVec<[&[u8]; 8]> = SmallVec::new();
     cx.keyspace.edit(key, ValueType::Hash, |entry| {
@@ -304,7 +304,7 @@ fn persist_fields(cx: &mut Cx<'_>, key: &[u8], names: &[&[u8]]) -> Result<Vec<i6
 
 /// HTTL and similar commands: key FIELDS count field [field ...]
 fn reply_field_expiry(cx: &mut Cx<'_>, args: &[&[u8]], unit: FieldExpiryUnit) -> CommandResult {
-    let (now_ms, base_ms) = (cx.keyspace.now_ms, unit.base_ms(cx.keyspace.wall_ms));
+    let (now_ms, base_ms) = (cx.keyspace.now_ms(), unit.base_ms(cx.keyspace.wall_ms));
     let hash = cx.keyspace.read_collection(args[1], ValueType::Hash)?.map(HashRef::new);
     let names = parse_field_names(args)?;
     cx.reply.array(names.len());
@@ -414,7 +414,7 @@ pub fn hsetex(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let request = HsetexRequest::parse(cx, args)?;
     let names: SmallVec<[&[u8]; 8]> = request.pairs.iter().step_by(2).copied().collect();
     remove_expired_named(cx, Intent::Read, key, &names)?;
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let hash = cx.keyspace.collection_for_change(key, ValueType::Hash)?.map(HashRef::new);
     let field = |name: &[u8]| hash?.get(name).filter(|field| !field.is_expired(now_ms));
     let allowed = request.key_must_exist.is_none_or(|must_exist| hash.is_some() == must_exist)

@@ -23,7 +23,7 @@ const SPARSE_FACTOR: usize = 3;
 /// HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]
 pub fn hscan(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let cursor = parse_cursor(args[2])?;
-    let (now_ms, protocol) = (cx.keyspace.now_ms, cx.reply.protocol);
+    let (now_ms, protocol) = (cx.keyspace.now_ms(), cx.reply.protocol);
     let Some(entry) = cx.keyspace.read_collection(args[1], ValueType::Hash)? else {
         reply_scan(&mut cx.reply, 0, 0, b"");
         return Ok(());
@@ -62,7 +62,7 @@ pub fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if repeated {
         cx.check_random_count(count.unsigned_abs())?;
     }
-    let (now_ms, key) = (cx.keyspace.now_ms, args[1]);
+    let (now_ms, key) = (cx.keyspace.now_ms(), args[1]);
     remove_expired_fields(cx, key)?;
     let Some(entry) = cx.keyspace.read_collection(key, ValueType::Hash)? else {
         cx.reply.array(0);
@@ -78,7 +78,7 @@ pub fn hrandfield(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 fn reply_random_field(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
     remove_expired_fields(cx, key)?;
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let hash = cx.keyspace.read_collection(key, ValueType::Hash)?.map(HashRef::new);
     match hash.and_then(|hash| FieldSampler { hash, now_ms, with_values: false }.sample()) {
         Some(field) => reply_element(&mut cx.reply, field.name),
@@ -89,7 +89,7 @@ fn reply_random_field(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
 
 /// Removes up to `EXPIRED_FIELDS_MAX` expired fields of a hash.
 fn remove_expired_fields(cx: &mut Cx<'_>, key: &[u8]) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let entry = cx.keyspace.collection_for_change(key, ValueType::Hash)?;
     let expired = entry.map_or(Vec::new(), |entry| HashRef::new(entry).expired_fields(now_ms, EXPIRED_FIELDS_MAX));
     if !expired.is_empty() {

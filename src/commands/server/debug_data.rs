@@ -72,7 +72,7 @@ pub fn log_size(cx: &mut Cx<'_>, key: &[u8], encoding: &str, name: &str) -> Comm
 
 /// DEBUG DIGEST. Ignores expired keys that are not removed yet.
 pub fn digest(cx: &mut Cx<'_>) -> CommandResult {
-    let now_ms = cx.keyspace.now_ms;
+    let now_ms = cx.keyspace.now_ms();
     let hasher = cx.engine().keyspace.hasher();
     let mut whole = Digest::default();
     for id in SlotId::all() {

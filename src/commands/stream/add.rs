@@ -85,7 +85,7 @@ impl<'a> XaddOptions<'a> {
                 at += 2;
             } else if is_xadd {
                 options.id = parse::new_id(word)?;
-                if options.producer.is_some() && !parse::is_replay(cx.keyspace.now_ms) {
+                if options.producer.is_some() && !cx.keyspace.is_replay() {
                     return Err(ReplyError::new(
                         "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
                     ));
@@ -140,13 +140,13 @@ impl<'a> XaddOptions<'a> {
                     Err(ReplyError::new("ERR syntax error, XTRIM must be called with a trimming strategy"))
                 }
                 // The logs of earlier releases can have LIMIT 0.
-                Some(0) if !parse::is_replay(cx.keyspace.now_ms) => Err(LIMIT_WITHOUT_TILDE),
+                Some(0) if !cx.keyspace.is_replay() => Err(LIMIT_WITHOUT_TILDE),
                 _ => Ok(()),
             };
         };
         match limit {
             // The effect has the exact result of the trimming, so a replay needs no limit.
-            _ if parse::is_replay(cx.keyspace.now_ms) => {}
+            _ if cx.keyspace.is_replay() => {}
             Some(_) if !trim.whole_blocks => return Err(LIMIT_WITHOUT_TILDE),
             Some(limit) => trim.removed_max = limit,
             None if trim.whole_blocks => {
@@ -370,7 +370,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             added = Some(given.map_err(|_| ReplyError::new("ERR entries_added must be positive"))?);
         } else if word.eq_ignore_ascii_case(b"MAXDELETEDID") {
             max_deleted_id = parse::id(value)?;
-            if last_id < max_deleted_id && !parse::is_replay(cx.keyspace.now_ms) {
+            if last_id < max_deleted_id && !cx.keyspace.is_replay() {
                 return Err(ReplyError::new(
                     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
                 ));
@@ -384,7 +384,7 @@ pub fn xsetid(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         return Err(ReplyError::Syntax);
     }
     // A replay does not check the arguments, because they were checked when the command first ran.
-    let checks = !parse::is_replay(cx.keyspace.now_ms);
+    let checks = !cx.keyspace.is_replay();
     let Some(entry) = cx.keyspace.collection_for_change(args[1], ValueType::Stream)? else {
         return Err(ReplyError::NoSuchKey);
     };

@@ -177,7 +177,7 @@ pub fn xclaim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_group(cx.keyspace.read_collection(args[1], ValueType::Stream)?, args[1], args[2])?;
     let min_idle_ms = parse_min_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let ids: Vec<StreamId> = args[5..].iter().map_while(|text| parse::id(text).ok()).collect();
-    let (now_ms, is_replay) = (cx.keyspace.wall_ms, parse::is_replay(cx.keyspace.now_ms));
+    let (now_ms, is_replay) = (cx.keyspace.wall_ms, cx.keyspace.is_replay());
     let options = XclaimOptions::parse(&args[5 + ids.len()..], now_ms, is_replay)?;
     reserve_log_space(cx, args, consumer_ref.effect_bytes(ids.len(), true))?;
 

@@ -60,7 +60,7 @@ impl XgroupOptions {
     /// Limits `entries_read` to the number of entries that were ever added to the stream. The effect gets the same value.
     /// A replay does not limit the value, so that the copy equals its source.
     fn limit_entries_read(&mut self, cx: &mut Cx<'_>, entries_added: u64) {
-        if self.entries_read > Some(entries_added) && !parse::is_replay(cx.keyspace.now_ms) {
+        if self.entries_read > Some(entries_added) && !cx.keyspace.is_replay() {
             self.entries_read = Some(entries_added);
             cx.keyspace.effect.replace_argument(self.entries_read_index, entries_added.to_string().as_bytes());
         }

@@ -90,7 +90,7 @@ pub fn stream(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         cx.keyspace.read(args[2]);
         return Err(ReplyError::NoSuchKey);
     }
-    let (full, now_ms) = (parse_full_count(cx, args)?, cx.keyspace.now_ms);
+    let (full, now_ms) = (parse_full_count(cx, args)?, cx.keyspace.now_ms());
     let entry = cx.keyspace.read_collection(args[2], ValueType::Stream)?.ok_or(ReplyError::NoSuchKey)?;
     let (stream, reply) = (entry.downcast_large::<Stream>(), &mut cx.reply);
     let entries = &stream.entries;

@@ -74,12 +74,6 @@ pub fn quote_two(texts: [&str; 3], first: &[u8], second: &[u8]) -> ReplyError {
     ReplyError::Bytes([first.bytes(), second.bytes()].concat())
 }
 
-/// Returns true if the command is replayed from the log. A replay sets `now_ms` to 0. It must accept all times and IDs,
-/// even those in the future.
-pub fn is_replay(now_ms: u64) -> bool {
-    now_ms == 0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -46,10 +46,10 @@ impl Token<'_> {
     /// Counts a repetition, and replies with the id of the first entry. Returns false if the token is new.
     pub fn reply_if_repeated(self, cx: &mut Cx<'_>, key: &[u8], has_explicit_id: bool) -> Result<bool, ReplyError> {
         cx.engine().check_newer_write(Feature::Redis8Data, cx.session)?;
-        let now_ms = cx.keyspace.now_ms;
+        let now_ms = cx.keyspace.now_ms();
         let producers = find_stream(cx, key)?.and_then(|stream| stream.producers.as_ref());
         let first_id = producers.and_then(|producers| producers.find(self.producer, self.token, now_ms));
-        let is_repeated = if parse::is_replay(now_ms) { !has_explicit_id } else { first_id.is_some() };
+        let is_repeated = if cx.keyspace.is_replay() { !has_explicit_id } else { first_id.is_some() };
         if is_repeated {
             cx.keyspace.edit_stream_state(key, |stream| {
                 let Some(producers) = &mut stream.producers else { return (0, ()) };
@@ -95,11 +95,11 @@ pub fn xidmprecord(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else if token.token.is_empty() {
         return Err(ReplyError::new("ERR idempotent ID must be non-empty"));
     }
-    let now_ms = cx.keyspace.now_ms;
+    let (now_ms, is_replay) = (cx.keyspace.now_ms(), cx.keyspace.is_replay());
     let stream = find_stream(cx, key)?.ok_or(ReplyError::NoSuchKey)?;
     match stream.producers.as_ref().and_then(|producers| producers.find(token.producer, token.token, now_ms)) {
         // The XADD before this effect may have trimmed its own entry.
-        _ if parse::is_replay(now_ms) => {}
+        _ if is_replay => {}
         _ if !stream.entries.contains(id) => return Err(ReplyError::new("ERR No such message in stream")),
         Some(known) if known == id => {
             cx.reply.ok();

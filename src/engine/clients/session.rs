@@ -142,7 +142,7 @@ pub struct Session {
     pub db: DbIndex,
     pub protocol: Protocol,
     /// True if the client has logged in, or if no login was needed when it connected.
-    pub authenticated: bool,
+    authenticated: bool,
     /// The user whose permissions apply, as of `users_generation`. `None` is the server itself, which may do
     /// everything.
     user: Option<SharedUser>,
@@ -174,7 +174,7 @@ pub struct Session {
     subscriptions: Option<Box<Subscriptions>>,
     /// The client has subscriptions and uses RESP2. Then it may run only a few commands, because it could not
     /// distinguish replies from messages.
-    pub in_pubsub_mode: bool,
+    in_pubsub_mode: bool,
     /// State of the client as a replica. `None` until the client announces itself with REPLCONF, SYNC or PSYNC.
     pub replica: Option<Arc<Replica>>,
     /// State of CLIENT TRACKING. `None` if tracking is off.
@@ -219,6 +219,11 @@ impl Session {
         let mut session = Session::trusted(handle);
         session.log_out(users);
         session
+    }
+
+    #[inline]
+    pub fn in_pubsub_mode(&self) -> bool {
+        self.in_pubsub_mode
     }
 
     /// Creates a session of the server itself, without any restrictions.

@@ -121,7 +121,7 @@ impl CommandKeyspace<'_> {
         if keys.is_empty() || !has_space {
             return;
         }
-        let (index, now_ms, keyspace, stats) = (self.db, self.now_ms, self.shared_keyspace, self.stats);
+        let (index, now_ms, keyspace, stats) = (self.db, self.now_ms(), self.shared_keyspace, self.stats);
         let (hasher, propagator, is_locked) =
             (keyspace.hasher(), self.pending_effects.propagator(), self.slots.has_any_locked());
         let (mut removed, mut expired, mut ready) = (Vec::new(), Vec::new(), Vec::new());
@@ -156,7 +156,7 @@ impl CommandKeyspace<'_> {
 
     /// Returns a random key of the database. Removes the expired keys that it finds.
     pub fn random_key(&mut self) -> Option<Vec<u8>> {
-        let (index, now_ms) = (self.db, self.now_ms);
+        let (index, now_ms) = (self.db, self.now_ms());
         for _ in 0..RANDOM_TRIES_MAX {
             let id = self.random_slot()?;
             let drawn = self.slots.with_slot(id, |slot| {
@@ -175,7 +175,7 @@ impl CommandKeyspace<'_> {
 
     /// Returns the first key that has not expired. Starts at a random slot.
     fn first_live_key(&mut self) -> Option<Vec<u8>> {
-        let now_ms = self.now_ms;
+        let now_ms = self.now_ms();
         for id in self.shared_keyspace.slots_of(self.db).with_keys.iter_from_random() {
             let mut cursor = Some(0);
             while let Some(from) = cursor {
@@ -254,7 +254,7 @@ impl CommandKeyspace<'_> {
         if first == second {
             return;
         }
-        let (now_ms, keyspace) = (self.now_ms, self.shared_keyspace);
+        let (now_ms, keyspace) = (self.now_ms(), self.shared_keyspace);
         let (hasher, before) = (keyspace.hasher(), self.db);
         for id in SlotId::all() {
             for (index, key) in watched_or_awaited_keys(self.slots.slot(id), |index| index == first || index == second)

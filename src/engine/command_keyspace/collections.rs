@@ -38,7 +38,7 @@ impl CommandKeyspace<'_> {
     pub fn found_entry(&self, key: &[u8]) -> Option<EntryRef<'_>> {
         let location = self.locate(key);
         let db = self.slots.used_slot(location.slot)?.db(self.db)?;
-        db.find(location.hash, key).map(|at| db.entry(at)).filter(|entry| !entry.is_expired(self.now_ms))
+        db.find(location.hash, key).map(|at| db.entry(at)).filter(|entry| !entry.is_expired(self.now_ms()))
     }
 
     /// Lets `change` edit the collection of a key, if the key exists. `change` returns the number of changes and a

@@ -13,7 +13,7 @@ use crate::base::clock::{self, RawTicks};
 use crate::engine::clients::ClientHandle;
 use crate::engine::propagation::effect::MemorySink;
 use crate::engine::propagation::feeds::Propagator;
-use crate::engine::{CommandKeyspace, EffectSink, Session, Worker};
+use crate::engine::{CommandKeyspace, EffectSink, ExpiryTime, Session, Worker};
 use crate::execution::call::run_handler;
 use crate::execution::context::{BlockMode, Cx};
 use crate::execution::dispatch::BATCH_REQUESTS_MAX;
@@ -156,7 +156,7 @@ impl PartRunner {
                 block_mode: BlockMode::Denied,
                 bus_delay: None,
             };
-            cx.keyspace.disable_expiry();
+            cx.keyspace.expiry_time = ExpiryTime::Replay;
             let is_locked = match request.slots(worker, cx.session, &mut None) {
                 RequiredSlots::None => true,
                 RequiredSlots::One(location) => {
