@@ -27,4 +27,5 @@ mod simulation;
 pub mod store;
 pub mod tls;
 pub mod tool;
+pub mod types;
 pub mod web;

@@ -16,6 +16,7 @@ const RANKS: &[&[&str]] = &[
     &["resp"],
     &["store"],
     &["log"],
+    &["types"],
     &["rdb"],
     &["acl"],
     &["replication"],

@@ -20,8 +20,8 @@ use cairn::execution::replay::Replayer;
 use cairn::execution::spec::{ADMIN, NO_MULTI};
 use cairn::execution::testing::TestServer;
 use cairn::store::DbIndex;
-use cairn::store::digest;
 use cairn::store::entry_table::CURSOR_END;
+use cairn::types::digest;
 use libfuzzer_sys::fuzz_target;
 
 const COMMANDS_MAX: usize = 200;

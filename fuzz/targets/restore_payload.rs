@@ -10,8 +10,8 @@ use cairn::base::crc64::crc64;
 use cairn::rdb::RdbValue;
 use cairn::rdb::convert::{from_rdb_value, to_rdb_value};
 use cairn::rdb::payload::{PayloadBuffer, PayloadError, decode, encode};
-use cairn::store::digest::of_value;
 use cairn::store::{Entry, StringEncoding};
+use cairn::types::digest::of_value;
 use libfuzzer_sys::fuzz_target;
 
 /// Largest number of bytes that one compressed byte can stand for.

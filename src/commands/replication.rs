@@ -307,8 +307,8 @@ mod tests {
     use super::*;
     use crate::execution::testing::TestServer;
     use crate::rdb::RdbDialect;
-    use crate::replication::features::Feature;
     use crate::replication::replica_options::SyncContent;
+    use crate::types::features::Feature;
 
     #[test]
     fn the_backups_of_an_older_tool_keep_the_format_of_redis() {

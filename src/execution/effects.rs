@@ -12,9 +12,9 @@ use crate::base::key_slot::SlotId;
 use crate::engine::OnExpired;
 use crate::engine::propagation::effect::{Effect, EffectCommand, effect_bytes_for_request};
 use crate::log::journal_health::JournalError;
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::DbIndex;
+use crate::types::features::Feature;
 
 /// Propagates the effect of the command that has just run. Its slots are still locked, and its reply is not sent yet.
 /// In a transaction, the effect is only collected, and EXEC propagates all effects at the end.

@@ -13,7 +13,6 @@ use smallvec::SmallVec;
 use super::CommandLookup;
 use super::context::{BlockMode, Cx};
 use super::keys::{self, KeyPositions, KeyRefs};
-use super::rebuild_commands::emit_rebuild_commands;
 use super::registry::{self, Command};
 use super::spec::WRITE;
 use crate::base::hash::KeyHasher;
@@ -28,6 +27,7 @@ use crate::log::record::{EncodedEffect, Record};
 use crate::resp::{Protocol, ReplyWriter};
 use crate::store::entry_table::CURSOR_END;
 use crate::store::{DbIndex, EntryRef, StringEncoding};
+use crate::types::rebuild::emit_rebuild_commands;
 
 /// Arguments of an effect. Most effects have few, which need no allocation.
 type ArgumentVec<'a> = SmallVec<[&'a [u8]; 8]>;

@@ -31,7 +31,6 @@ use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::memory::expiry::ExpiryCycle;
 use crate::engine::propagation::feeds::Propagator;
 use crate::engine::{Engine, Session, Worker};
-use crate::execution::rebuild_commands::emit_rebuild_commands;
 use crate::execution::replication::copy_check;
 use crate::execution::{CommandLookup, Executor, RequestBatch};
 use crate::log::checkpoint::NoPacer;
@@ -46,6 +45,7 @@ use crate::rdb::{
 use crate::replication::command_failure::{CommandFailure, FailureCause};
 use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::types::rebuild::emit_rebuild_commands;
 
 /// Files of a Redis data set.
 pub enum ImportSource {

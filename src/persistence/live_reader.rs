@@ -31,13 +31,14 @@ use crate::base::hash::KeyHasher;
 use crate::base::key_slot::SlotId;
 use crate::base::memory::Gauge;
 use crate::log::checkpoint::Pacer;
-use crate::replication::features::Feature;
 use crate::store::entry_table::{CURSOR_END, EntryPosition, scan_position};
 use crate::store::keyspace::{Change, SlotObserver};
 use crate::store::value_reader::{
-    DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink, LargeKey, StreamOrder, ValueHead, ValueReader,
+    DEBT_PER_MARK_BYTES, HeldItems, ITEM_BYTES, Item, ItemSink, UnreadItems, ValueReader,
 };
 use crate::store::{DbIndex, EntryRef, Keyspace, SlotData, SlotGuard};
+use crate::types::features::Feature;
+use crate::types::{Form, LargeKey};
 
 /// Bytes that are read in one step.
 const STEP_BYTES: usize = 16 << 10;
@@ -56,7 +57,7 @@ pub trait KeyEncoder: Send + Sync {
         false
     }
 
-    fn stream_order(&self) -> StreamOrder;
+    fn form(&self) -> Form;
 
     fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>);
 
@@ -328,14 +329,14 @@ impl LiveReader {
     }
 
     /// Encodes the small entries. Returns the keys of the large entries.
-    fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<LargeKey> {
-        let mut large_keys = Vec::new();
+    fn add_small_keys(&self, db: DbIndex, mut entries: Vec<EntryRef<'_>>) -> Vec<(LargeKey, UnreadItems)> {
+        let (mut large_keys, form) = (Vec::new(), self.output.encoder.form());
         entries.retain(|entry| {
             if let Some(feature) = Feature::of_entry(*entry) {
                 self.newer_keys[feature as usize].get_or_init(|| (db, entry.key().into()));
             }
-            let Some(head) = ValueHead::of(*entry) else { return true };
-            large_keys.push(LargeKey { db, key: entry.key().into(), expiry_ms: entry.expiry_ms(), head });
+            let Some(large_key) = LargeKey::begin(db, *entry, form) else { return true };
+            large_keys.push(large_key);
             false
         });
         if !entries.is_empty() {
@@ -347,8 +348,14 @@ impl LiveReader {
     }
 
     /// Begins to read the values of these keys.
-    fn add_large_keys(&self, id: SlotId, slot: &mut SlotGuard<'_>, progress: &mut SlotProgress, keys: Vec<LargeKey>) {
-        for key in keys {
+    fn add_large_keys(
+        &self,
+        id: SlotId,
+        slot: &mut SlotGuard<'_>,
+        progress: &mut SlotProgress,
+        keys: Vec<(LargeKey, UnreadItems)>,
+    ) {
+        for (key, items) in keys {
             let (index, hash) = (key.db, self.hasher.hash(&key.key));
             let at = find(slot, &key, hash).expect("the slot was locked since the key was found");
             let output = Arc::new(ValueOutput {
@@ -357,10 +364,8 @@ impl LiveReader {
                 items: Mutex::default(),
                 held: Mutex::default(),
             });
-            let order = self.output.encoder.stream_order();
-            let reader = (slot.db_mut(index)).update(at, |entry| {
-                ValueReader::new(entry, &output.key.head, order, output.clone(), self.memory.clone())
-            });
+            let reader = (slot.db_mut(index))
+                .update(at, |entry| ValueReader::new(entry, items, output.clone(), self.memory.clone()));
             let value = Arc::new(LargeValue { slot: id, hash, reader, output });
             progress.values.entry((index, hash)).or_default().push(value.clone());
             self.large_values.lock().push_back(value);

@@ -9,12 +9,13 @@ use super::live_reader::{KeyEncoder, LiveReader};
 use crate::base::clock;
 use crate::base::key_slot::SlotId;
 use crate::engine::Engine;
-use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
 use crate::log::checkpoint::{BaseMoment, LiveSlots, Pacer};
 use crate::log::record::{self, RecordHeader, RecordKind};
 use crate::store::entry_table::CURSOR_END;
-use crate::store::value_reader::{Item, LargeKey, StreamOrder};
+use crate::store::value_reader::Item;
 use crate::store::{DbIndex, EntryRef, SlotState};
+use crate::types::rebuild::emit_rebuild_commands;
+use crate::types::{Form, LargeKey};
 
 /// Number of buckets that are scanned while a slot is locked.
 const BUCKETS_PER_LOCK: usize = 64;
@@ -116,19 +117,19 @@ impl KeyEncoder for RecordEncoder {
         }
     }
 
-    fn stream_order(&self) -> StreamOrder {
-        StreamOrder::GroupsFirst
+    fn form(&self) -> Form {
+        Form::Commands
     }
 
     fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
-        emit_start(key, &mut self.appender(key.db, &key.key, out));
+        key.emit_start(self.appender(key.db, &key.key, out));
     }
 
     fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
-        emit_items(&key.key, items, &mut self.appender(key.db, &key.key, out));
+        key.emit_items(items, self.appender(key.db, &key.key, out));
     }
 
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
-        emit_end(key, &mut self.appender(key.db, &key.key, out));
+        key.emit_end(self.appender(key.db, &key.key, out));
     }
 }

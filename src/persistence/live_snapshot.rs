@@ -20,8 +20,9 @@ use crate::log::checkpoint::Pacer;
 use crate::rdb::convert::to_rdb_value;
 use crate::rdb::{RdbDialect, RdbWriteOptions, SavedKey};
 use crate::store::keyspace::{Change, SlotObserver};
-use crate::store::value_reader::{Item, LargeKey, StreamOrder, ValueHead};
+use crate::store::value_reader::Item;
 use crate::store::{DbIndex, EntryRef, SlotGuard};
+use crate::types::{Form, LargeKey};
 
 /// Maximum number of threads. Each may use a quarter of a busy core, so four threads use one core.
 const THREADS_MAX: usize = 4;
@@ -33,11 +34,11 @@ impl KeyEncoder for RdbWriteOptions {
     }
 
     fn needs_item_bytes(&self, key: &LargeKey) -> bool {
-        self.compression && matches!(key.head, ValueHead::String { .. })
+        key.needs_item_bytes(self.compression)
     }
 
-    fn stream_order(&self) -> StreamOrder {
-        StreamOrder::BlocksFirst
+    fn form(&self) -> Form {
+        Form::Rdb(self.dialect)
     }
 
     fn start(&self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
 use super::checksum_writer::ChecksumWriter;
-use super::error::RdbError;
-use super::format::opcode;
 use super::reader::{RdbEvent, RdbReadOptions, RdbReader};
+use crate::types::rdb::error::RdbError;
+use crate::types::rdb::format::opcode;
 
 #[derive(Debug)]
 pub enum CopyError {

@@ -5,10 +5,10 @@
 //! RDB version, 2 bytes | CRC64 of all bytes before it, 8 bytes; both little-endian
 //! ```
 
-use super::checksum_reader::ChecksumReader;
-use super::format::{RdbDialect, opcode};
 use super::payload::{FOOTER_BYTES, add_footer, verify};
-use super::primitives::RdbEncoder;
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::format::{RdbDialect, opcode};
+use crate::types::rdb::primitives::RdbEncoder;
 
 /// FUNCTION LOAD accepts code up to `proto-max-bulk-len`, which can have any value. The payload limits the length.
 const CODE_BYTES_MAX: u64 = u64::MAX;

@@ -9,30 +9,21 @@
 //! payload                             payloads of DUMP and RESTORE: one value
 //! libraries                           payloads of FUNCTION DUMP and FUNCTION RESTORE
 //! aof/                                append-only files: an optional RDB file, then commands
-//! value/                              one file for each type of value
-//! ziplist                             the format of small collections in old RDB files
-//! primitives                          lengths and strings, which all of these formats use
-//! checksum_reader, checksum_writer    buffers that count bytes and compute checksums
+//! checksum_writer                     a buffer that counts bytes and computes checksums
 //! ```
+//! `types/` has the formats of values.
 
 pub mod aof;
-mod checksum_reader;
 mod checksum_writer;
 pub mod convert;
-mod error;
 pub mod filter;
-mod format;
 pub mod libraries;
-mod module_data;
 pub mod payload;
-mod primitives;
 mod reader;
-pub mod value;
 mod writer;
-mod ziplist;
 
-pub use error::{RdbError, RdbFault};
-pub use format::{CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbDialect, SavedKey};
+pub use crate::types::rdb::error::{RdbError, RdbFault};
+pub use crate::types::rdb::format::{CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbDialect, SavedKey};
+pub use crate::types::rdb::value::RdbValue;
 pub use reader::{RdbEvent, RdbReadOptions, RdbReader};
-pub use value::RdbValue;
 pub use writer::{RdbWriteOptions, RdbWriter};

@@ -4,13 +4,14 @@
 //! type byte | value | [AUX field of a stream] | RDB version, 2 bytes | CRC64 of all bytes before it, 8 bytes; both little-endian
 //! ```
 
-use super::checksum_reader::ChecksumReader;
-use super::error::RdbFault;
-use super::format::{CHECKSUM_BYTES, RdbDialect};
-use super::primitives::RdbEncoder;
-use super::value::{self, ActiveTimes, RdbValue, ValueBuffer};
 use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::RdbFault;
+use crate::types::rdb::format::{CHECKSUM_BYTES, RdbDialect};
+pub(super) use crate::types::rdb::value::add_footer;
+use crate::types::rdb::value::{self, RdbValue, ValueBuffer};
+use crate::types::stream::ActiveTimes;
 
 const VERSION_BYTES: usize = 2;
 /// From this version on, Redis sends the checksum 0 for the keys of moving slots.
@@ -45,19 +46,7 @@ pub fn encode(value: RdbValue<'_>, compress: bool) -> Vec<u8> {
 
 /// Returns the payload of a value for a server that reads `dialect`.
 pub fn encode_for(dialect: RdbDialect, value: RdbValue<'_>, compress: bool) -> Vec<u8> {
-    let mut encoder = RdbEncoder::new(vec![value.type_byte(dialect)], compress);
-    encoder.dialect = dialect;
-    let written = value::write(&mut encoder, &value)
-        .and_then(|()| value.stored_stream().map_or(Ok(()), |stream| value::write_active_times(&mut encoder, stream)));
-    written.expect("writing to memory does not fail");
-    add_footer(encoder.out, dialect)
-}
-
-/// Appends the version and the checksum.
-pub(super) fn add_footer(mut payload: Vec<u8>, dialect: RdbDialect) -> Vec<u8> {
-    payload.extend_from_slice(&dialect.version().to_le_bytes());
-    payload.extend_from_slice(&crc64(0, &payload).to_le_bytes());
-    payload
+    value::encode_payload(dialect, &value, compress)
 }
 
 /// Returns the payload without version and checksum, or `None` if they are invalid.

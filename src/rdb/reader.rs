@@ -7,15 +7,18 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use super::checksum_reader::ChecksumReader;
-use super::error::{RdbError, RdbFault};
-use super::format::{CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VERSION_WITH_CHECKSUM, opcode};
-use super::module_data;
-use super::value::{self, ACTIVE_TIMES, ActiveTimes, ValueBuffer};
 use crate::base::key_slot::SlotId;
 use crate::base::number::parse_u64;
 use crate::base::slot_set::SlotSet;
 use crate::store::encoding_limits::EncodingLimits;
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::format::{
+    CHECKSUM_BYTES, FILE_NAMES, MAGIC_BYTES, RdbDialect, SavedKey, VERSION_WITH_CHECKSUM, opcode,
+};
+use crate::types::rdb::module_data;
+use crate::types::rdb::value::{self, ValueBuffer};
+use crate::types::stream::{ACTIVE_TIMES, ActiveTimes};
 
 #[derive(Clone, Copy, Debug)]
 pub struct RdbReadOptions {
@@ -248,8 +251,10 @@ impl<R: Read> RdbReader<R> {
                     });
                 }
                 opcode::MODULE_AUX => {
-                    let module = module_data::skip(source)?;
-                    return self.module_event(offset, module, false);
+                    let id = source.read_length()?;
+                    if module_data::skip_aux(source)? {
+                        return self.module_event(offset, module_data::name(id), false);
+                    }
                 }
                 opcode::END => {
                     self.end()?;
@@ -263,16 +268,22 @@ impl<R: Read> RdbReader<R> {
             Some(_) => self.source.read_string(&mut self.name)?,
             None => self.name.clear(),
         }
-        if type_byte == module_data::VALUE
-            && let Ok(module) = module_data::skip(&mut self.source)
-        {
-            return self.module_event(offset, module, true);
-        }
-        // If the type is not supported, `value::read` returns the error.
-        if self.skips_values && value::skip(&mut self.source, type_byte, self.value.dialect)? {
+        let read = if type_byte == module_data::VALUE {
+            let id = self.source.read_length()?;
+            if !value::is_known_module(id) {
+                module_data::skip_items(&mut self.source)?;
+                return self.module_event(offset, module_data::name(id), true);
+            } else if self.skips_values {
+                return module_data::skip_items(&mut self.source).map(|()| RdbEvent::SkippedKey(&self.name));
+            }
+            value::read_module(&mut self.source, id, &mut self.value)
+        } else if self.skips_values && value::skip(&mut self.source, type_byte, self.value.dialect)? {
             return Ok(RdbEvent::SkippedKey(&self.name));
-        }
-        let value = match value::read(&mut self.source, type_byte, &self.name, offset, &mut self.value) {
+        } else {
+            // If the type is not supported, this returns the error.
+            value::read(&mut self.source, type_byte, &self.name, offset, &mut self.value)
+        };
+        let value = match read {
             Err(RdbError { fault: RdbFault::Empty, .. }) => return Ok(RdbEvent::EmptyKey(&self.name)),
             read => read?,
         };

@@ -6,13 +6,14 @@
 use std::io::{self, Write};
 
 use super::checksum_writer::ChecksumWriter;
-use super::format::{RdbDialect, SavedKey, opcode};
-use super::primitives::RdbEncoder;
-use super::value;
 use crate::base::number::DecimalText;
 use crate::base::version::REDIS_VERSION;
 use crate::store::DbIndex;
-use crate::store::value_reader::{Item, LargeKey, ValueHead};
+use crate::store::value_reader::Item;
+use crate::types::rdb::format::{RdbDialect, SavedKey, opcode};
+use crate::types::rdb::primitives::RdbEncoder;
+use crate::types::rdb::value;
+use crate::types::{LargeKey, stream};
 
 #[derive(Clone, Copy, Debug)]
 pub struct RdbWriteOptions {
@@ -120,19 +121,13 @@ impl RdbWriteOptions {
         });
     }
 
-    /// `item_bytes` is the encoded length of all items. Only a string needs it, and only with compression.
+    /// `item_bytes` is the encoded length of all items. See [`LargeKey::needs_item_bytes`].
     pub fn encode_start(self, key: &LargeKey, item_bytes: u64, out: &mut Vec<u8>) {
         self.encode(out, |encoder| {
             switch_db(encoder, 0, key.db)?;
-            match key.head {
-                // The key of a stream follows its active times, as `Item::StreamStart`.
-                ValueHead::Stream { consumers: 0, .. } => Ok(()),
-                ValueHead::Stream { consumers, .. } => value::large::begin_active_times(encoder, consumers),
-                _ => {
-                    write_large_key(encoder, key)?;
-                    value::large::write_start(encoder, &key.head, item_bytes)
-                }
-            }
+            // The key of a stream follows its active times, as `Item::StreamStart`.
+            stream::begin_active_times(encoder, key)
+                .unwrap_or_else(|| write_large_key(encoder, key).and_then(|()| key.write_start(encoder, item_bytes)))
         });
     }
 
@@ -142,14 +137,14 @@ impl RdbWriteOptions {
                 if let Item::StreamStart = item {
                     write_large_key(encoder, key)?;
                 }
-                value::large::write_item(encoder, &key.head, *item)
+                key.write_item(encoder, *item)
             })
         });
     }
 
     pub fn encode_end(self, key: &LargeKey, out: &mut Vec<u8>) {
         self.encode(out, |encoder| {
-            value::large::write_end(encoder, &key.head)?;
+            key.write_end(encoder)?;
             switch_db(encoder, key.db, 0)
         });
     }
@@ -178,14 +173,12 @@ fn write_expiry<W: Write>(encoder: &mut RdbEncoder<W>, expiry_ms: Option<u64>) -
 
 fn write_large_key<W: Write>(encoder: &mut RdbEncoder<W>, key: &LargeKey) -> io::Result<()> {
     write_expiry(encoder, key.expiry_ms)?;
-    encoder.write_byte(value::large::type_byte(&key.head, encoder.dialect))?;
+    encoder.write_byte(key.rdb_type.expect("the key is read in the RDB form"))?;
     encoder.write_string(&key.key)
 }
 
 fn write_key<W: Write>(encoder: &mut RdbEncoder<W>, saved: &SavedKey<'_>) -> io::Result<()> {
-    if let Some(stream) = saved.value.stored_stream() {
-        value::write_active_times(encoder, stream)?;
-    }
+    stream::write_active_times(encoder, &saved.value)?;
     write_expiry(encoder, saved.expiry_ms)?;
     if let Some(idle_seconds) = saved.idle_seconds {
         encoder.write_byte(opcode::IDLE)?;

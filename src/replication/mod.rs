@@ -5,7 +5,6 @@ pub mod ack_socket;
 pub mod acks;
 pub mod command_failure;
 pub mod failover;
-pub mod features;
 pub mod history;
 pub mod ids;
 pub mod incoming_sync;

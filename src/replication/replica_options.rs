@@ -1,12 +1,12 @@
 //! The options that a replica announces to its primary with REPLCONF, before it sends SYNC or PSYNC.
 
-use super::features::{Feature, Features};
 use super::primary_start::ReplicaHistory;
 use super::slot_copy;
 use crate::base::number::parse_i64;
 use crate::base::slot_set::SlotSet;
 use crate::rdb::RdbDialect;
 use crate::resp::ReplyError;
+use crate::types::features::{Feature, Features};
 
 /// Maximum length of the host name or IP address that a replica announces.
 const ADDRESS_BYTES_MAX: usize = 255;

@@ -7,10 +7,11 @@
 
 use super::defrag::DefragCursor;
 use super::entry::Entry;
+use super::value_reader::Readers;
 use super::{listpack, member};
 use crate::base::relocator::Relocator;
 
-/// The type of a value. Its name is the reply of TYPE.
+/// The type of a value. `types/kind.rs` has a row for each type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ValueType {
@@ -33,18 +34,6 @@ impl ValueType {
         ValueType::Stream,
         ValueType::Array,
     ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            ValueType::String => "string",
-            ValueType::List => "list",
-            ValueType::Set => "set",
-            ValueType::Zset => "zset",
-            ValueType::Hash => "hash",
-            ValueType::Stream => "stream",
-            ValueType::Array => "array",
-        }
-    }
 }
 
 /// How a collection is stored.
@@ -86,6 +75,9 @@ pub unsafe trait LargeCollection: Send + RelocateBox + 'static {
     fn memory_bytes(&self) -> usize;
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection>;
+
+    /// Returns the readers that the collection calls before it changes. Returns `None` if its readers keep a snapshot.
+    fn readers(&mut self) -> Option<&mut Readers>;
 
     /// Moves the next part of the collection to fuller pages. A part has at most about a thousand allocations. Returns
     /// false at the end of the collection.

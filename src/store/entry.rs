@@ -33,10 +33,7 @@ use crate::base::relocator::Relocator;
 use super::buckets::{CACHE_LINE_BYTES, prefetch, prefetch_two_lines};
 use super::collection::{Encoding, LargeCollection, ValueType};
 use super::defrag::DefragCursor;
-use super::intset::Intset;
-use super::listpack::Listpack;
 use super::listpack::edit::PackedBytes;
-use super::set::SetRef;
 
 /// Length of the longest value that is stored inside the entry, in bytes. Longer values are stored in a vector.
 pub const INLINE_VALUE_BYTES_MAX: usize = 4096;
@@ -49,10 +46,10 @@ const EXPIRY_BYTES: usize = 8;
 const LONG_KEY_BYTES: usize = 16;
 const EXTERNAL_BYTES: usize = 24;
 const LARGE_POINTER_BYTES: usize = size_of::<*mut dyn LargeCollection>();
-/// Length of the longest string that OBJECT ENCODING calls `embstr`, in bytes, as in Redis.
-const EMBEDDED_STRING_BYTES_MAX: usize = 44;
 
 const TYPE_MASK: u8 = 0b111;
+/// The code of all types from this number on. A large collection knows its type, and packed bytes begin with its number.
+const TYPE_IN_VALUE: u8 = TYPE_MASK;
 const HAS_EXPIRY: u8 = 1 << 3;
 const LONG_KEY: u8 = 1 << 4;
 const EXTERNAL: u8 = 1 << 5;
@@ -173,7 +170,25 @@ impl<'a> EntryRef<'a> {
 
     #[inline]
     pub fn value_type(self) -> ValueType {
-        ValueType::ALL[usize::from(self.meta() & TYPE_MASK)]
+        match self.meta() & TYPE_MASK {
+            TYPE_IN_VALUE => self.type_in_value(),
+            code => ValueType::ALL[usize::from(code)],
+        }
+    }
+
+    #[inline(never)]
+    fn type_in_value(self) -> ValueType {
+        if self.is_large() {
+            self.large_collection().value_type()
+        } else {
+            ValueType::ALL[usize::from(self.value()[0])]
+        }
+    }
+
+    #[inline]
+    pub fn has_type(self, value_type: ValueType) -> bool {
+        let code = type_code(value_type);
+        self.meta() & TYPE_MASK == code && (code != TYPE_IN_VALUE || self.type_in_value() == value_type)
     }
 
     #[inline]
@@ -253,20 +268,8 @@ impl<'a> EntryRef<'a> {
     /// Returns true if the value is a large collection of type `T`.
     #[inline]
     fn holds_type<T: LargeCollection>(self) -> bool {
-        self.type_bits() == collection_type_bits(T::static_value_type(), Encoding::Large)
-    }
-
-    /// Returns true if a collection has no items left, so that its key must be removed. Always false for streams, which
-    /// may be empty.
-    pub fn is_empty_collection(self) -> bool {
-        match self.value_type() {
-            ValueType::String | ValueType::Stream => false,
-            _ if self.is_large() => self.large_collection().is_empty(),
-            ValueType::Set if self.collection_encoding() == Encoding::PackedAlternative => {
-                Intset::new(self.value()).is_empty()
-            }
-            _ => Listpack::new(self.value()).is_empty(),
-        }
+        let value_type = T::static_value_type();
+        self.type_bits() == collection_type_bits(value_type, Encoding::Large) && self.has_type(value_type)
     }
 
     /// Returns the expiry in Unix milliseconds.
@@ -291,33 +294,6 @@ impl<'a> EntryRef<'a> {
             0 => StringEncoding::Auto,
             1 => StringEncoding::Raw,
             _ => StringEncoding::NotInteger,
-        }
-    }
-
-    /// Returns the reply of OBJECT ENCODING.
-    pub fn encoding_name(self) -> &'static str {
-        match self.value_type() {
-            ValueType::String => self.string_encoding_name(),
-            ValueType::List if self.is_large() => "quicklist",
-            ValueType::Set => SetRef::new(self).encoding_name(),
-            ValueType::Zset if self.is_large() => "skiplist",
-            ValueType::Hash => match self.collection_encoding() {
-                Encoding::Packed => "listpack",
-                Encoding::PackedAlternative => "listpackex",
-                Encoding::Large => "hashtable",
-            },
-            ValueType::Stream => "stream",
-            ValueType::Array => "sliced-array",
-            _ => "listpack",
-        }
-    }
-
-    fn string_encoding_name(self) -> &'static str {
-        let value = self.value();
-        match self.stored_encoding() {
-            StringEncoding::Auto if value.len() <= 20 && crate::base::number::parse_i64(value).is_some() => "int",
-            StringEncoding::Auto | StringEncoding::NotInteger if value.len() <= EMBEDDED_STRING_BYTES_MAX => "embstr",
-            _ => "raw",
         }
     }
 
@@ -384,6 +360,7 @@ impl Entry {
         lru: u32,
     ) -> Entry {
         debug_assert!(value_type != ValueType::String && encoding != Encoding::Large);
+        debug_assert!(type_code(value_type) != TYPE_IN_VALUE || bytes[0] == value_type as u8);
         Entry::build(key, collection_type_bits(value_type, encoding), bytes, expiry_ms, lru)
     }
 
@@ -730,8 +707,12 @@ impl Entry {
 
     /// Calls [`LargeCollection::defragment_part`]. Returns false for other values.
     pub fn defragment_part(&mut self, cursor: &mut DefragCursor, relocator: &mut Relocator) -> bool {
+        self.large_collection_mut().is_some_and(|large| large.defragment_part(cursor, relocator))
+    }
+
+    pub(super) fn large_collection_mut(&mut self) -> Option<&mut dyn LargeCollection> {
         // SAFETY: the pointer comes from a box that the entry owns, and the entry is borrowed uniquely.
-        self.view().is_large() && unsafe { &mut *self.view().large_pointer() }.defragment_part(cursor, relocator)
+        self.view().is_large().then(|| unsafe { &mut *self.view().large_pointer() as &mut dyn LargeCollection })
     }
 
     /// Frees the entry's own allocation, but not the memory that it points to.
@@ -781,7 +762,12 @@ fn bytes_equal(one: &[u8], other: &[u8]) -> bool {
 
 #[inline]
 fn collection_type_bits(value_type: ValueType, encoding: Encoding) -> u8 {
-    value_type as u8 | (encoding as u8) << ENCODING_SHIFT
+    type_code(value_type) | (encoding as u8) << ENCODING_SHIFT
+}
+
+#[inline]
+fn type_code(value_type: ValueType) -> u8 {
+    (value_type as u8).min(TYPE_IN_VALUE)
 }
 
 #[inline]

@@ -218,7 +218,7 @@ impl<'a> HashRef<'a> {
 /// Returns the earliest expiry of all fields if the entry is a hash, else `None`.
 #[inline]
 pub fn earliest_field_expiry_ms(entry: EntryRef<'_>) -> Option<u64> {
-    if entry.value_type() != ValueType::Hash || entry.collection_encoding() == Encoding::Packed {
+    if !entry.has_type(ValueType::Hash) || entry.collection_encoding() == Encoding::Packed {
         return None;
     }
     HashRef::new(entry).earliest_expiry_ms()
@@ -227,7 +227,7 @@ pub fn earliest_field_expiry_ms(entry: EntryRef<'_>) -> Option<u64> {
 /// Returns true if the entry is a hash, and one of its fields has an expiry.
 #[inline]
 pub(super) fn is_expiring_hash(entry: EntryRef<'_>) -> bool {
-    entry.value_type() == ValueType::Hash && entry.collection_encoding() != Encoding::Packed && has_field_expiry(entry)
+    entry.has_type(ValueType::Hash) && entry.collection_encoding() != Encoding::Packed && has_field_expiry(entry)
 }
 
 #[inline(never)]

@@ -104,6 +104,10 @@ unsafe impl LargeCollection for LargeSet {
         size_of::<LargeSet>() + self.members.memory_bytes() + self.heap_bytes
     }
 
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.readers)
+    }
+
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
     }

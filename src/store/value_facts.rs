@@ -1,4 +1,4 @@
-//! Questions about a value whose answers depend on its type.
+//! The times at which a key or a part of its value expires.
 
 use super::hash::earliest_field_expiry_ms;
 use super::slot::NO_EXPIRY_MS;
@@ -6,15 +6,6 @@ use super::stream::Stream;
 use super::{EntryRef, ValueType};
 
 impl EntryRef<'_> {
-    /// Returns true for an array, and for a stream with idempotent producers or released entries.
-    pub fn needs_redis_8(self) -> bool {
-        match self.value_type() {
-            ValueType::Array => true,
-            ValueType::Stream => self.downcast_large::<Stream>().needs_redis_8(),
-            _ => false,
-        }
-    }
-
     /// Returns the earliest expiry of the key or of its parts, or [`NO_EXPIRY_MS`].
     #[inline]
     pub fn next_expiry_ms(self) -> u64 {
@@ -24,9 +15,10 @@ impl EntryRef<'_> {
     /// Returns the time at which the expiry cycle must next look at the fields of a hash, or the producers of a stream.
     #[inline]
     pub fn earliest_part_expiry_ms(self) -> Option<u64> {
-        match self.value_type() {
-            ValueType::Stream => self.downcast_large::<Stream>().producers.as_ref()?.next_sweep_ms(),
-            _ => earliest_field_expiry_ms(self),
+        if self.has_type(ValueType::Stream) {
+            self.downcast_large::<Stream>().producers.as_ref()?.next_sweep_ms()
+        } else {
+            earliest_field_expiry_ms(self)
         }
     }
 }

@@ -6,6 +6,8 @@
 //! its [`Readers`]. Each reader passes the old item to its sink at once (an *early* item), and skips this item later. The
 //! consumer groups of a stream have their own reader, see `stream/group_reader.rs`.
 //!
+//! A value whose copies share their memory is simpler: its reader keeps a [`Snapshot`].
+//!
 //! The lock of the slot guards the value and its readers. Before a value is replaced or leaves its key, the owner of a
 //! reader must read the rest of the value.
 
@@ -21,15 +23,12 @@ use super::hash::{FieldRef, LargeHash};
 use super::list::{LargeList, ListNode};
 use super::set::LargeSet;
 use super::stream::{
-    ConsumerGroup, GroupChange, GroupPart, GroupReader, PartFilter, Producers, Stream, StreamBlock, StreamEntries,
-    StreamId,
+    ConsumerGroup, GroupChange, GroupPart, GroupReader, PartFilter, Stream, StreamBlock, StreamEntries, StreamId,
 };
 use super::zset::LargeZset;
-use super::{DbIndex, Entry, EntryRef, ValueType, member, member_table};
+use super::{Entry, EntryRef, ValueType, member, member_table};
 use crate::base::memory::Gauge;
 
-/// Values that use more memory than this are read in steps.
-const LARGE_VALUE_BYTES: usize = 128 << 10;
 /// Size of the pages of a string, and of a batch of members.
 const PAGE_BYTES: usize = 16 << 10;
 /// Fixed cost of reading one item, counted as bytes. It is added to the size of the item.
@@ -68,6 +67,10 @@ pub enum Item<'a> {
     StreamStart,
     /// The place for the counters of a stream and its number of groups.
     StreamCounters,
+    /// Bytes that a [`Snapshot`] has encoded for RDB data.
+    Bytes(&'a [u8]),
+    /// The name of a command from a [`Snapshot`], and its arguments after the key.
+    Command(&'static str, &'a [&'a [u8]]),
 }
 
 /// The order in which the parts of a stream are read.
@@ -79,81 +82,68 @@ pub enum StreamOrder {
     GroupsFirst,
 }
 
-/// A key whose value is read in steps.
-pub struct LargeKey {
-    pub db: DbIndex,
-    pub key: Box<[u8]>,
-    pub expiry_ms: Option<u64>,
-    pub head: ValueHead,
+/// A copy of a value that later changes of the value leave unchanged. It shares its memory with the value.
+pub trait Snapshot: Send {
+    /// Passes the next items to `add`, about 16 KB of them. Returns false if these were the last items.
+    fn read_next(&mut self, add: &mut dyn FnMut(Item<'_>)) -> bool;
 }
 
-/// Everything about a large value besides its items.
-pub enum ValueHead {
-    String {
-        bytes: usize,
-    },
-    List {
-        nodes: usize,
-    },
-    Set {
-        members: usize,
-    },
-    Zset {
-        members: usize,
-    },
-    Hash {
-        fields: usize,
-        earliest_expiry_ms: Option<u64>,
-    },
-    Array {
-        elements: usize,
-        cursor: u64,
-    },
-    Stream {
-        blocks: usize,
-        groups: usize,
-        consumers: usize,
-        /// The ids and counters, without blocks.
-        counters: Box<StreamEntries>,
-        producers: Option<Box<Producers>>,
-        needs_redis_8: bool,
-    },
+/// The items of a value that a reader must still read.
+pub struct UnreadItems {
+    unread: Unread,
+    /// The unread sections of a stream, in order. Empty for other types.
+    sections: VecDeque<StreamSection>,
 }
 
-impl ValueHead {
-    /// Returns `None` if the value is small or packed, so that it is read in one step.
-    pub fn of(entry: EntryRef<'_>) -> Option<ValueHead> {
-        if entry.is_string() {
-            let bytes = entry.value().len();
-            return (bytes > LARGE_VALUE_BYTES).then_some(ValueHead::String { bytes });
-        }
-        if !entry.is_large() || entry.memory_bytes() <= LARGE_VALUE_BYTES {
-            return None;
-        }
-        Some(match entry.value_type() {
-            ValueType::String => unreachable!("strings were handled before"),
-            ValueType::List => ValueHead::List { nodes: entry.downcast_large::<LargeList>().node_count() },
-            ValueType::Set => ValueHead::Set { members: entry.large_len() },
-            ValueType::Zset => ValueHead::Zset { members: entry.large_len() },
-            ValueType::Hash => {
-                let earliest_expiry_ms = entry.downcast_large::<LargeHash>().earliest_expiry_ms();
-                ValueHead::Hash { fields: entry.large_len(), earliest_expiry_ms }
-            }
-            ValueType::Array => {
-                ValueHead::Array { elements: entry.large_len(), cursor: entry.downcast_large::<Array>().cursor }
-            }
-            ValueType::Stream => {
-                let stream = entry.downcast_large::<Stream>();
-                ValueHead::Stream {
-                    blocks: stream.entries.block_count(),
-                    groups: stream.groups().len(),
-                    consumers: stream.consumer_count(),
-                    counters: Box::new(stream.entries.clone_without_blocks()),
-                    producers: stream.producers.clone(),
-                    needs_redis_8: stream.needs_redis_8(),
-                }
-            }
+impl UnreadItems {
+    fn new(unread: Unread) -> UnreadItems {
+        UnreadItems { unread, sections: VecDeque::new() }
+    }
+
+    /// Returns all items of a string.
+    pub fn pages(string_bytes: usize) -> UnreadItems {
+        UnreadItems::new(Unread::Pages {
+            pages: 0..string_bytes.div_ceil(PAGE_BYTES),
+            string_bytes,
+            saved: BTreeSet::new(),
         })
+    }
+
+    /// Returns all items of a list.
+    pub fn nodes(count: usize) -> UnreadItems {
+        UnreadItems::new(Unread::Nodes(NodeRuns(vec![NodeRun { at: 0, positions: 0..count }])))
+    }
+
+    /// Returns all items of an array.
+    pub fn elements() -> UnreadItems {
+        UnreadItems::new(Unread::Elements(UnreadIndexes::all()))
+    }
+
+    /// Returns all items of a set, a sorted set or a hash.
+    pub fn members() -> UnreadItems {
+        UnreadItems::new(Unread::Members { cursor: 0, saved: BTreeSet::new() })
+    }
+
+    pub fn snapshot(snapshot: impl Snapshot + 'static) -> UnreadItems {
+        UnreadItems::new(Unread::Snapshot(Box::new(snapshot)))
+    }
+
+    pub fn stream(stream: &Stream, order: StreamOrder) -> UnreadItems {
+        let unread = match stream.entries.last_block_id() {
+            Some(last) => Unread::Blocks { first: StreamId::MIN, last, saved: BTreeSet::new() },
+            None => Unread::Nothing,
+        };
+        let groups = |filter| StreamSection::Groups(GroupReader::new(filter));
+        let sections = match order {
+            StreamOrder::BlocksFirst => {
+                let active_times = (stream.consumer_count() > 0).then(|| groups(PartFilter::WithoutPending));
+                let rest =
+                    [StreamSection::Start, StreamSection::Blocks, StreamSection::Counters, groups(PartFilter::All)];
+                active_times.into_iter().chain(rest).collect()
+            }
+            StreamOrder::GroupsFirst => [groups(PartFilter::All), StreamSection::Blocks].into(),
+        };
+        UnreadItems { unread, sections }
     }
 }
 
@@ -223,48 +213,15 @@ enum Unread {
         last: StreamId,
         saved: BTreeSet<StreamId>,
     },
+    Snapshot(Box<dyn Snapshot>),
     Nothing,
 }
 
 impl ValueReader {
-    /// Begins to read the value of `entry`. `head` describes this value. `memory` counts the bytes that writers
-    /// allocate for the reader when they change the value.
-    pub fn new(
-        entry: &mut Entry,
-        head: &ValueHead,
-        order: StreamOrder,
-        sink: Arc<dyn ItemSink>,
-        memory: Arc<Gauge>,
-    ) -> ValueReader {
-        let unread = match *head {
-            ValueHead::String { bytes } => {
-                Unread::Pages { pages: 0..bytes.div_ceil(PAGE_BYTES), string_bytes: bytes, saved: BTreeSet::new() }
-            }
-            ValueHead::List { nodes } => Unread::Nodes(NodeRuns(vec![NodeRun { at: 0, positions: 0..nodes }])),
-            ValueHead::Array { .. } => Unread::Elements(UnreadIndexes::all()),
-            ValueHead::Stream { .. } => match entry.view().downcast_large::<Stream>().entries.last_block_id() {
-                Some(last) => Unread::Blocks { first: StreamId::MIN, last, saved: BTreeSet::new() },
-                None => Unread::Nothing,
-            },
-            ValueHead::Set { .. } | ValueHead::Zset { .. } | ValueHead::Hash { .. } => {
-                Unread::Members { cursor: 0, saved: BTreeSet::new() }
-            }
-        };
-        let groups = |filter| StreamSection::Groups(GroupReader::new(filter));
-        let sections = match (head, order) {
-            (ValueHead::Stream { consumers, .. }, StreamOrder::BlocksFirst) => {
-                let active_times = (*consumers > 0).then(|| groups(PartFilter::WithoutPending));
-                let (start, counters) = (StreamSection::Start, StreamSection::Counters);
-                active_times
-                    .into_iter()
-                    .chain([start, StreamSection::Blocks, counters, groups(PartFilter::All)])
-                    .collect()
-            }
-            (ValueHead::Stream { .. }, StreamOrder::GroupsFirst) => {
-                [groups(PartFilter::All), StreamSection::Blocks].into()
-            }
-            _ => VecDeque::new(),
-        };
+    /// Begins to read the value of `entry`, which has these `items`. `memory` counts the bytes that writers allocate for
+    /// the reader when they change the value.
+    pub fn new(entry: &mut Entry, items: UnreadItems, sink: Arc<dyn ItemSink>, memory: Arc<Gauge>) -> ValueReader {
+        let UnreadItems { unread, sections } = items;
         let reading = Arc::new(Mutex::new(Reading { unread, sections, debt_bytes: 0, sink, memory }));
         if let Some(readers) = Readers::of(entry) {
             let list = readers.0.get_or_insert_default();
@@ -276,7 +233,9 @@ impl ValueReader {
 
     /// Returns the bytes that a writer must read before it changes the value.
     pub fn debt_bytes(&self) -> usize {
-        self.0.lock().debt_bytes
+        let reading = self.0.lock();
+        // After a change, a snapshot has its own copy of the changed part. So writers must help to end the reading.
+        if let Unread::Snapshot(_) = reading.unread { PAGE_BYTES } else { reading.debt_bytes }
     }
 
     /// Reads about `bytes` of items from the value. `entry` is the current entry of the key. Returns true if all items
@@ -287,6 +246,7 @@ impl ValueReader {
             // After the last node of a list was read, the list may have become a packed list.
             Unread::Nothing if reading.sections.is_empty() => true,
             Unread::Nodes(runs) if runs.0.is_empty() => true,
+            Unread::Snapshot(_) => true,
             Unread::Pages { string_bytes, .. } => {
                 entry.view().is_string() && entry.view().value().len() >= *string_bytes
             }
@@ -424,6 +384,10 @@ impl Reading {
                 }
                 *cursor != 0
             }
+            Unread::Snapshot(snapshot) => {
+                bytes = PAGE_BYTES;
+                snapshot.read_next(&mut |item| sink.append(&[item]))
+            }
             Unread::Blocks { .. } | Unread::Nothing => return self.read_next_of_stream(entry.downcast_large()),
         };
         if !has_more {
@@ -446,7 +410,8 @@ impl<'a> Table<'a> {
         match entry.value_type() {
             ValueType::Set => Table::Set(entry.downcast_large()),
             ValueType::Zset => Table::Zset(entry.downcast_large()),
-            _ => Table::Hash(entry.downcast_large()),
+            ValueType::Hash => Table::Hash(entry.downcast_large()),
+            other => unreachable!("{other:?} has no members"),
         }
     }
 
@@ -518,7 +483,7 @@ type ReaderList = SmallVec<[Weak<Mutex<Reading>>; 1]>;
 
 /// The readers of a collection. A copy of the collection has none.
 #[derive(Debug, Default)]
-pub(super) struct Readers(Option<Box<ReaderList>>);
+pub struct Readers(Option<Box<ReaderList>>);
 
 impl Clone for Readers {
     fn clone(&self) -> Readers {
@@ -527,18 +492,9 @@ impl Clone for Readers {
 }
 
 impl Readers {
-    /// Returns `None` if the value is no large collection.
+    /// Returns `None` if the value does not call readers before it changes.
     fn of(entry: &mut Entry) -> Option<&mut Readers> {
-        match entry.view().value_type() {
-            _ if !entry.view().is_large() => None,
-            ValueType::String => None,
-            ValueType::List => Some(&mut entry.downcast_large_mut::<LargeList>().readers),
-            ValueType::Set => Some(&mut entry.downcast_large_mut::<LargeSet>().readers),
-            ValueType::Zset => Some(&mut entry.downcast_large_mut::<LargeZset>().readers),
-            ValueType::Hash => Some(&mut entry.downcast_large_mut::<LargeHash>().readers),
-            ValueType::Stream => Some(&mut entry.downcast_large_mut::<Stream>().entries.readers),
-            ValueType::Array => Some(&mut entry.downcast_large_mut::<Array>().readers),
-        }
+        entry.large_collection_mut()?.readers()
     }
 
     #[inline(always)]

@@ -15,8 +15,8 @@ use crate::persistence::offline_log::{OfflineLog, find_log_directory, lenient_co
 use crate::persistence::snapshot::SnapshotFile;
 use crate::rdb::RdbDialect;
 use crate::scripting::LuaEngine;
-use crate::store::hash::earliest_field_expiry_ms;
 use crate::store::{DbIndex, EntryRef, ValueType};
+use crate::types::features::Feature;
 
 /// Write an RDB file (dump.rdb) that Redis or Valkey can load
 ///
@@ -121,17 +121,17 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
 }
 
 fn unfit_for_valkey(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
-    entry.needs_redis_8().then(|| match (entry.value_type(), quote(entry.key())) {
-        (ValueType::Array, key) => format!("the key {key} in database {db} is an array"),
-        (_, key) => format!("the stream {key} in database {db} has idempotent producers or released entries"),
-    })
+    unfit_for_redis_7(db, entry).filter(|_| Feature::of_entry(entry) != Some(Feature::FieldExpiry))
 }
 
 fn unfit_for_redis_7(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
-    match earliest_field_expiry_ms(entry) {
-        Some(_) => Some(format!("the hash {} in database {db} has fields that expire", quote(entry.key()))),
-        None => unfit_for_valkey(db, entry),
-    }
+    let (feature, key) = (Feature::of_entry(entry)?, quote(entry.key()));
+    Some(match entry.value_type() {
+        ValueType::Hash => format!("the hash {key} in database {db} has fields that expire"),
+        ValueType::Stream => format!("the stream {key} in database {db} has idempotent producers or released entries"),
+        ValueType::Array => format!("the key {key} in database {db} is an array"),
+        _ => format!("the key {key} in database {db} needs {}", feature.servers()),
+    })
 }
 
 /// Adds all slots to the file. If `partial` is true, leaves out damaged slots and returns their problems.

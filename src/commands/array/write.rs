@@ -6,10 +6,10 @@ use super::{Interval, parse_index, parse_position};
 use crate::base::number::parse_i64;
 use crate::engine::messages::notify::ARRAY;
 use crate::execution::{CommandResult, Cx};
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::array::Array;
 use crate::store::{CollectionValue, ValueType};
+use crate::types::features::Feature;
 
 /// Calls `write` with the array, which is created if it is missing. `write` must set `count` elements. Replies with its
 /// result, and sends a keyspace event.

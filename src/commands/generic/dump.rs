@@ -13,11 +13,11 @@ use crate::execution::rebuild_commands::prepare_rebuild_effect;
 use crate::rdb::RdbDialect;
 use crate::rdb::convert::{from_rdb_value, to_rdb_value};
 use crate::rdb::payload::{self, PayloadBuffer, PayloadError};
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::access_clock::ClockFormat;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::lazyfree;
+use crate::types::features::Feature;
 
 const TARGET_EXISTS: ReplyError = ReplyError::new("BUSYKEY Target key name already exists.");
 /// RESTORE accepts strings of this length in a payload, even if `proto-max-bulk-len` is lower. The reason is that such

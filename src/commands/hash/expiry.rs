@@ -11,10 +11,10 @@ use crate::base::number::DecimalText;
 use crate::commands::arguments::{ArgumentReader, parse_integer};
 use crate::engine::{Intent, OnExpired};
 use crate::execution::context::{CommandResult, Cx};
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::hash::{EXPIRY_END_MS, FieldExpiry, HashMut, HashRef};
+use crate::types::features::Feature;
 
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;

@@ -7,13 +7,14 @@ use crate::commands::arguments::{parse_count, parse_integer};
 use crate::execution::context::{CommandResult, Cx};
 use crate::execution::replication::copy_check;
 use crate::rdb::convert::to_rdb_value;
-use crate::rdb::value::encoded_bytes;
 use crate::resp::ReplyError;
 use crate::store::entry_table::CURSOR_END;
 use crate::store::member_table::{MemberTable, TableItem};
 use crate::store::set::SetRef;
 use crate::store::slot::NO_EXPIRY_MS;
-use crate::store::{DbIndex, Entry, EntryRef, StringEncoding, ValueType, digest, redis_digest};
+use crate::store::{DbIndex, Entry, EntryRef, StringEncoding, ValueType};
+use crate::types::rdb::value::encoded_bytes;
+use crate::types::{digest, redis_digest};
 
 /// Calls `read` with the entry of `key`, even if it has expired. Fails if there is no entry, or its slot is refused.
 fn with_entry<R>(cx: &mut Cx<'_>, key: &[u8], read: impl FnOnce(EntryRef<'_>) -> R) -> Result<R, ReplyError> {

@@ -23,11 +23,11 @@ use crate::execution::context::{CommandResult, Cx};
 use crate::execution::registry;
 use crate::metrics::rates::RateMetric;
 use crate::metrics::slow_log::LogKind;
-use crate::replication::features::Feature;
 use crate::replication::link_to_primary::{LinkFault, LinkState, ReplicaStatus};
 use crate::store::DbIndex;
 use crate::store::key_counts::DbCounts;
 use crate::store::lazyfree::LAZYFREE_QUEUE;
+use crate::types::features::Feature;
 
 /// Maximum number of refused (damaged) slots that INFO lists with their reasons.
 const REFUSED_SLOTS_SHOWN_MAX: usize = 32;

@@ -10,8 +10,8 @@
 
 use crate::base::number::DecimalText;
 use crate::execution::Cx;
-use crate::execution::rebuild_commands::emit_consumer_times;
 use crate::store::stream::{ConsumerGroup, ConsumerTimes, StreamId, StreamIdText};
+use crate::types::stream::emit_consumer_times;
 
 /// Maximum number of IDs in one effect.
 const IDS_PER_EFFECT_MAX: usize = 500;

@@ -10,10 +10,10 @@ use crate::base::number::DecimalText;
 use crate::commands::arguments::parse_integer;
 use crate::execution::effects::reserve_log_space;
 use crate::execution::{CommandResult, Cx};
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::stream::{COUNT_MAX, ProducerLimits, Producers, Stream, StreamId};
+use crate::types::features::Feature;
 
 /// The name of a producer, and its token for one entry.
 #[derive(Clone, Copy)]

@@ -5,10 +5,10 @@ use super::parse;
 use crate::base::number::parse_i64;
 use crate::commands::arguments::parse_integer;
 use crate::execution::{CommandResult, Cx};
-use crate::replication::features::Feature;
 use crate::resp::ReplyError;
 use crate::store::ValueType;
 use crate::store::stream::{COUNT_MAX, ConsumerGroup, PendingEntry, StreamEntries, StreamId};
+use crate::types::features::Feature;
 
 /// What happens to the number of deliveries.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use crate::store::{CollectionValue, Entry, EntryRef, ValueType};
 
 /// Returns the entry, or an error if its type is not `value_type`.
 fn of_type(entry: EntryRef<'_>, value_type: ValueType) -> Result<EntryRef<'_>, ReplyError> {
-    if entry.value_type() == value_type { Ok(entry) } else { Err(ReplyError::WrongType) }
+    if entry.has_type(value_type) { Ok(entry) } else { Err(ReplyError::WrongType) }
 }
 
 impl CommandKeyspace<'_> {

@@ -285,7 +285,7 @@ impl DueKeys {
         }
         let next_ms = entry.next_expiry_ms();
         if next_ms < now_ms {
-            let is_stream = entry.value_type() == ValueType::Stream;
+            let is_stream = entry.has_type(ValueType::Stream);
             if is_stream { &mut self.with_producers } else { &mut self.with_fields }.push(entry.key().to_vec());
         }
         next_ms

@@ -18,9 +18,9 @@ use crate::base::clock;
 use crate::engine::clients::ClientHandle;
 use crate::engine::{Engine, Session};
 use crate::log::replication::NewerWrites;
-use crate::replication::features::{Feature, Features};
 use crate::replication::replica_options::ReplicaOptions;
 use crate::resp::ReplyError;
+use crate::types::features::{Feature, Features};
 
 /// For this time after a refused full sync, no other one begins for a replica that lacks the same feature.
 const REFUSAL_MS: u64 = 3000;

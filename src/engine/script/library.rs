@@ -14,7 +14,7 @@ use super::interface::{CodeKind, Isolation, ScriptEngine};
 use super::library_file::LibraryFile;
 use super::registry::next_id;
 use crate::log::storage::Storage;
-use crate::replication::features::Feature;
+use crate::types::features::Feature;
 
 #[derive(Debug)]
 pub struct Function {

@@ -16,8 +16,8 @@ use crate::engine::Engine;
 use crate::engine::clients::Peer;
 use crate::engine::replication::Replica;
 use crate::net::socket::connect_from;
-use crate::replication::features::{Feature, Features};
 use crate::resp::write_command;
+use crate::types::features::{Feature, Features};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const REPLY_BYTES_MAX: u64 = 4096;

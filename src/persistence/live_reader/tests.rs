@@ -17,8 +17,9 @@ use crate::persistence::live_slots::EngineSlots;
 use crate::persistence::snapshot::SnapshotWriter;
 use crate::persistence::{import, live_snapshot};
 use crate::rdb::RdbDialect;
+use crate::store::ValueType;
 use crate::store::stream::{PendingEntry, Stream, StreamId};
-use crate::store::{ValueType, digest};
+use crate::types::digest;
 
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;

@@ -26,9 +26,9 @@ use crate::persistence::slot_history::LogHistory;
 use crate::persistence::snapshot::{self, SnapshotStats, SnapshotWriter};
 use crate::persistence::{live_snapshot, log_snapshot, restore};
 use crate::rdb::RdbWriteOptions;
-use crate::replication::features::Feature;
 use crate::replication::primary::SyncMethod;
 use crate::store::DbIndex;
+use crate::types::features::Feature;
 
 /// Replicas are notified after this many new bytes.
 const STEP_BYTES: u64 = 256 << 10;

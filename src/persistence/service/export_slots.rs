@@ -11,13 +11,14 @@ use crate::base::slot_set::SlotSet;
 use crate::base::{clock, directory};
 use crate::engine::propagation::feeds::FullSyncStart;
 use crate::engine::replication::replication_stream::ReplicationCursor;
-use crate::execution::rebuild_commands::{emit_end, emit_items, emit_rebuild_commands, emit_start};
 use crate::execution::slot_filter::write_select;
 use crate::persistence::live_reader::{KeyEncoder, LiveReader};
 use crate::persistence::pacer::{CpuShare, CpuSharePacer};
 use crate::resp::write_command;
-use crate::store::value_reader::{Item, LargeKey, StreamOrder};
+use crate::store::value_reader::Item;
 use crate::store::{DbIndex, EntryRef};
+use crate::types::rebuild::emit_rebuild_commands;
+use crate::types::{Form, LargeKey};
 
 /// CPU share of the export, in percent. The pauses let a worker on the same core run. With a lower share, the target waits for keys.
 const EXPORT_PERCENT: u64 = 75;
@@ -45,20 +46,20 @@ impl KeyEncoder for CommandEncoder {
         entries.iter().for_each(|entry| emit_rebuild_commands(*entry, entry.key(), &mut append));
     }
 
-    fn stream_order(&self) -> StreamOrder {
-        StreamOrder::GroupsFirst
+    fn form(&self) -> Form {
+        Form::Commands
     }
 
     fn start(&self, key: &LargeKey, _item_bytes: u64, out: &mut Vec<u8>) {
-        emit_start(key, &mut self.appender(key.db, out));
+        key.emit_start(self.appender(key.db, out));
     }
 
     fn items(&self, key: &LargeKey, items: &[Item<'_>], out: &mut Vec<u8>) {
-        emit_items(&key.key, items, &mut self.appender(key.db, out));
+        key.emit_items(items, self.appender(key.db, out));
     }
 
     fn end(&self, key: &LargeKey, out: &mut Vec<u8>) {
-        emit_end(key, &mut self.appender(key.db, out));
+        key.emit_end(self.appender(key.db, out));
     }
 }
 

@@ -18,8 +18,9 @@ use crate::log::journal::Journal;
 use crate::log::journal_health::JournalError;
 use crate::log::transaction::{self, TransactionBuffer};
 use crate::persistence::slot_loader;
+use crate::store::DbIndex;
 use crate::store::entry_table::CURSOR_END;
-use crate::store::{DbIndex, digest};
+use crate::types::digest;
 
 /// A sequence number for each slot that has changes.
 pub type SlotPositions = BTreeMap<SlotId, u64>;

@@ -25,7 +25,7 @@ use crate::log::fsync::FsyncPolicy;
 use crate::log::journal_health::JournalState;
 use crate::log::simulated_disk::{DiskOperation, SimulatedDisk};
 use crate::log::tablespace::TablespaceVersion;
-use crate::store::digest;
+use crate::types::digest;
 
 /// The content of the disk after a crash at some moment, and the changes that may be on this disk.
 pub struct CrashImage {

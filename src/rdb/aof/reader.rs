@@ -13,10 +13,10 @@ use std::fmt;
 use std::io::Read;
 
 use crate::base::number::parse_i64;
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::{RdbError, RdbFault};
-use crate::rdb::format::FILE_NAMES;
 use crate::rdb::{RdbEvent, RdbReadOptions, RdbReader};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::format::FILE_NAMES;
 
 /// Maximum length of a number: 19 digits and a sign.
 const NUMBER_BYTES_MAX: usize = 20;

@@ -83,6 +83,10 @@ unsafe impl LargeCollection for Array {
         size_of::<Array>() + self.leaf_bytes + self.others.len() * TREE_ENTRY_BYTES
     }
 
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.readers)
+    }
+
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         let mut copy = self.clone();
         // The copies of the leaves have no spare capacity.

@@ -83,6 +83,10 @@ unsafe impl LargeCollection for TestCollection {
         size_of::<TestCollection>() + self.0.capacity() * size_of::<u64>()
     }
 
+    fn readers(&mut self) -> Option<&mut crate::store::value_reader::Readers> {
+        None
+    }
+
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(TestCollection(self.0.clone()))
     }

@@ -48,6 +48,10 @@ unsafe impl LargeCollection for LargeHash {
         size_of::<LargeHash>() + self.fields.memory_bytes() + self.pair_bytes + order_bytes
     }
 
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.readers)
+    }
+
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
     }

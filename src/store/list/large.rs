@@ -671,6 +671,10 @@ unsafe impl LargeCollection for LargeList {
             + self.chunks.len() * size_of::<Chunk>()
     }
 
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.readers)
+    }
+
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {
         Box::new(self.clone())
     }

@@ -12,6 +12,7 @@ use crate::base::relocator::Relocator;
 use crate::store::collection::PrefetchHint;
 use crate::store::defrag::{DefragCursor, NestedCursor, TreeCursor};
 use crate::store::lazyfree::LAZYFREE_QUEUE;
+use crate::store::value_reader::Readers;
 use crate::store::{LargeCollection, ValueType};
 
 /// Groups of at least this size are freed in the background.
@@ -49,6 +50,10 @@ unsafe impl LargeCollection for Stream {
     fn memory_bytes(&self) -> usize {
         let producers_bytes = self.producers.as_deref().map_or(0, Producers::memory_bytes);
         size_of::<Stream>() + self.entries.memory_bytes() + self.groups_bytes + producers_bytes
+    }
+
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.entries.readers)
     }
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {

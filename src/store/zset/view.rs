@@ -14,6 +14,7 @@ use crate::store::collection::PrefetchHint;
 use crate::store::defrag::DefragCursor;
 use crate::store::encoding_limits::PackedLimits;
 use crate::store::listpack::{self, BYTES_MAX, ElementText, Listpack};
+use crate::store::value_reader::Readers;
 use crate::store::{CollectionValue, Encoding, Entry, EntryRef, LargeCollection, ValueType};
 
 // SAFETY: no other type returns `ValueType::Zset`.
@@ -32,6 +33,10 @@ unsafe impl LargeCollection for LargeZset {
 
     fn memory_bytes(&self) -> usize {
         LargeZset::memory_bytes(self)
+    }
+
+    fn readers(&mut self) -> Option<&mut Readers> {
+        Some(&mut self.readers)
     }
 
     fn clone_boxed(&self) -> Box<dyn LargeCollection> {

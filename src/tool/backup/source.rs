@@ -15,8 +15,8 @@ use crate::base::slot_set::SlotSet;
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::engine::script::flags::parse_library_header;
 use crate::rdb::{CLUSTER_ASM_TASK, RdbEvent, RdbReadOptions, RdbReader, RdbValue, SavedKey};
-use crate::replication::features::Feature;
 use crate::tool::ToolStatus;
+use crate::types::features::Feature;
 
 /// The list of nodes in a backup of redis-cli.
 const NODES_FILE_NAME: &str = "nodes.json";

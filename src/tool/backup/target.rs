@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use redis_protocol::resp2::types::Resp2Frame;
 
 use crate::config::Config;
-use crate::execution::rebuild_commands::{emit_rebuild_commands, emit_string_in_parts};
 use crate::execution::registry;
 use crate::execution::spec::WRITE;
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::{RdbValue, SavedKey};
 use crate::store::EntryRef;
 use crate::tool::cluster::client::Client;
+use crate::types::rebuild::{emit_rebuild_commands, emit_string_in_parts};
 
 const REQUEST_DIRECTIVE: &str = "client-query-buffer-limit";
 const ARGUMENT_DIRECTIVE: &str = "proto-max-bulk-len";

@@ -6,7 +6,7 @@ use super::Credentials;
 use super::client::{Client, in_parallel, split_address};
 use crate::base::key_slot::SlotId;
 use crate::base::slot_set::SlotSet;
-use crate::replication::features::Feature;
+use crate::types::features::Feature;
 
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 

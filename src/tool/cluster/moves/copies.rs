@@ -9,7 +9,7 @@ use crate::base::directory;
 use crate::rdb::convert::from_rdb_value;
 use crate::rdb::payload::{self, PayloadBuffer};
 use crate::resp::write_command;
-use crate::store::digest;
+use crate::types::digest;
 
 /// Name of a file in the working directory. It has a SELECT and a RESTORE for each discarded copy.
 pub const COPIES_FILE: &str = "discarded-copies.aof";

@@ -18,7 +18,7 @@
 //!     [last active time: 8 bytes, all bits set for never]                                     from type 21 on
 //!     pending entries: a length, then an id of 16 bytes for each
 //!   [released entries: a length, then an id of 16 bytes for each]                             type 27
-//! [producers: see `stream_producers`]                                                         from type 26 on
+//! [producers: see `producers`]                                                         from type 26 on
 //! ```
 //! Ids of 16 bytes are big-endian. Times are little-endian, in Unix milliseconds. The reader checks everything: it
 //! returns a valid stream or an error.
@@ -31,15 +31,16 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
-use super::{RdbValue, stream_producers};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::{RdbError, RdbFault};
-use crate::rdb::format::opcode;
-use crate::rdb::primitives::RdbEncoder;
+use super::producers;
 use crate::store::CollectionValue;
 use crate::store::stream::{
     COUNT_MAX, ConsumerGroup, ConsumerTimes, GroupPart, PendingEntry, Stream, StreamBlock, StreamEntries, StreamId,
 };
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::format::opcode;
+use crate::types::rdb::primitives::RdbEncoder;
+use crate::types::rdb::value::RdbValue;
 
 pub const LISTPACKS: u8 = 15;
 /// Type byte of the second stream format, which Cairn writes. It adds the counters `entries_added` and `entries_read`.
@@ -106,7 +107,7 @@ pub fn read<'a, R: Read>(
         }
     }
     if type_byte >= LISTPACKS_4 {
-        stream.producers = stream_producers::read(source)?;
+        stream.producers = producers::read(source)?;
     }
     let field = match active_times {
         ActiveTimes::Missing => None,
@@ -267,22 +268,6 @@ fn read_trailing_field<R: Read>(source: &mut ChecksumReader<R>) -> Option<Vec<u8
     source.read_byte().ok().filter(|byte| *byte == opcode::AUX)?;
     source.read_string(&mut bytes).ok().filter(|()| bytes == ACTIVE_TIMES)?;
     source.read_string(&mut bytes).ok().map(|()| bytes)
-}
-
-pub fn type_byte(needs_redis_8: bool) -> u8 {
-    if needs_redis_8 { LISTPACKS_5 } else { LISTPACKS_2 }
-}
-
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
-    let entries = &stream.entries;
-    encoder.write_length(entries.block_count() as u64)?;
-    entries.blocks().try_for_each(|(base, block)| write_block(encoder, base, block))?;
-    write_counters(encoder, entries, stream.groups().len())?;
-    let type_byte = type_byte(stream.needs_redis_8());
-    for (name, group) in stream.groups() {
-        group.parts().try_for_each(|part| write_group_part(encoder, type_byte, name, group, part))?;
-    }
-    if stream.needs_redis_8() { stream_producers::write(encoder, stream.producers.as_deref()) } else { Ok(()) }
 }
 
 pub fn write_block<W: Write>(encoder: &mut RdbEncoder<W>, base: StreamId, block: &StreamBlock) -> io::Result<()> {

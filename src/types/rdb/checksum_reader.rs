@@ -11,10 +11,10 @@ use crate::base::crc64::crc64;
 /// Size of the buffer for files.
 const BUFFER_BYTES: usize = 128 * 1024;
 /// Maximum number of bytes to reserve before a string is read. So a damaged length cannot cause a huge allocation.
-pub(super) const RESERVE_BYTES_MAX: u64 = 1024 * 1024;
+pub(crate) const RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 /// Maximum number of bytes to reserve after the first bytes of a string have arrived. The pages stay unused until they
 /// are written. A buffer that grows would need the old and the new memory at once.
-pub(super) const LATER_RESERVE_BYTES_MAX: u64 = 512 << 20;
+pub(crate) const LATER_RESERVE_BYTES_MAX: u64 = 512 << 20;
 
 pub struct ChecksumReader<R> {
     inner: R,
@@ -29,7 +29,7 @@ pub struct ChecksumReader<R> {
     /// Maximum length of a string.
     string_bytes_max: u64,
     /// Memory for compressed strings.
-    pub(super) compressed_buffer: Vec<u8>,
+    pub(crate) compressed_buffer: Vec<u8>,
 }
 
 impl<R: Read> ChecksumReader<R> {

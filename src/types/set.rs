@@ -4,28 +4,114 @@
 
 use std::io::{self, Read, Write};
 
-use super::{RdbValue, item_count};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::{RdbError, RdbFault};
-use crate::rdb::primitives::RdbEncoder;
+use super::features::Feature;
+use super::kind::visit_parts;
+use super::rdb::format::RdbDialect;
+use super::rdb::value::ValueBuffer;
+use super::rdb::value::{RdbValue, item_count};
+use super::rebuild::Rebuild;
+use super::redis_digest::RedisDigest;
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use crate::base::digest::Digest;
 use crate::store::encoding_limits::EncodingLimits;
 use crate::store::listpack::{self, Listpack};
 use crate::store::set::{LargeSet, SetMut, SetRef, StandaloneSet};
+use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{Encoding, EntryRef, intset};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::primitives::RdbEncoder;
 
 /// Type byte of a set as a list of members.
 pub const MEMBERS: u8 = 2;
 pub const INTSET: u8 = 11;
 pub const LISTPACK: u8 = 20;
 
-pub fn type_byte(entry: EntryRef<'_>) -> u8 {
-    match SetRef::new(entry) {
-        SetRef::Integers(_) => INTSET,
-        SetRef::Packed(_) | SetRef::Large(_) => MEMBERS,
+pub(super) struct SetKind;
+
+impl ValueKind for SetKind {
+    const NAME: &'static str = "set";
+    const RDB_FORMATS: &'static [RdbFormat] = &RdbFormat::builtin([MEMBERS, INTSET, LISTPACK]);
+    const RDB_START: RdbStart = RdbStart::Head;
+
+    /// The number of members.
+    type Head = usize;
+
+    fn encoding_name(entry: EntryRef<'_>) -> &'static str {
+        SetRef::new(entry).encoding_name()
+    }
+
+    fn feature(_: EntryRef<'_>) -> Option<Feature> {
+        None
+    }
+
+    #[inline]
+    fn is_empty(entry: EntryRef<'_>) -> bool {
+        SetRef::new(entry).is_empty()
+    }
+
+    fn digest(entry: EntryRef<'_>, digest: &mut Digest) {
+        digest.combine(SetRef::new(entry).digest());
+    }
+
+    fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
+        digest.add_type(2);
+        SetRef::new(entry).iter().for_each(|member| digest.combine(&member.text()));
+    }
+
+    fn read_rdb<'a, R: Read>(
+        source: &mut ChecksumReader<R>,
+        type_byte: u8,
+        buffer: &'a mut ValueBuffer,
+    ) -> Result<RdbValue<'a>, RdbError> {
+        read(source, type_byte, &buffer.limits, &mut buffer.bytes)
+    }
+
+    fn rdb_type(entry: EntryRef<'_>, _: RdbDialect) -> u8 {
+        match SetRef::new(entry) {
+            SetRef::Integers(_) => INTSET,
+            SetRef::Packed(_) | SetRef::Large(_) => MEMBERS,
+        }
+    }
+
+    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, usize>)) {
+        match (SetRef::new(entry), form) {
+            (SetRef::Large(set), _) => visit_parts(set.len(), set.iter().map(Item::Member), visit),
+            (SetRef::Packed(list), Form::Rdb(_)) => {
+                let count = SetRef::Packed(list).len();
+                visit(Part::Start(&count, 0));
+                list.iter().for_each(|member| visit(Part::Item(&count, Item::Member(&member.text()))));
+                visit(Part::End(&count));
+            }
+            (SetRef::Integers(_), _) | (SetRef::Packed(_), Form::Commands) => visit(Part::Whole(entry)),
+        }
+    }
+
+    fn begin_reading(entry: EntryRef<'_>, _: Form) -> (usize, UnreadItems) {
+        (entry.large_len(), UnreadItems::members())
+    }
+
+    fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, usize>) -> io::Result<()> {
+        match part {
+            Part::Whole(intset) => encoder.write_string(intset.value()),
+            Part::Start(count, _) => encoder.write_length(*count as u64),
+            Part::Item(_, Item::Member(member)) => encoder.write_string(member),
+            Part::Item(..) => unreachable!("a set has no other items"),
+            Part::End(_) => Ok(()),
+        }
+    }
+
+    fn rebuild(part: Part<'_, usize>, out: &mut Rebuild<'_>) {
+        match part {
+            Part::Whole(entry) => out.restore(entry),
+            Part::Item(_, Item::Member(member)) => out.add(b"SADD", &[member]),
+            Part::Item(..) => unreachable!("a set has no other items"),
+            Part::Start(..) | Part::End(_) => {}
+        }
     }
 }
 
-pub fn read<'a, R: Read>(
+fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
     limits: &EncodingLimits,
@@ -72,15 +158,6 @@ fn decode_packed(type_byte: u8, bytes: &[u8]) -> Option<StandaloneSet> {
     let mut seen = LargeSet::default();
     let distinct = list.iter().all(|member| seen.insert(member.text().as_ref()));
     distinct.then(|| StandaloneSet::packed(Encoding::Packed, list.bytes().to_vec()))
-}
-
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
-    let set = SetRef::new(entry);
-    if let SetRef::Integers(_) = set {
-        return encoder.write_string(entry.value());
-    }
-    encoder.write_length(set.len() as u64)?;
-    set.iter().try_for_each(|member| encoder.write_string(member.text().as_ref()))
 }
 
 #[cfg(test)]

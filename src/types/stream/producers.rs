@@ -10,11 +10,11 @@
 
 use std::io::{self, Read, Write};
 
-use super::stream::{read_count, read_id, write_id};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::{RdbError, RdbFault};
-use crate::rdb::primitives::RdbEncoder;
+use super::rdb::{read_count, read_id, write_id};
 use crate::store::stream::{ProducerLimits, Producers};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::primitives::RdbEncoder;
 
 /// Returns `None` if the stream has never used producers. Redis writes this part for each stream.
 pub fn read<R: Read>(source: &mut ChecksumReader<R>) -> Result<Option<Box<Producers>>, RdbError> {

@@ -2,8 +2,9 @@
 
 use std::ops::BitOr;
 
+use super::ValueKind;
+use super::kind::with_kind;
 use crate::store::EntryRef;
-use crate::store::hash::earliest_field_expiry_ms;
 
 /// The file `replication` stores the bit of each variant. So add new variants at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,10 +30,7 @@ impl Feature {
     /// Returns the feature that a server needs to hold this key.
     #[inline]
     pub fn of_entry(entry: EntryRef<'_>) -> Option<Feature> {
-        match entry.needs_redis_8() {
-            true => Some(Feature::Redis8Data),
-            false => earliest_field_expiry_ms(entry).map(|_| Feature::FieldExpiry),
-        }
+        with_kind!(entry.value_type(), Kind => Kind::feature(entry))
     }
 
     /// Returns the feature that a server needs to run this write unchanged, whatever data it writes. A primary of

@@ -10,15 +10,24 @@
 
 use std::io::{self, Read, Write};
 
-use super::{RdbValue, is_empty_packed};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::{RdbError, RdbFault};
-use crate::rdb::primitives::RdbEncoder;
-use crate::rdb::ziplist;
+use super::features::Feature;
+use super::kind::visit_parts;
+use super::rdb::format::RdbDialect;
+use super::rdb::value::ValueBuffer;
+use super::rdb::value::{RdbValue, is_empty_packed};
+use super::rebuild::Rebuild;
+use super::redis_digest::RedisDigest;
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use crate::base::digest::Digest;
 use crate::store::EntryRef;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::list::{ListBuilder, ListNode, ListRef, NodeContent};
+use crate::store::list::{LargeList, ListBuilder, ListNode, ListRef, NodeContent};
 use crate::store::listpack::Listpack;
+use crate::store::value_reader::{Item, UnreadItems};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::{RdbError, RdbFault};
+use crate::types::rdb::primitives::RdbEncoder;
+use crate::types::rdb::ziplist;
 
 pub const ELEMENTS: u8 = 1;
 pub const ZIPLIST: u8 = 10;
@@ -30,7 +39,92 @@ const PACKED: u64 = 2;
 
 const DAMAGED: &str = "an invalid list";
 
-pub fn read<'a, R: Read>(
+pub(super) struct ListKind;
+
+impl ValueKind for ListKind {
+    const NAME: &'static str = "list";
+    const RDB_FORMATS: &'static [RdbFormat] = &RdbFormat::builtin([ELEMENTS, ZIPLIST, ZIPLISTS, NODES]);
+    const RDB_START: RdbStart = RdbStart::Head;
+
+    /// The number of nodes.
+    type Head = usize;
+
+    fn encoding_name(entry: EntryRef<'_>) -> &'static str {
+        if entry.is_large() { "quicklist" } else { "listpack" }
+    }
+
+    fn feature(_: EntryRef<'_>) -> Option<Feature> {
+        None
+    }
+
+    #[inline]
+    fn is_empty(entry: EntryRef<'_>) -> bool {
+        if entry.is_large() { entry.large_collection().is_empty() } else { Listpack::new(entry.value()).is_empty() }
+    }
+
+    fn digest(entry: EntryRef<'_>, digest: &mut Digest) {
+        ListRef::new(entry).range(0, usize::MAX, |element| digest.add(&element.text()));
+    }
+
+    fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
+        digest.add_type(1);
+        ListRef::new(entry).range(0, usize::MAX, |element| digest.add(&element.text()));
+    }
+
+    fn read_rdb<'a, R: Read>(
+        source: &mut ChecksumReader<R>,
+        type_byte: u8,
+        buffer: &'a mut ValueBuffer,
+    ) -> Result<RdbValue<'a>, RdbError> {
+        read(source, type_byte, &mut buffer.bytes, &buffer.limits)
+    }
+
+    fn rdb_type(_: EntryRef<'_>, _: RdbDialect) -> u8 {
+        NODES
+    }
+
+    fn for_each_part(entry: EntryRef<'_>, _: Form, mut visit: impl FnMut(Part<'_, usize>)) {
+        match ListRef::new(entry) {
+            ListRef::Packed(_) => visit(Part::Whole(entry)),
+            ListRef::Large(list) => visit_parts(list.node_count(), list.nodes().map(Item::Node), visit),
+        }
+    }
+
+    fn begin_reading(entry: EntryRef<'_>, _: Form) -> (usize, UnreadItems) {
+        let nodes = entry.downcast_large::<LargeList>().node_count();
+        (nodes, UnreadItems::nodes(nodes))
+    }
+
+    fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, usize>) -> io::Result<()> {
+        match part {
+            Part::Whole(entry) => {
+                encoder.write_length(1)?;
+                encoder.write_length(PACKED)?;
+                encoder.write_string(&Listpack::new(entry.value()).framed())
+            }
+            Part::Start(nodes, _) => encoder.write_length(*nodes as u64),
+            Part::Item(_, Item::Node(node)) => write_node(encoder, node),
+            Part::Item(..) => unreachable!("a list has no other items"),
+            Part::End(_) => Ok(()),
+        }
+    }
+
+    fn rebuild(part: Part<'_, usize>, out: &mut Rebuild<'_>) {
+        match part {
+            Part::Whole(entry) => out.restore(entry),
+            Part::Item(_, Item::Node(node)) => {
+                node.content().visit(0, |element| {
+                    out.add(b"RPUSH", &[&element.text()]);
+                    true
+                });
+            }
+            Part::Item(..) => unreachable!("a list has no other items"),
+            Part::Start(..) | Part::End(_) => {}
+        }
+    }
+}
+
+fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
     bytes: &mut Vec<u8>,
@@ -68,21 +162,7 @@ pub fn read<'a, R: Read>(
     builder.finish().map(RdbValue::Decoded).ok_or_else(|| source.error(RdbFault::Empty))
 }
 
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
-    match ListRef::new(entry) {
-        ListRef::Packed(list) => {
-            encoder.write_length(1)?;
-            encoder.write_length(PACKED)?;
-            encoder.write_string(&list.framed())
-        }
-        ListRef::Large(list) => {
-            encoder.write_length(list.node_count() as u64)?;
-            list.nodes().try_for_each(|node| write_node(encoder, node))
-        }
-    }
-}
-
-pub fn write_node<W: Write>(encoder: &mut RdbEncoder<W>, node: &ListNode) -> io::Result<()> {
+fn write_node<W: Write>(encoder: &mut RdbEncoder<W>, node: &ListNode) -> io::Result<()> {
     match node.content() {
         NodeContent::Plain(bytes) => {
             encoder.write_length(PLAIN)?;

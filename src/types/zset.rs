@@ -10,15 +10,25 @@
 
 use std::io::{self, Read, Write};
 
-use super::{RdbValue, item_count, packed_error};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::RdbError;
-use crate::rdb::primitives::RdbEncoder;
-use crate::rdb::ziplist;
+use super::features::Feature;
+use super::kind::visit_parts;
+use super::rdb::format::RdbDialect;
+use super::rdb::value::ValueBuffer;
+use super::rdb::value::{RdbValue, item_count, packed_error};
+use super::rebuild::Rebuild;
+use super::redis_digest::RedisDigest;
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use crate::base::digest::Digest;
+use crate::base::number::{format_double, format_double_with_limit};
 use crate::store::encoding_limits::PackedLimits;
-use crate::store::listpack::Element;
+use crate::store::listpack::{Element, Listpack};
+use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::zset::{ZsetBuilder, ZsetRef, packed};
 use crate::store::{CollectionValue, EntryRef};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::RdbError;
+use crate::types::rdb::primitives::RdbEncoder;
+use crate::types::rdb::ziplist;
 
 pub const TEXT_SCORES: u8 = 3;
 pub const PAIRS: u8 = 5;
@@ -27,7 +37,98 @@ pub const LISTPACK: u8 = 17;
 
 const DAMAGED: &str = "an invalid sorted set";
 
-pub fn read<'a, R: Read>(
+pub(super) struct ZsetKind;
+
+impl ValueKind for ZsetKind {
+    const NAME: &'static str = "zset";
+    const RDB_FORMATS: &'static [RdbFormat] = &RdbFormat::builtin([TEXT_SCORES, PAIRS, ZIPLIST, LISTPACK]);
+    const RDB_START: RdbStart = RdbStart::Head;
+
+    /// The number of members.
+    type Head = usize;
+
+    fn encoding_name(entry: EntryRef<'_>) -> &'static str {
+        if entry.is_large() { "skiplist" } else { "listpack" }
+    }
+
+    fn feature(_: EntryRef<'_>) -> Option<Feature> {
+        None
+    }
+
+    #[inline]
+    fn is_empty(entry: EntryRef<'_>) -> bool {
+        if entry.is_large() { entry.large_collection().is_empty() } else { Listpack::new(entry.value()).is_empty() }
+    }
+
+    fn digest(entry: EntryRef<'_>, digest: &mut Digest) {
+        let zset = ZsetRef::new(entry);
+        digest.add_number(zset.len());
+        for (member, score) in zset.iter() {
+            digest.add(&member);
+            digest.add_number(score.to_bits());
+        }
+    }
+
+    fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
+        digest.add_type(3);
+        for (member, score) in ZsetRef::new(entry).iter() {
+            // Unlike in replies, 1000000000 is written as 1e+9.
+            digest.combine_pair(&member, format_double_with_limit(score, 0.0).as_bytes());
+        }
+    }
+
+    fn read_rdb<'a, R: Read>(
+        source: &mut ChecksumReader<R>,
+        type_byte: u8,
+        buffer: &'a mut ValueBuffer,
+    ) -> Result<RdbValue<'a>, RdbError> {
+        read(source, type_byte, &mut buffer.bytes, buffer.limits.zset)
+    }
+
+    fn rdb_type(entry: EntryRef<'_>, _: RdbDialect) -> u8 {
+        if entry.is_large() { PAIRS } else { LISTPACK }
+    }
+
+    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, usize>)) {
+        let ZsetRef::Large(zset) = ZsetRef::new(entry) else { return visit(Part::Whole(entry)) };
+        let members = zset.range(0..zset.len() as u64, form != Form::Commands);
+        visit_parts(zset.len(), members.map(|(score, member)| Item::ScoredMember(member, score)), visit);
+    }
+
+    fn begin_reading(entry: EntryRef<'_>, _: Form) -> (usize, UnreadItems) {
+        (entry.large_len(), UnreadItems::members())
+    }
+
+    fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, usize>) -> io::Result<()> {
+        match part {
+            Part::Whole(entry) => encoder.write_string(&Listpack::new(entry.value()).framed()),
+            Part::Start(count, _) => encoder.write_length(*count as u64),
+            Part::Item(_, Item::ScoredMember(member, score)) => {
+                encoder.write_string(member)?;
+                encoder.out.write_all(&score.to_le_bytes())
+            }
+            Part::Item(..) => unreachable!("a sorted set has no other items"),
+            Part::End(_) => Ok(()),
+        }
+    }
+
+    fn rebuild(part: Part<'_, usize>, out: &mut Rebuild<'_>) {
+        match part {
+            Part::Whole(entry) => out.restore(entry),
+            // A sorted set drops the sign of the score -0 while it is still small.
+            Part::Item(_, Item::ScoredMember(member, score)) if score == 0.0 && score.is_sign_negative() => {
+                out.emit_later(&[b"ZADD", out.key, b"-0", member]);
+            }
+            Part::Item(_, Item::ScoredMember(member, score)) => {
+                out.add(b"ZADD", &[format_double(score).as_bytes(), member])
+            }
+            Part::Item(..) => unreachable!("a sorted set has no other items"),
+            Part::Start(..) | Part::End(_) => {}
+        }
+    }
+}
+
+fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
     bytes: &mut Vec<u8>,
@@ -94,28 +195,6 @@ fn from_elements(elements: &[Element<'_>], limits: PackedLimits) -> Option<Colle
 fn finish_zset(builder: ZsetBuilder, limits: PackedLimits) -> Option<CollectionValue> {
     let sorted = builder.finish();
     (!sorted.is_empty()).then(|| sorted.into_value(limits))
-}
-
-/// Returns the type byte for writing the sorted set.
-pub fn type_byte(entry: EntryRef<'_>) -> u8 {
-    match ZsetRef::new(entry) {
-        ZsetRef::Packed(_) => LISTPACK,
-        ZsetRef::Large(_) => PAIRS,
-    }
-}
-
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
-    let zset = ZsetRef::new(entry);
-    if let ZsetRef::Packed(list) = zset {
-        return encoder.write_string(&list.framed());
-    }
-    encoder.write_length(zset.len())?;
-    zset.range(0..zset.len(), true).try_for_each(|(member, score)| write_member(encoder, &member, score))
-}
-
-pub fn write_member<W: Write>(encoder: &mut RdbEncoder<W>, member: &[u8], score: f64) -> io::Result<()> {
-    encoder.write_string(member)?;
-    encoder.out.write_all(&score.to_le_bytes())
 }
 
 #[cfg(test)]

@@ -20,17 +20,27 @@
 
 use std::io::{self, Read, Write};
 
-use super::{RdbValue, item_count, packed_error};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::RdbError;
-use crate::rdb::format::RdbDialect;
-use crate::rdb::primitives::RdbEncoder;
-use crate::rdb::ziplist;
+use super::features::Feature;
+use super::rdb::format::RdbDialect;
+use super::rdb::value::ValueBuffer;
+use super::rdb::value::{RdbValue, item_count, packed_error};
+use super::rebuild::Rebuild;
+use super::redis_digest::RedisDigest;
+use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
+use crate::base::digest::Digest;
+use crate::base::number::DecimalText;
 use crate::store::encoding_limits::PackedLimits;
-use crate::store::hash::{EXPIRY_END_MS, HashBuilder, HashField, HashRef, from_listpack};
+use crate::store::hash::{
+    EXPIRY_END_MS, FieldRef, HashBuilder, HashField, HashRef, earliest_field_expiry_ms, from_listpack,
+};
 use crate::store::listpack::edit;
 use crate::store::listpack::{Element, Listpack};
+use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{CollectionValue, Encoding, EntryRef};
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::RdbError;
+use crate::types::rdb::primitives::RdbEncoder;
+use crate::types::rdb::ziplist;
 
 pub const PAIRS: u8 = 4;
 pub const ZIPMAP: u8 = 9;
@@ -44,7 +54,133 @@ pub const EXPIRING_LISTPACK: u8 = 25;
 
 const DAMAGED: &str = "an invalid hash";
 
-pub fn read<'a, R: Read>(
+pub(super) struct HashHead {
+    fields: usize,
+    earliest_expiry_ms: Option<u64>,
+}
+
+impl HashHead {
+    fn of(hash: HashRef<'_>) -> HashHead {
+        HashHead { fields: hash.len(), earliest_expiry_ms: hash.earliest_expiry_ms() }
+    }
+}
+
+pub(super) struct HashKind;
+
+impl ValueKind for HashKind {
+    const NAME: &'static str = "hash";
+    const RDB_FORMATS: &'static [RdbFormat] = &RdbFormat::builtin([
+        PAIRS,
+        ZIPMAP,
+        ZIPLIST,
+        LISTPACK,
+        EXPIRING_PRE_GA,
+        EXPIRING_LISTPACK_PRE_GA,
+        EXPIRING,
+        EXPIRING_LISTPACK,
+    ]);
+    const RDB_START: RdbStart = RdbStart::Head;
+
+    type Head = HashHead;
+
+    fn encoding_name(entry: EntryRef<'_>) -> &'static str {
+        match entry.collection_encoding() {
+            Encoding::Packed => "listpack",
+            Encoding::PackedAlternative => "listpackex",
+            Encoding::Large => "hashtable",
+        }
+    }
+
+    fn feature(entry: EntryRef<'_>) -> Option<Feature> {
+        earliest_field_expiry_ms(entry).map(|_| Feature::FieldExpiry)
+    }
+
+    #[inline]
+    fn is_empty(entry: EntryRef<'_>) -> bool {
+        if entry.is_large() { entry.large_collection().is_empty() } else { Listpack::new(entry.value()).is_empty() }
+    }
+
+    fn digest(entry: EntryRef<'_>, digest: &mut Digest) {
+        HashRef::new(entry).for_each(|field| {
+            let mut of_field = Digest::default();
+            of_field.add(&field.name.text());
+            of_field.add(&field.value.text());
+            of_field.add_number(field.expiry_ms.unwrap_or(u64::MAX));
+            digest.combine(of_field);
+        });
+    }
+
+    fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
+        digest.add_type(4);
+        HashRef::new(entry).for_each(|field| digest.combine_pair(&field.name.text(), &field.value.text()));
+    }
+
+    fn read_rdb<'a, R: Read>(
+        source: &mut ChecksumReader<R>,
+        type_byte: u8,
+        buffer: &'a mut ValueBuffer,
+    ) -> Result<RdbValue<'a>, RdbError> {
+        read(source, type_byte, buffer.dialect, &mut buffer.bytes, buffer.limits.hash)
+    }
+
+    fn rdb_type(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
+        match (earliest_field_expiry_ms(entry), entry.is_large(), dialect) {
+            (None, false, _) => LISTPACK,
+            (None, true, _) => PAIRS,
+            (Some(_), _, RdbDialect::Valkey) => EXPIRING_VALKEY,
+            (Some(_), false, RdbDialect::Redis) => EXPIRING_LISTPACK,
+            (Some(_), true, RdbDialect::Redis) => EXPIRING,
+        }
+    }
+
+    fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, HashHead>)) {
+        if !is_encoded_by_field(entry, form) {
+            return visit(Part::Whole(entry));
+        }
+        let hash = HashRef::new(entry);
+        let head = HashHead::of(hash);
+        visit(Part::Start(&head, 0));
+        hash.for_each(|HashField { name, value, expiry_ms, .. }| {
+            visit(Part::Item(&head, Item::Field(FieldRef { name: &name.text(), value: &value.text(), expiry_ms })));
+        });
+        visit(Part::End(&head));
+    }
+
+    fn begin_reading(entry: EntryRef<'_>, _: Form) -> (HashHead, UnreadItems) {
+        (HashHead::of(HashRef::new(entry)), UnreadItems::members())
+    }
+
+    fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, HashHead>) -> io::Result<()> {
+        match part {
+            Part::Whole(entry) => write_packed(encoder, entry),
+            Part::Start(head, _) => {
+                if let (Some(earliest_ms), RdbDialect::Redis) = (head.earliest_expiry_ms, encoder.dialect) {
+                    encoder.out.write_all(&earliest_ms.to_le_bytes())?;
+                }
+                encoder.write_length(head.fields as u64)
+            }
+            Part::Item(head, Item::Field(field)) => write_field(encoder, field, head.earliest_expiry_ms),
+            Part::Item(..) => unreachable!("a hash has no other items"),
+            Part::End(_) => Ok(()),
+        }
+    }
+
+    fn rebuild(part: Part<'_, HashHead>, out: &mut Rebuild<'_>) {
+        match part {
+            Part::Whole(entry) => out.restore(entry),
+            Part::Item(_, Item::Field(field)) => {
+                out.add(b"HSET", &[field.name, field.value]);
+                if let Some(expiry) = field.expiry_ms.map(|expiry_ms| DecimalText::new(expiry_ms as i64)) {
+                    out.emit_later(&[b"HPEXPIREAT", out.key, expiry.as_bytes(), b"FIELDS", b"1", field.name]);
+                }
+            }
+            Part::Item(..) => unreachable!("a hash has no other items"),
+            Part::Start(..) | Part::End(_) => {}
+        }
+    }
+}
+
+fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
     dialect: RdbDialect,
@@ -161,42 +297,15 @@ fn zipmap_fields(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     (rest.len() == 1 && counted).then_some(texts)
 }
 
-/// Returns the type byte for writing the hash.
-pub fn type_byte(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
-    let is_expiring = HashRef::new(entry).earliest_expiry_ms().is_some();
-    match (is_expiring, is_written_by_field(entry, is_expiring, dialect)) {
-        (_, true) => large_type_byte(is_expiring, dialect),
-        (false, false) => LISTPACK,
-        (true, false) => EXPIRING_LISTPACK,
-    }
+/// Returns false if the hash is encoded as a whole. Valkey has no listpack with expiries. And a RESTORE must have no
+/// expiries of fields, because a replica can be Redis or Valkey.
+fn is_encoded_by_field(entry: EntryRef<'_>, form: Form) -> bool {
+    entry.is_large() || form != Form::Rdb(RdbDialect::Redis) && earliest_field_expiry_ms(entry).is_some()
 }
 
-/// Returns the type byte of a hash that is written field by field.
-pub fn large_type_byte(is_expiring: bool, dialect: RdbDialect) -> u8 {
-    match (is_expiring, dialect) {
-        (false, _) => PAIRS,
-        (true, RdbDialect::Valkey) => EXPIRING_VALKEY,
-        (true, RdbDialect::Redis) => EXPIRING,
-    }
-}
-
-/// Returns false if the hash is written as a listpack. Valkey has no listpack with expiries.
-fn is_written_by_field(entry: EntryRef<'_>, is_expiring: bool, dialect: RdbDialect) -> bool {
-    entry.collection_encoding() == Encoding::Large || is_expiring && dialect == RdbDialect::Valkey
-}
-
-pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
+fn write_packed<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::Result<()> {
     let hash = HashRef::new(entry);
     let earliest_ms = hash.earliest_expiry_ms();
-    if is_written_by_field(entry, earliest_ms.is_some(), encoder.dialect) {
-        let mut outcome = write_large_start(encoder, hash.len(), earliest_ms);
-        hash.for_each(|field| {
-            if outcome.is_ok() {
-                outcome = write_field(encoder, &field.name.text(), &field.value.text(), field.expiry_ms, earliest_ms);
-            }
-        });
-        return outcome;
-    }
     if let Some(earliest_ms) = earliest_ms {
         encoder.out.write_all(&earliest_ms.to_le_bytes())?;
     }
@@ -206,23 +315,9 @@ pub fn write<W: Write>(encoder: &mut RdbEncoder<W>, entry: EntryRef<'_>) -> io::
     }
 }
 
-/// Writes what comes before the fields. `earliest_ms` is the earliest expiry of all fields.
-pub fn write_large_start<W: Write>(
+fn write_field<W: Write>(
     encoder: &mut RdbEncoder<W>,
-    len: usize,
-    earliest_ms: Option<u64>,
-) -> io::Result<()> {
-    if let (Some(earliest_ms), RdbDialect::Redis) = (earliest_ms, encoder.dialect) {
-        encoder.out.write_all(&earliest_ms.to_le_bytes())?;
-    }
-    encoder.write_length(len as u64)
-}
-
-pub fn write_field<W: Write>(
-    encoder: &mut RdbEncoder<W>,
-    name: &[u8],
-    value: &[u8],
-    expiry_ms: Option<u64>,
+    FieldRef { name, value, expiry_ms }: FieldRef<'_>,
     earliest_ms: Option<u64>,
 ) -> io::Result<()> {
     if let (Some(earliest_ms), RdbDialect::Redis) = (earliest_ms, encoder.dialect) {

@@ -5,10 +5,12 @@
 
 use std::io::Read;
 
-use super::{STRING, array, hash, list, set, stream, zset};
-use crate::rdb::checksum_reader::ChecksumReader;
-use crate::rdb::error::RdbError;
-use crate::rdb::format::RdbDialect;
+use crate::types::rdb::checksum_reader::ChecksumReader;
+use crate::types::rdb::error::RdbError;
+use crate::types::rdb::format::RdbDialect;
+use crate::types::stream::rdb as stream;
+use crate::types::string::STRING;
+use crate::types::{array, hash, list, set, zset};
 
 /// A part of a value.
 #[derive(Clone, Copy)]
@@ -85,9 +87,9 @@ fn skip_parts<R: Read>(source: &mut ChecksumReader<R>, parts: &[Part]) -> Result
 
 #[cfg(test)]
 mod tests {
-    use super::super::{ValueBuffer, read};
     use super::*;
-    use crate::rdb::error::RdbFault;
+    use crate::types::rdb::error::RdbFault;
+    use crate::types::rdb::value::{ValueBuffer, read};
 
     #[test]
     fn exactly_the_types_that_can_be_read_can_be_skipped() {

@@ -1,32 +1,20 @@
-//! Reads and writes values by their type byte.
-//!
-//! Each supported type of value has a file. Other types are only in [`TYPE_NAMES`]. Errors show the names of these
-//! types.
-
-mod array;
-mod hash;
-pub(super) mod large;
-mod list;
-mod set;
-mod skip;
-mod stream;
-mod stream_producers;
-mod string;
-mod zset;
+//! Reads and writes values by their type byte. Errors show the names in [`TYPE_NAMES`].
 
 use std::io::{self, Read, Write};
 
-pub(super) use self::skip::skip;
-pub(super) use self::stream::{ACTIVE_TIMES, ActiveTimes};
 use super::checksum_reader::ChecksumReader;
 use super::error::{RdbError, RdbFault};
-use super::format::{RdbDialect, opcode};
+use super::format::RdbDialect;
+use super::module_data;
 use super::primitives::RdbEncoder;
+pub(crate) use super::skip::skip;
+use crate::base::crc64::crc64;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::stream::Stream;
 use crate::store::{CollectionValue, EntryRef, ValueType};
-
-const STRING: u8 = 0;
+use crate::types::kind::with_kind;
+use crate::types::stream::{self, ActiveTimes};
+use crate::types::string::STRING;
+use crate::types::{Form, RdbFormat, ValueKind, array, hash};
 
 /// All type bytes of Redis. A type of value may have several type bytes with different formats.
 const TYPE_NAMES: &[(u8, &str)] = &[
@@ -73,44 +61,25 @@ pub enum RdbValue<'a> {
 }
 
 impl RdbValue<'_> {
-    /// Returns the stream if the value is `Stored` and has the type stream.
-    pub(super) fn stored_stream(&self) -> Option<&Stream> {
-        let RdbValue::Stored(entry) = self else { return None };
-        (entry.value_type() == ValueType::Stream).then(|| entry.downcast_large())
-    }
-
     /// Returns the type byte for writing the value.
-    pub(super) fn type_byte(&self, dialect: RdbDialect) -> u8 {
+    pub(crate) fn type_byte(&self, dialect: RdbDialect) -> u8 {
         match self {
             RdbValue::String(_) | RdbValue::LongString(_) => STRING,
-            RdbValue::Stored(entry) => entry_type_byte(*entry, dialect),
+            RdbValue::Stored(entry) => with_kind!(entry.value_type(), Kind => Kind::rdb_type(*entry, dialect)),
             RdbValue::Decoded(_) => unreachable!("decoded values are never written"),
         }
-    }
-}
-
-/// Returns the type byte for writing the value of an entry.
-fn entry_type_byte(entry: EntryRef<'_>, dialect: RdbDialect) -> u8 {
-    match entry.value_type() {
-        ValueType::String => STRING,
-        ValueType::List => list::NODES,
-        ValueType::Set => set::type_byte(entry),
-        ValueType::Zset => zset::type_byte(entry),
-        ValueType::Hash => hash::type_byte(entry, dialect),
-        ValueType::Stream => stream::type_byte(entry.downcast_large::<Stream>().needs_redis_8()),
-        ValueType::Array => array::ELEMENTS,
     }
 }
 
 /// Memory for reading values, one after the other.
 #[derive(Default)]
 pub struct ValueBuffer {
-    bytes: Vec<u8>,
+    pub(in crate::types) bytes: Vec<u8>,
     /// Limits that determine the encoding of collections.
-    limits: EncodingLimits,
+    pub(in crate::types) limits: EncodingLimits,
     /// Dialect of the file or payload.
-    pub(super) dialect: RdbDialect,
-    pub(super) active_times: ActiveTimes,
+    pub(crate) dialect: RdbDialect,
+    pub(crate) active_times: ActiveTimes,
 }
 
 impl ValueBuffer {
@@ -120,100 +89,125 @@ impl ValueBuffer {
 }
 
 /// Returns the name of a type byte, or `None` if Redis does not have this type.
-pub(super) fn type_name(type_byte: u8) -> Option<&'static str> {
+pub(crate) fn type_name(type_byte: u8) -> Option<&'static str> {
     TYPE_NAMES.iter().find(|(byte, _)| *byte == type_byte).map(|(_, name)| *name)
 }
 
 /// Returns true for the formats of hashes whose fields have expiry times.
-pub(super) fn is_expiring_hash(type_byte: u8) -> bool {
+pub(crate) fn is_expiring_hash(type_byte: u8) -> bool {
     (hash::EXPIRING_PRE_GA..=hash::EXPIRING_LISTPACK).contains(&type_byte)
 }
 
 /// Reads a value. `key` and `offset` (of the type byte) are only for errors.
-pub(super) fn read<'a, R: Read>(
+pub(crate) fn read<'a, R: Read>(
     source: &mut ChecksumReader<R>,
     type_byte: u8,
     key: &[u8],
     offset: u64,
     buffer: &'a mut ValueBuffer,
 ) -> Result<RdbValue<'a>, RdbError> {
-    let active_times = std::mem::take(&mut buffer.active_times);
-    match type_byte {
-        STRING => string::read(source, &mut buffer.bytes),
-        list::ELEMENTS | list::ZIPLIST | list::ZIPLISTS | list::NODES => {
-            list::read(source, type_byte, &mut buffer.bytes, &buffer.limits)
-        }
-        set::MEMBERS | set::INTSET | set::LISTPACK => set::read(source, type_byte, &buffer.limits, &mut buffer.bytes),
-        zset::TEXT_SCORES | zset::PAIRS | zset::ZIPLIST | zset::LISTPACK => {
-            zset::read(source, type_byte, &mut buffer.bytes, buffer.limits.zset)
-        }
-        hash::PAIRS
-        | hash::ZIPMAP
-        | hash::ZIPLIST
-        | hash::LISTPACK
-        | hash::EXPIRING_PRE_GA..=hash::EXPIRING_LISTPACK => {
-            hash::read(source, type_byte, buffer.dialect, &mut buffer.bytes, buffer.limits.hash)
-        }
-        stream::LISTPACKS | stream::LISTPACKS_2 | stream::LISTPACKS_3 | stream::LISTPACKS_4 | stream::LISTPACKS_5 => {
-            stream::read(source, type_byte, active_times)
-        }
-        array::ELEMENTS => array::read(source, &mut buffer.bytes),
-        _ => {
-            let key = key.to_vec();
-            let fault = match type_name(type_byte) {
-                Some(name) => RdbFault::UnsupportedType { name, key },
-                None => RdbFault::UnknownType { type_byte, key },
-            };
-            Err(RdbError { offset, fault })
-        }
+    let format = match type_byte {
+        module_data::VALUE => RdbFormat::Module(source.read_length()?),
+        _ => RdbFormat::Builtin(type_byte),
+    };
+    read_format(source, format, buffer).unwrap_or_else(|| {
+        let key = key.to_vec();
+        let fault = match type_name(type_byte) {
+            Some(name) => RdbFault::UnsupportedType { name, key },
+            None => RdbFault::UnknownType { type_byte, key },
+        };
+        Err(RdbError { offset, fault })
+    })
+}
+
+/// Returns true if Cairn reads the values with this id of a module's type.
+pub(crate) fn is_known_module(id: u64) -> bool {
+    ValueType::of_format(RdbFormat::Module(id)).is_some()
+}
+
+/// Reads a value after its module id. [`is_known_module`] must accept the id.
+pub(crate) fn read_module<'a, R: Read>(
+    source: &mut ChecksumReader<R>,
+    id: u64,
+    buffer: &'a mut ValueBuffer,
+) -> Result<RdbValue<'a>, RdbError> {
+    read_format(source, RdbFormat::Module(id), buffer).expect("a type reads this format")
+}
+
+/// Returns `None` if no type reads this format.
+fn read_format<'a, R: Read>(
+    source: &mut ChecksumReader<R>,
+    format: RdbFormat,
+    buffer: &'a mut ValueBuffer,
+) -> Option<Result<RdbValue<'a>, RdbError>> {
+    let value_type = ValueType::of_format(format)?;
+    if value_type != ValueType::Stream {
+        buffer.active_times = ActiveTimes::default();
     }
+    let format = match format {
+        RdbFormat::Builtin(type_byte) => type_byte,
+        RdbFormat::Module(id) => module_data::version(id),
+    };
+    Some(with_kind!(value_type, Kind => Kind::read_rdb(source, format, buffer)))
 }
 
 /// An empty ziplist, listpack and zipmap.
 const EMPTY_PACKED: [&[u8]; 3] = [b"\x0b\0\0\0\x0a\0\0\0\0\0\xff", b"\x07\0\0\0\0\0\xff", b"\0\xff"];
 
-fn is_empty_packed(bytes: &[u8]) -> bool {
+pub(in crate::types) fn is_empty_packed(bytes: &[u8]) -> bool {
     EMPTY_PACKED.contains(&bytes)
 }
 
 /// Returns the error for `bytes` that could not be decoded. The error is `Empty` for an empty ziplist, listpack or
 /// zipmap, and `Damaged` otherwise.
-fn packed_error<R: Read>(source: &ChecksumReader<R>, bytes: &[u8], damaged: &'static str) -> RdbError {
+pub(in crate::types) fn packed_error<R: Read>(
+    source: &ChecksumReader<R>,
+    bytes: &[u8],
+    damaged: &'static str,
+) -> RdbError {
     if is_empty_packed(bytes) { source.error(RdbFault::Empty) } else { source.damaged_before(0, damaged) }
 }
 
 /// Reads the number of items. Fails with [`RdbFault::Empty`] if it is zero.
-fn item_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
+pub(in crate::types) fn item_count<R: Read>(source: &mut ChecksumReader<R>) -> Result<u64, RdbError> {
     match source.read_length()? {
         0 => Err(source.error(RdbFault::Empty)),
         count => Ok(count),
     }
 }
 
-/// Writes the AUX field [`ACTIVE_TIMES`], if the stream needs it.
-pub(super) fn write_active_times<W: Write>(encoder: &mut RdbEncoder<W>, stream: &Stream) -> io::Result<()> {
-    let Some(times) = stream::active_times(stream) else { return Ok(()) };
-    encoder.write_byte(opcode::AUX)?;
-    encoder.write_string(ACTIVE_TIMES)?;
-    encoder.write_string(&times)
-}
-
 /// Writes a value without its type byte.
-pub(super) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>) -> io::Result<()> {
+pub(crate) fn write<W: Write>(encoder: &mut RdbEncoder<W>, value: &RdbValue<'_>) -> io::Result<()> {
     match value {
-        RdbValue::String(bytes) => string::write(encoder, bytes),
-        RdbValue::LongString(bytes) => string::write(encoder, bytes),
-        RdbValue::Stored(entry) => match entry.value_type() {
-            ValueType::String => string::write(encoder, entry.value()),
-            ValueType::List => list::write(encoder, *entry),
-            ValueType::Set => set::write(encoder, *entry),
-            ValueType::Zset => zset::write(encoder, *entry),
-            ValueType::Hash => hash::write(encoder, *entry),
-            ValueType::Stream => stream::write(encoder, entry.downcast_large()),
-            ValueType::Array => array::write(encoder, entry.downcast_large()),
-        },
+        RdbValue::String(bytes) => encoder.write_string(bytes),
+        RdbValue::LongString(bytes) => encoder.write_string(bytes),
+        RdbValue::Stored(entry) => {
+            let (mut outcome, form) = (Ok(()), Form::Rdb(encoder.dialect));
+            with_kind!(entry.value_type(), Kind => Kind::for_each_part(*entry, form, |part| {
+                if outcome.is_ok() {
+                    outcome = Kind::write_rdb(encoder, part);
+                }
+            }));
+            outcome
+        }
         RdbValue::Decoded(_) => unreachable!("decoded values are never written"),
     }
+}
+
+/// Returns the payload of DUMP for a value. `rdb/payload.rs` has the format.
+pub(crate) fn encode_payload(dialect: RdbDialect, value: &RdbValue<'_>, compress: bool) -> Vec<u8> {
+    let mut encoder = RdbEncoder::new(vec![value.type_byte(dialect)], compress);
+    encoder.dialect = dialect;
+    let written = write(&mut encoder, value).and_then(|()| stream::write_active_times(&mut encoder, value));
+    written.expect("writing to memory does not fail");
+    add_footer(encoder.out, dialect)
+}
+
+/// Appends the version and the checksum.
+pub(crate) fn add_footer(mut payload: Vec<u8>, dialect: RdbDialect) -> Vec<u8> {
+    payload.extend_from_slice(&dialect.version().to_le_bytes());
+    payload.extend_from_slice(&crc64(0, &payload).to_le_bytes());
+    payload
 }
 
 /// Returns the size of a value in a file, without its type byte.

@@ -1,0 +1,23 @@
+//! The types of values. Each type has a file or folder here, which implements [`ValueKind`], and a row in the table in
+//! `kind.rs`. A type says how its values are named, compared, read from RDB data and encoded.
+//!
+//! This layer does no I/O. The data structures are in `store/`, or in a crate of their own.
+
+mod array;
+pub mod digest;
+pub mod features;
+mod hash;
+mod kind;
+mod large_key;
+mod list;
+pub mod rdb;
+pub mod rebuild;
+pub mod redis_digest;
+mod set;
+pub mod stream;
+mod string;
+mod zset;
+
+pub use kind::Form;
+use kind::{Part, RdbFormat, RdbStart, ValueKind};
+pub use large_key::LargeKey;
