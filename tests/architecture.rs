@@ -53,6 +53,7 @@ const UNSAFE_FILES: &[&str] = &[
     "base/",
     "tls/library.rs",
     "store/",
+    "types/json/document.rs",
     "log/disk.rs",
     "log/segment.rs",
     "log/simulated_disk.rs",

@@ -167,7 +167,9 @@ impl Selector {
             _ => match rule {
                 [b'~' | b'%', ..] => self.add_key_pattern(rule)?,
                 [b'&', pattern @ ..] => self.add_channel_pattern(pattern)?,
-                [sign @ (b'+' | b'-'), name @ ..] if modules::is_acl_name(name) => {
+                [sign @ (b'+' | b'-'), name @ ..]
+                    if modules::is_acl_name(name) && context.catalogue.find(name).is_none() =>
+                {
                     self.add_command_rule(*sign == b'+', name)
                 }
                 [sign @ (b'+' | b'-'), b'@', category @ ..] => self.set_category(*sign == b'+', category, context)?,
@@ -409,7 +411,7 @@ mod tests {
             ("(-@slow)", "resetchannels -@all -@slow"),
             ("(+@string +@slow +@STRING)", "resetchannels -@all +@slow +@string"),
             ("(+config +config|get -config|set +config)", "resetchannels -@all +config"),
-            ("(+get -VADD +json.get -@search)", "resetchannels -@all +get -vadd +json.get -@search"),
+            ("(+get -VADD +json.debug|depth -@search)", "resetchannels -@all +get -vadd +json.debug|depth -@search"),
             ("(+ft._list +FT.CONFIG|GET)", "resetchannels -@all +ft._list +ft.config|get"),
             ("(+get -get)", "resetchannels -@all -get"),
             ("(+select|0 +select|0 +SELECT|1)", "resetchannels -@all +select|0 +select|1"),

@@ -178,7 +178,7 @@ fn reply_hello(cx: &mut Cx<'_>) {
         reply.bulk_text(text);
     }
     reply.bulk_text("modules");
-    reply.array(0);
+    super::server::module::write_modules(reply);
     if !zone.is_empty() {
         reply.bulk_text("availability_zone");
         reply.bulk(zone.as_bytes());
@@ -261,7 +261,7 @@ mod tests {
             reply.replace("\r\n", " "),
             format!(
                 "*14 $6 server $5 redis $7 version ${} {REDIS_VERSION} $5 proto :2 $2 id :1 $4 mode $10 standalone $4 role \
-                 $6 master $7 modules *0 ",
+                 $6 master $7 modules *1 *8 $4 name $6 ReJSON $3 ver :80800 $4 path $0  $4 args *0 ",
                 REDIS_VERSION.len()
             )
         );

@@ -6,6 +6,7 @@ mod cluster;
 mod connection;
 pub mod generic;
 mod hash;
+mod json;
 mod list;
 mod replication;
 pub mod script;

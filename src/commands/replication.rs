@@ -349,7 +349,7 @@ mod tests {
                 functions: true,
                 dialect: RdbDialect::Valkey,
                 moment_ms: None,
-                missing: [Feature::Redis8Data, Feature::Redis8Commands].into_iter().collect()
+                missing: [Feature::Redis8Data, Feature::Redis8Commands, Feature::Json].into_iter().collect()
             }
         );
     }

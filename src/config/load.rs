@@ -120,8 +120,10 @@ pub fn load_text(content: &str) -> Result<Config, LoadError> {
 /// Returns the directives that the user has changed but Cairn ignores, each with the reason. The server logs a warning
 /// for each.
 pub fn directives_without_effect(config: &Config) -> Vec<(&'static Directive, &'static str)> {
+    let has_all_modules = config.loadmodule.iter().all(|line| super::modules::is_built_in(&line[0]));
     let default = Config::default();
     let reason = |directive: &'static Directive| match directive.support {
+        Support::NoEffect(_) if directive.name == "loadmodule" && has_all_modules => None,
         Support::NoEffect(reason) if directive.differs(config, &default) => Some((directive, reason)),
         _ => None,
     };

@@ -235,7 +235,7 @@ section "General" {
     use_exit_on_panic: bool = false, "use-exit-on-panic", Bool, [MUTABLE HIDDEN], TEST_ONLY;
     /// A module to load, with its arguments.
     loadmodule: Vec<Vec<Vec<u8>>> = vec![], "loadmodule", Repeated(1, UNLIMITED, "file [argument ...]"), [FILE_ONLY],
-        NoEffect("Cairn does not support modules. It ignores the module and the directives of the module.");
+        NoEffect("Cairn loads no modules, and has JSON built in. It ignores another module and its directives.");
     /// Use the name Redis in replies and log messages.
     extended_redis_compatibility: bool = false, "extended-redis-compatibility", Bool, [MUTABLE],
         NoEffect("Cairn always gives the replies of Redis.");

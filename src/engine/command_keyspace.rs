@@ -193,7 +193,8 @@ impl<'a> CommandKeyspace<'a> {
         if self.on_expired == OnExpired::RemoveIfWritten { 0 } else { self.now_ms() }
     }
 
-    /// Sets the time to now, between two commands that use the same locks. Does nothing during a replay.
+    /// Sets the time to now, between two commands that use the same locks. Does nothing during a replay. After the
+    /// command of an import, the next one belongs to another client, so keys expire again.
     pub fn refresh_time(&mut self) {
         if !self.is_replay() {
             let now_ms = clock::unix_ms();

@@ -195,5 +195,6 @@ fn is_collection_command(command: &Command) -> bool {
             | CommandGroup::SortedSet
             | CommandGroup::Stream
             | CommandGroup::Array
+            | CommandGroup::Json
     )
 }

@@ -38,8 +38,10 @@ mod tests {
 
     #[test]
     fn a_rebuilt_large_sorted_set_keeps_the_score_negative_zero() {
-        let (mut source, mut copy) = (TestServer::new(), TestServer::new());
-        for score in 1..=500 {
+        // With this limit, the copy stays packed for more than one command.
+        let new_server = || TestServer::with_config(|config| config.zset_max_listpack_entries = 1000);
+        let (mut source, mut copy) = (new_server(), new_server());
+        for score in 1..=2000 {
             source.run(&format!("ZADD a {score} m{score}"));
         }
         source.run("ZADD a -0 zero");
@@ -48,6 +50,6 @@ mod tests {
         for effect in source.effects() {
             copy.run(&effect);
         }
-        copy.expect(&[("ZCARD b", ":501\r\n"), ("ZSCORE b zero", "$2\r\n-0\r\n")]);
+        copy.expect(&[("ZCARD b", ":2001\r\n"), ("ZSCORE b zero", "$2\r\n-0\r\n")]);
     }
 }

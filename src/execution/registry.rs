@@ -165,7 +165,8 @@ fn implied_categories(flags: Flags, explicit: Categories) -> Categories {
         (spec::FAST, category::FAST),
     ];
     let implied = implications.iter().filter(|(flag, _)| flags & flag != 0).fold(0, |sum, (_, bit)| sum | bit);
-    let speed = if (implied | explicit) & category::FAST == 0 { category::SLOW } else { 0 };
+    let speed =
+        if (implied | explicit) & category::FAST == 0 && flags & spec::MODULE == 0 { category::SLOW } else { 0 };
     implied | speed
 }
 

@@ -5,6 +5,7 @@
 
 use super::context::{CommandResult, Cx, Handler};
 use super::keys::{KeyRefs, KeySpec};
+use crate::config::modules::{self, Module};
 use crate::resp::ReplyError;
 
 /// Bits of `CommandSpec::flags`.
@@ -45,6 +46,8 @@ pub const MOVABLE_KEYS: Flags = 1 << 19;
 pub const ALLOW_BUSY: Flags = 1 << 20;
 /// May access keys that are not in its arguments, and remove them if they have expired.
 pub const TOUCHES_ARBITRARY_KEYS: Flags = 1 << 21;
+/// In Redis, the command belongs to a module. It is neither in the category @fast nor in @slow.
+pub const MODULE: Flags = 1 << 22;
 /// Only in Cairn: needs all slots, so it runs under the exclusive global lock.
 pub const ALL_SLOTS: Flags = 1 << 32;
 /// Only in Cairn: visits slots one after another, not only the slots of its keys. In a transaction it needs all slots.
@@ -74,6 +77,7 @@ pub const FLAG_NAMES: &[(Flags, &str)] = &[
     (WRITE, "write"),
     (READONLY, "readonly"),
     (DENYOOM, "denyoom"),
+    (MODULE, "module"),
     (ADMIN, "admin"),
     (PUBSUB, "pubsub"),
     (NOSCRIPT, "noscript"),
@@ -118,6 +122,7 @@ pub mod category {
     pub const TRANSACTION: Categories = 1 << 19;
     pub const SCRIPTING: Categories = 1 << 20;
     pub const ARRAY: Categories = 1 << 21;
+    pub const JSON: Categories = 1 << 22;
 
     /// All categories, in the order of ACL CAT.
     pub const NAMES: &[(Categories, &str)] = &[
@@ -143,6 +148,7 @@ pub mod category {
         (CONNECTION, "connection"),
         (TRANSACTION, "transaction"),
         (SCRIPTING, "scripting"),
+        (JSON, "json"),
     ];
 
     /// Returns the names of the categories in `bits`, in the order of ACL CAT.
@@ -168,6 +174,7 @@ pub enum CommandGroup {
     Geo,
     Hash,
     HyperLogLog,
+    Json,
     List,
     PubSub,
     Scripting,
@@ -180,6 +187,11 @@ pub enum CommandGroup {
 }
 
 impl CommandGroup {
+    /// Returns the module that has these commands in Redis.
+    pub fn module(self) -> Option<&'static Module> {
+        (self == CommandGroup::Json).then_some(&modules::JSON)
+    }
+
     pub const fn name(self) -> &'static str {
         match self {
             CommandGroup::Array => "array",
@@ -190,6 +202,7 @@ impl CommandGroup {
             CommandGroup::Geo => "geo",
             CommandGroup::Hash => "hash",
             CommandGroup::HyperLogLog => "hyperloglog",
+            CommandGroup::Json => "module",
             CommandGroup::List => "list",
             CommandGroup::PubSub => "pubsub",
             CommandGroup::Scripting => "scripting",

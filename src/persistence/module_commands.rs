@@ -1,4 +1,4 @@
-//! Follows the keys of modules through append-only files. Cairn cannot run the commands of modules.
+//! Follows the keys of modules through append-only files. This is for the modules that Cairn lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::base::user_data;
 use crate::execution::CommandLookup;
 use crate::store::{DbIndex, Keyspace};
 
-/// The writes of vector sets. The commands of other modules begin with a prefix and a dot, such as `JSON.SET`.
+/// The writes of vector sets. The commands of other modules begin with a prefix and a dot, such as `BF.ADD`.
 const VECTOR_SET_WRITES: [&[u8]; 3] = [b"VADD", b"VREM", b"VSETATTR"];
 
 /// The commands that must run instead of a command of the file.
@@ -35,7 +35,7 @@ impl ModuleKeys {
         let (name, rest) = arguments.split_first()?;
         let Some(command) = lookup.top_level(name) else {
             let module = module_of(name)?;
-            let step = if name.eq_ignore_ascii_case(b"JSON.MSET") { 3 } else { arguments.len() };
+            let step = if name.eq_ignore_ascii_case(b"TS.MADD") { 3 } else { arguments.len() };
             rest.iter().step_by(step).for_each(|key| self.add(self.db, key, &module));
             self.seen.insert(module);
             self.skipped_commands += 1;

@@ -495,8 +495,8 @@ mod tests {
             (b"\xf5\x04code", &["library code"]),
             (b"\xf6\x04code", &["RDB: a function library of a release candidate at offset 9 is not supported yet"]),
             (
-                b"\x00\x01k\x01v\x07\x01h",
-                &["k: v", "RDB: value type 'module' of key \"h\" at offset 14 is not supported yet"],
+                b"\x00\x01k\x01v\x06\x01h",
+                &["k: v", "RDB: value type 'module-early' of key \"h\" at offset 14 is not supported yet"],
             ),
             (b"\x08\x01h", &["RDB: unknown value type 8 of key \"\" at offset 9"]),
             (

@@ -15,6 +15,9 @@ const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
 /// The version that `cairn backup` of release 2a255aec sends after `rdb-only`, if INFO has the fields of Valkey.
 const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
+/// A Cairn that has JSON documents announces this capability.
+pub(super) const JSON_CAPABILITY: &str = "cairn-json";
+
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncContent {
@@ -58,6 +61,7 @@ pub struct ReplicaOptions {
     pub supports_psync2: bool,
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
+    pub supports_json: bool,
     /// Redis 8 announces `capa rdb-channel-repl`.
     pub is_redis_8: bool,
     /// Valkey 8 and later, and Cairn, announce their version.
@@ -88,6 +92,7 @@ impl ReplicaOptions {
                 b"psync2" => self.supports_psync2 = true,
                 b"rdb-channel-repl" => self.is_redis_8 = true,
                 word if word == slot_copy::CAPABILITY.as_bytes() => self.supports_slot_copy = true,
+                word if word == JSON_CAPABILITY.as_bytes() => self.supports_json = true,
                 // Cairn does not need other capabilities.
                 _ => {}
             },
@@ -138,6 +143,10 @@ impl ReplicaOptions {
     }
 
     fn shows_lack_of(&self, feature: Feature) -> bool {
+        if self.supports_slot_copy {
+            // An older Cairn would stop at the first JSON write, and could no longer take over.
+            return feature == Feature::Json && self.supports_psync2 && !self.supports_json && !self.rdb_only;
+        }
         self.skips_unknown_commands()
             && match feature {
                 Feature::FieldExpiry | Feature::Hsetex => {
@@ -146,6 +155,8 @@ impl ReplicaOptions {
                 Feature::Msetex => !self.is_redis_8 && self.rdb_content.dialect != RdbDialect::Valkey,
                 Feature::Redis8Data | Feature::Redis8Commands => !self.is_redis_8,
                 Feature::LuaServerName => !self.has_version,
+                // The module of Valkey gives some writes another meaning.
+                Feature::Json => self.has_version,
             }
     }
 

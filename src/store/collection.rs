@@ -1,4 +1,4 @@
-//! The types that lists, sets, sorted sets, hashes, streams and arrays share.
+//! What all values except strings share.
 //!
 //! A small collection is packed: the entry contains its bytes. A large collection is an object that the entry owns. The
 //! file of each type defines the format of the bytes, the operations, and when a packed collection becomes a large one.
@@ -22,10 +22,11 @@ pub enum ValueType {
     Hash = 4,
     Stream = 5,
     Array = 6,
+    Json = 7,
 }
 
 impl ValueType {
-    pub const ALL: [ValueType; 7] = [
+    pub const ALL: [ValueType; 8] = [
         ValueType::String,
         ValueType::List,
         ValueType::Set,
@@ -33,6 +34,7 @@ impl ValueType {
         ValueType::Hash,
         ValueType::Stream,
         ValueType::Array,
+        ValueType::Json,
     ];
 }
 

@@ -20,7 +20,7 @@ pub struct DefragCursor(Option<Box<dyn Any + Send>>);
 
 impl DefragCursor {
     /// Returns the state. It begins with its default value, also if the key has changed its type.
-    pub(super) fn state<T: Any + Send + Default>(&mut self) -> &mut T {
+    pub fn state<T: Any + Send + Default>(&mut self) -> &mut T {
         self.0.take_if(|state| !state.is::<T>());
         self.0.get_or_insert_with(|| Box::new(T::default())).downcast_mut().expect("the state has this type")
     }

@@ -45,10 +45,14 @@ pub struct ExportArguments {
 enum Peer {
     /// Redis 7.0 and 7.2, and Valkey 7 and 8. They have no hash fields that expire
     Redis7,
-    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8
+    /// Redis 7.4 and later. Arrays, idempotent producers and released entries need 8.8. JSON documents need RedisJSON
     Redis8,
     /// Valkey 9 and later
     Valkey,
+    /// Like redis7, with the module RedisJSON
+    RedisStack,
+    /// Like valkey, with the module valkey-json
+    ValkeyJson,
 }
 
 pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
@@ -72,7 +76,7 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     let (mut libraries, mut unfit, lua) = (Vec::new(), Vec::new(), LuaEngine::new(false));
     for code in offline_log.functions.iter().flatten() {
         match arguments.peer {
-            Some(Peer::Redis7 | Peer::Redis8)
+            Some(Peer::Redis7 | Peer::Redis8 | Peer::RedisStack)
                 if lua.loads_with_server_name(&code[parse_library_header(code)?.code_offset..]) =>
             {
                 let name = parse_library_header(code)?.name;
@@ -81,11 +85,19 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
             _ => libraries.push(code.as_slice()),
         }
     }
-    let dialect = if arguments.peer == Some(Peer::Valkey) { RdbDialect::Valkey } else { RdbDialect::Redis };
+    let dialect = if matches!(arguments.peer, Some(Peer::Valkey | Peer::ValkeyJson)) {
+        RdbDialect::Valkey
+    } else {
+        RdbDialect::Redis
+    };
     let mut file = SnapshotFile::create(rdb, &lenient_config(), dialect, 0, libraries.into_iter()).map_err(failed)?;
     match arguments.peer {
-        Some(Peer::Redis7) => file.writer().leaves_out = unfit_for_redis_7,
-        Some(Peer::Valkey) => file.writer().leaves_out = unfit_for_valkey,
+        Some(Peer::Redis7) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[]),
+        Some(Peer::Valkey) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry]),
+        Some(Peer::RedisStack) => file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::Json]),
+        Some(Peer::ValkeyJson) => {
+            file.writer().leaves_out = |db, entry| why_unfit(db, entry, &[Feature::FieldExpiry, Feature::Json])
+        }
         Some(Peer::Redis8) | None => {}
     }
     let missing_slots = match add_all_slots(&offline_log, &mut file, arguments.partial) {
@@ -120,16 +132,14 @@ pub fn run(arguments: &ExportArguments) -> Result<ToolStatus, String> {
     Ok(if missing.is_empty() { ToolStatus::Intact } else { ToolStatus::Incomplete })
 }
 
-fn unfit_for_valkey(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
-    unfit_for_redis_7(db, entry).filter(|_| Feature::of_entry(entry) != Some(Feature::FieldExpiry))
-}
-
-fn unfit_for_redis_7(db: DbIndex, entry: EntryRef<'_>) -> Option<String> {
-    let (feature, key) = (Feature::of_entry(entry)?, quote(entry.key()));
+/// Returns the reason why a server with these features cannot hold a key, or `None` if it can.
+fn why_unfit(db: DbIndex, entry: EntryRef<'_>, features: &[Feature]) -> Option<String> {
+    let (feature, key) = (Feature::of_entry(entry).filter(|feature| !features.contains(feature))?, quote(entry.key()));
     Some(match entry.value_type() {
         ValueType::Hash => format!("the hash {key} in database {db} has fields that expire"),
         ValueType::Stream => format!("the stream {key} in database {db} has idempotent producers or released entries"),
         ValueType::Array => format!("the key {key} in database {db} is an array"),
+        ValueType::Json => format!("the key {key} in database {db} is a JSON document"),
         _ => format!("the key {key} in database {db} needs {}", feature.servers()),
     })
 }

@@ -11,7 +11,10 @@ use std::io::{self, Read, Write};
 
 use super::features::Feature;
 use super::kind::visit_parts;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::{RdbError, RdbFault};
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::RdbValue;
 use super::rdb::value::ValueBuffer;
 use super::rebuild::Rebuild;
@@ -22,9 +25,6 @@ use crate::base::number::format_double;
 use crate::store::array::{ALL_INDEXES, Array, INDEX_MAX};
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{CollectionValue, EntryRef, LargeCollection};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::{RdbError, RdbFault};
-use crate::types::rdb::primitives::RdbEncoder;
 
 pub const ELEMENTS: u8 = 28;
 

@@ -15,16 +15,18 @@ pub enum Feature {
     LuaServerName,
     Msetex,
     Redis8Commands,
+    Json,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 6] = [
+    pub const ALL: [Feature; 7] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
         Feature::LuaServerName,
         Feature::Msetex,
         Feature::Redis8Commands,
+        Feature::Json,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -67,6 +69,7 @@ impl Feature {
             Feature::LuaServerName => None,
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
+            Feature::Json => Some("JSON.MERGE"),
         }
     }
 
@@ -76,7 +79,7 @@ impl Feature {
             Feature::FieldExpiry => Some(12),
             Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
             Feature::Redis8Data => Some(14),
-            Feature::LuaServerName => None,
+            Feature::LuaServerName | Feature::Json => None,
         }
     }
 
@@ -89,6 +92,7 @@ impl Feature {
             Feature::LuaServerName => "lua-server",
             Feature::Msetex => "msetex",
             Feature::Redis8Commands => "redis8-commands",
+            Feature::Json => "json",
         }
     }
 
@@ -100,6 +104,7 @@ impl Feature {
             Feature::LuaServerName => "libraries that use the Lua name server",
             Feature::Msetex => "the writes of MSETEX or IFEQ",
             Feature::Redis8Commands => "the writes of newer commands of Redis 8",
+            Feature::Json => "JSON documents",
         }
     }
 
@@ -112,6 +117,7 @@ impl Feature {
             Feature::LuaServerName => "Cairn or Valkey 8",
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
+            Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
         }
     }
 
@@ -120,6 +126,8 @@ impl Feature {
         1 << self as u8
     }
 }
+
+const _: () = assert!(Feature::ALL.len() <= u8::BITS as usize, "the file `replication` has one byte for the features");
 
 /// A set of features, with the [`Feature::bit`] of each member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

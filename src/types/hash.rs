@@ -21,9 +21,13 @@
 use std::io::{self, Read, Write};
 
 use super::features::Feature;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::RdbError;
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count, packed_error};
+use super::rdb::ziplist;
 use super::rebuild::Rebuild;
 use super::redis_digest::RedisDigest;
 use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
@@ -37,10 +41,6 @@ use crate::store::listpack::edit;
 use crate::store::listpack::{Element, Listpack};
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{CollectionValue, Encoding, EntryRef};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::RdbError;
-use crate::types::rdb::primitives::RdbEncoder;
-use crate::types::rdb::ziplist;
 
 pub const PAIRS: u8 = 4;
 pub const ZIPMAP: u8 = 9;
@@ -297,7 +297,9 @@ fn zipmap_fields(bytes: &[u8]) -> Option<Vec<&[u8]>> {
     (rest.len() == 1 && counted).then_some(texts)
 }
 
-/// Returns false if the hash is encoded as a whole. Valkey has no listpack with expiries. And a RESTORE must have no
+/// Returns true for a large hash, and for fields that expire unless the form is the RDB of Redis.
+///
+/// Valkey has no listpack with expiries. And a RESTORE must have no
 /// expiries of fields, because a replica can be Redis or Valkey.
 fn is_encoded_by_field(entry: EntryRef<'_>, form: Form) -> bool {
     entry.is_large() || form != Form::Rdb(RdbDialect::Redis) && earliest_field_expiry_ms(entry).is_some()

@@ -1,7 +1,7 @@
 //! The trait that each type of value implements, and the table of all types.
 //!
-//! A value is encoded as a sequence of [`Part`]s. The parts are the same if one call encodes the value, and if a
-//! [`ValueReader`](crate::store::value_reader::ValueReader) reads it in steps.
+//! A value is encoded as a sequence of [`Part`]s. Either one call produces all parts, or a
+//! [`ValueReader`](crate::store::value_reader::ValueReader) reads them in steps. The same two methods encode both.
 
 use std::any::Any;
 use std::io::{self, Read, Write};
@@ -29,6 +29,7 @@ macro_rules! with_kind {
             Hash: hash::HashKind,
             Stream: stream::StreamKind,
             Array: array::ArrayKind,
+            Json: json::JsonKind,
         )
     };
     ($value_type:expr, $kind:ident => $body:expr; $($variant:ident: $module:ident::$name:ident,)*) => {
@@ -42,7 +43,7 @@ macro_rules! with_kind {
 }
 pub(super) use with_kind;
 
-/// What a value is encoded as.
+/// The output format of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     Rdb(RdbDialect),
@@ -50,10 +51,11 @@ pub enum Form {
     Commands,
 }
 
-/// A part of a value. A value is either whole, or a start, items and an end. `H` is the [`ValueKind::Head`].
+/// A part of a value. A value is either whole, or a start, items and an end. In commands, a whole value without items
+/// can take the place of the start. `H` is the [`ValueKind::Head`].
 pub(super) enum Part<'a, H> {
     Whole(EntryRef<'a>),
-    /// The number is the encoded length of all items. It is 0 unless [`ValueKind::RDB_START`] asks for it.
+    /// The head, and the encoded length of all items. It is 0 unless [`ValueKind::RDB_START`] asks for it.
     Start(&'a H, u64),
     Item(&'a H, Item<'a>),
     End(&'a H),
@@ -131,6 +133,7 @@ pub(super) trait ValueKind {
     /// Returns the head and the items of a value that is read in steps. The value is a string or a large collection.
     fn begin_reading(entry: EntryRef<'_>, form: Form) -> (Self::Head, UnreadItems);
 
+    /// Writes one part in the RDB format.
     fn write_rdb<W: Write>(encoder: &mut RdbEncoder<W>, part: Part<'_, Self::Head>) -> io::Result<()>;
 
     /// Adds the commands for a part. The key is missing before a start, and gets its expiry after the end.

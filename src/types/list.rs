@@ -12,9 +12,13 @@ use std::io::{self, Read, Write};
 
 use super::features::Feature;
 use super::kind::visit_parts;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::{RdbError, RdbFault};
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, is_empty_packed};
+use super::rdb::ziplist;
 use super::rebuild::Rebuild;
 use super::redis_digest::RedisDigest;
 use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
@@ -24,10 +28,6 @@ use crate::store::encoding_limits::EncodingLimits;
 use crate::store::list::{LargeList, ListBuilder, ListNode, ListRef, NodeContent};
 use crate::store::listpack::Listpack;
 use crate::store::value_reader::{Item, UnreadItems};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::{RdbError, RdbFault};
-use crate::types::rdb::primitives::RdbEncoder;
-use crate::types::rdb::ziplist;
 
 pub const ELEMENTS: u8 = 1;
 pub const ZIPLIST: u8 = 10;
@@ -180,6 +180,7 @@ mod tests {
     use super::*;
     use crate::store::list::ListMut;
     use crate::store::{CollectionValue, Entry, ValueType};
+    use crate::types::rdb::value;
 
     fn elements(entry: &Entry) -> Vec<String> {
         let mut all = Vec::new();
@@ -209,7 +210,7 @@ mod tests {
                 ListMut::new(&mut entry, &limits).push(crate::store::list::Side::Tail, &[&text, &vec![b'x'; long]]);
             }
             let mut encoder = RdbEncoder::new(Vec::new(), true);
-            write(&mut encoder, entry.view()).unwrap();
+            value::write(&mut encoder, &RdbValue::Stored(entry.view())).unwrap();
             let read = read_bytes(NODES, &encoder.out, &limits).unwrap();
             assert_eq!(elements(&read), elements(&entry));
             assert_eq!(read.view().encoding_name(), entry.view().encoding_name());

@@ -7,6 +7,7 @@ mod array;
 pub mod digest;
 pub mod features;
 mod hash;
+pub mod json;
 mod kind;
 mod large_key;
 mod list;
@@ -16,8 +17,12 @@ pub mod redis_digest;
 mod set;
 pub mod stream;
 mod string;
+#[cfg(test)]
+pub(crate) mod testing;
 mod zset;
 
+#[cfg(test)]
+use crate::store::ValueType;
 pub use kind::Form;
 use kind::{Part, RdbFormat, RdbStart, ValueKind};
 pub use large_key::LargeKey;

@@ -23,9 +23,11 @@ pub(super) struct Rebuild<'a> {
     pub key: &'a [u8],
     expiry_ms: Option<u64>,
     emit: &'a mut Emit<'a>,
-    /// The name of the unfinished command, its arguments after the key, and the end of each argument.
+    /// The name of the unfinished command.
     name: &'static [u8],
+    /// Its arguments after the key, one after the other.
     arguments: Vec<u8>,
+    /// The end of each argument in `arguments`.
     ends: Vec<usize>,
     /// The commands that follow the unfinished command.
     later: Vec<Vec<Vec<u8>>>,
@@ -55,7 +57,7 @@ impl<'a> Rebuild<'a> {
         }
     }
 
-    /// Emits a command after the items of the unfinished command.
+    /// Queues a command. The next flush emits it after the unfinished command.
     pub fn emit_later(&mut self, command: &[&[u8]]) {
         self.later.push(command.iter().map(|argument| argument.to_vec()).collect());
     }

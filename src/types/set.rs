@@ -6,7 +6,10 @@ use std::io::{self, Read, Write};
 
 use super::features::Feature;
 use super::kind::visit_parts;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::{RdbError, RdbFault};
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count};
 use super::rebuild::Rebuild;
@@ -18,9 +21,6 @@ use crate::store::listpack::{self, Listpack};
 use crate::store::set::{LargeSet, SetMut, SetRef, StandaloneSet};
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{Encoding, EntryRef, intset};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::{RdbError, RdbFault};
-use crate::types::rdb::primitives::RdbEncoder;
 
 /// Type byte of a set as a list of members.
 pub const MEMBERS: u8 = 2;

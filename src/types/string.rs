@@ -3,7 +3,10 @@
 use std::io::{self, Read, Write};
 
 use super::features::Feature;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::RdbError;
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::RdbValue;
 use super::rdb::value::ValueBuffer;
 use super::rebuild::Rebuild;
@@ -13,9 +16,6 @@ use crate::base::digest::Digest;
 use crate::base::number::{DecimalText, parse_i64};
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::{EntryRef, StringEncoding};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::RdbError;
-use crate::types::rdb::primitives::RdbEncoder;
 
 pub const STRING: u8 = 0;
 

@@ -12,9 +12,13 @@ use std::io::{self, Read, Write};
 
 use super::features::Feature;
 use super::kind::visit_parts;
+use super::rdb::checksum_reader::ChecksumReader;
+use super::rdb::error::RdbError;
 use super::rdb::format::RdbDialect;
+use super::rdb::primitives::RdbEncoder;
 use super::rdb::value::ValueBuffer;
 use super::rdb::value::{RdbValue, item_count, packed_error};
+use super::rdb::ziplist;
 use super::rebuild::Rebuild;
 use super::redis_digest::RedisDigest;
 use super::{Form, Part, RdbFormat, RdbStart, ValueKind};
@@ -25,10 +29,6 @@ use crate::store::listpack::{Element, Listpack};
 use crate::store::value_reader::{Item, UnreadItems};
 use crate::store::zset::{ZsetBuilder, ZsetRef, packed};
 use crate::store::{CollectionValue, EntryRef};
-use crate::types::rdb::checksum_reader::ChecksumReader;
-use crate::types::rdb::error::RdbError;
-use crate::types::rdb::primitives::RdbEncoder;
-use crate::types::rdb::ziplist;
 
 pub const TEXT_SCORES: u8 = 3;
 pub const PAIRS: u8 = 5;
@@ -91,7 +91,10 @@ impl ValueKind for ZsetKind {
 
     fn for_each_part(entry: EntryRef<'_>, form: Form, mut visit: impl FnMut(Part<'_, usize>)) {
         let ZsetRef::Large(zset) = ZsetRef::new(entry) else { return visit(Part::Whole(entry)) };
-        let members = zset.range(0..zset.len() as u64, form != Form::Commands);
+        let members = || zset.range(0..zset.len() as u64, form != Form::Commands);
+        let is_last = |(score, _): &(f64, &[u8])| form == Form::Commands && is_negative_zero(*score);
+        let last = (form == Form::Commands).then(|| members().filter(is_last));
+        let members = members().filter(|member| !is_last(member)).chain(last.into_iter().flatten());
         visit_parts(zset.len(), members.map(|(score, member)| Item::ScoredMember(member, score)), visit);
     }
 
@@ -115,8 +118,7 @@ impl ValueKind for ZsetKind {
     fn rebuild(part: Part<'_, usize>, out: &mut Rebuild<'_>) {
         match part {
             Part::Whole(entry) => out.restore(entry),
-            // A sorted set drops the sign of the score -0 while it is still small.
-            Part::Item(_, Item::ScoredMember(member, score)) if score == 0.0 && score.is_sign_negative() => {
+            Part::Item(_, Item::ScoredMember(member, score)) if is_negative_zero(score) => {
                 out.emit_later(&[b"ZADD", out.key, b"-0", member]);
             }
             Part::Item(_, Item::ScoredMember(member, score)) => {
@@ -126,6 +128,11 @@ impl ValueKind for ZsetKind {
             Part::Start(..) | Part::End(_) => {}
         }
     }
+}
+
+/// Commands add these members last, because a sorted set drops the sign while it is still small.
+fn is_negative_zero(score: f64) -> bool {
+    score == 0.0 && score.is_sign_negative()
 }
 
 fn read<'a, R: Read>(
@@ -204,6 +211,7 @@ mod tests {
     use crate::store::listpack::{Listpack, edit};
     use crate::store::zset::{ZaddOptions, ZsetMut};
     use crate::store::{Entry, ValueType};
+    use crate::types::rdb::value;
 
     fn decoded(type_byte: u8, body: &[u8]) -> Result<Entry, String> {
         let mut source = ChecksumReader::from_bytes(body, 1 << 20);
@@ -260,8 +268,8 @@ mod tests {
                 );
             }
             let mut encoder = RdbEncoder::new(Vec::new(), true);
-            write(&mut encoder, entry.view()).unwrap();
-            let read = decoded(type_byte(entry.view()), &encoder.out).unwrap();
+            value::write(&mut encoder, &RdbValue::Stored(entry.view())).unwrap();
+            let read = decoded(ZsetKind::rdb_type(entry.view(), RdbDialect::Redis), &encoder.out).unwrap();
             assert_eq!((items(&read), read.view().encoding_name()), (items(&entry), entry.view().encoding_name()));
         }
     }

@@ -52,7 +52,7 @@ fn hello() {
     assert_eq!(reply.field("proto"), &Reply::Integer(2));
     assert_eq!(reply.field("mode"), &Reply::bulk("standalone"));
     assert_eq!(reply.field("role"), &Reply::bulk("master"));
-    assert_eq!(reply.field("modules"), &Reply::Array(vec![]));
+    assert_eq!(reply.field("modules"), &client.run("MODULE LIST"));
     assert_eq!(reply.field("id").integer(), client.id());
     assert!(reply.field("version").text().split('.').count() >= 2);
     let reply = client.hello(Protocol::Resp3);

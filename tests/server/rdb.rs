@@ -208,8 +208,8 @@ fn the_error_for_an_unsupported_value_names_type_key_and_offset() {
     redis.client().run("SAVE");
     let mut file = fs::read(redis.path("dump.rdb")).unwrap();
     let name = file.windows(9).position(|bytes| bytes == b"\x08some:key").expect("the key");
-    // Changes the type of the value to 7, which belongs to modules.
-    file[name - 1] = 7;
+    // Changes the type of the value to 6, which only early modules have used.
+    file[name - 1] = 6;
     let mut reader = RdbReader::new(&file[..], RdbReadOptions::default()).unwrap();
     let error = loop {
         match reader.next() {
@@ -219,7 +219,7 @@ fn the_error_for_an_unsupported_value_names_type_key_and_offset() {
         }
     };
     let text = error.to_string();
-    assert!(text.contains("value type 'module' of key \"some:key\" at offset "), "{text}");
+    assert!(text.contains("value type 'module-early' of key \"some:key\" at offset "), "{text}");
     assert_eq!(error.offset as usize, name - 1);
 }
 

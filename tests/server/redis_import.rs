@@ -230,10 +230,10 @@ fn the_server_does_not_start_if_the_import_fails() {
     let mut redis = Server::start_redis_on(&directory, &["--appendonly", "no"]);
     check(&mut redis.client(), "SET a 1\nSET b 2\nXADD events 1-1 field value\nSET c 3\nSAVE");
     redis.kill();
-    // Changes the type of a value to 7, which belongs to modules.
+    // Changes the type of a value to 6, which only early modules have used.
     let mut snapshot = fs::read(directory.path("dump.rdb")).expect("the snapshot");
     let name = snapshot.windows(7).position(|bytes| bytes == b"\x06events").expect("the key");
-    snapshot[name - 1] = 7;
+    snapshot[name - 1] = 6;
     fs::write(directory.path("dump.rdb"), &snapshot).expect("a snapshot");
     for attempt in 0..2 {
         let output = refused_start(&directory, &[]);
@@ -525,20 +525,20 @@ fn a_snapshot_of_cairn_does_not_hide_newer_append_only_files() {
 #[test]
 fn commands_of_modules_are_refused_or_left_out() {
     let directory = Directory::new();
-    let lines = "VADD v VALUES 1 1 a, MULTI, json.mset a $ 1 key $ 2, SET key 7, EXEC, SET b old, RENAME a b, \
-                 SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, JSON.SET d $ 1, DEL d";
+    let lines = "VADD v VALUES 1 1 a, MULTI, ts.madd a 1 1 key 1 2, SET key 7, EXEC, SET b old, RENAME a b, \
+                 SELECT 1, SET c old, SELECT 0, COPY b c DB 1 REPLACE, BF.ADD d 1, DEL d";
     let lines: Vec<&str> = lines.split(", ").collect();
     fs::write(directory.path("file"), append_only_file(&lines)).unwrap();
     let import = ["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-modules"];
-    cairn(&import[..5]).expect(2, "JSON with 2 keys, vectorset with 1");
-    cairn(&import).expect(1, "The key \"b\" of the module JSON is left out");
+    cairn(&import[..5]).expect(2, "BF with 0 keys, TS with 2 keys, vectorset with 1");
+    cairn(&import).expect(1, "The key \"b\" of the module TS is left out");
     check(&mut directory.serve("data", &[]).client(), "KEYS * => [\"key\"]\nSELECT 1\nDBSIZE => :0");
 }
 
 #[test]
 fn a_skipped_command_of_a_module_is_an_error_even_if_its_key_is_gone() {
     let directory = Directory::new();
-    fs::write(directory.path("file"), append_only_file(&["JSON.SET a $ 1", "DEL a", "SET key 7"])).unwrap();
+    fs::write(directory.path("file"), append_only_file(&["BF.ADD a 1", "DEL a", "SET key 7"])).unwrap();
     cairn(&["import", "--aof", &directory.text("file"), "--into", &directory.text("data"), "--skip-errors"])
         .expect(1, "1 commands failed and were left out");
 }

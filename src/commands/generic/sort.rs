@@ -256,7 +256,7 @@ fn read_items(cx: &mut Cx<'_>, key: &[u8], request: &mut SortRequest<'_>) -> Res
             }
             SetRef::new(entry).iter().for_each(|member| push(member.text().as_ref()));
         }
-        ValueType::String | ValueType::Hash | ValueType::Stream | ValueType::Array => {
+        _ => {
             return Err(ReplyError::WrongType);
         }
     }

@@ -55,8 +55,9 @@ pub fn docs(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// The commands that COMMAND LIST returns.
 enum CommandFilter<'a> {
     All,
-    /// Matches no command. Used for modules, because Cairn has none, and for unknown categories.
+    /// Matches no command. Used for unknown categories.
     None,
+    Module(&'a [u8]),
     Category(Categories),
     Pattern(&'a [u8]),
 }
@@ -66,7 +67,7 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let filter = match &args[2..] {
         [] => CommandFilter::All,
         [word, kind, value] if word.eq_ignore_ascii_case(b"filterby") => match kind.to_ascii_lowercase().as_slice() {
-            b"module" => CommandFilter::None,
+            b"module" => CommandFilter::Module(value),
             b"aclcat" => category::by_name(value).map_or(CommandFilter::None, CommandFilter::Category),
             b"pattern" => CommandFilter::Pattern(value),
             _ => return Err(ReplyError::Syntax),
@@ -76,6 +77,7 @@ pub fn list(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let passes = |command: &&Command| match filter {
         CommandFilter::All => true,
         CommandFilter::None => false,
+        CommandFilter::Module(name) => command.spec.group.module().is_some_and(|module| module.name.as_bytes() == name),
         CommandFilter::Category(bit) => command.categories & bit != 0,
         CommandFilter::Pattern(pattern) => glob::matches(pattern, command.full_name.as_bytes(), true),
     };
@@ -250,6 +252,7 @@ fn write_docs(reply: &mut ReplyWriter<'_>, command: &Command) {
     if !spec.complexity.is_empty() {
         texts.push(("complexity", spec.complexity));
     }
+    texts.extend(spec.group.module().map(|module| ("module", module.name)));
     let mut doc_flags = Vec::new();
     if spec.deprecated.is_some() {
         doc_flags.push("deprecated");

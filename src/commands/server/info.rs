@@ -16,6 +16,7 @@ use crate::base::slot_set::SlotSet;
 use crate::base::version::{CAIRN_VERSION, VALKEY_VERSION};
 use crate::base::{clock, memory};
 use crate::config::choices::{Choice, Supervised};
+use crate::config::modules::{BUILT_IN, Module};
 use crate::engine::messages::pubsub::SubscriptionKind;
 use crate::engine::persistence_state::{JobKind, restriction};
 use crate::execution::admission::Admission;
@@ -666,6 +667,9 @@ fn cpu(_: &mut Cx<'_>, text: &mut InfoText) {
 
 fn modules(_: &mut Cx<'_>, text: &mut InfoText) {
     text.heading("Modules");
+    for Module { name, version, .. } in BUILT_IN {
+        text.field("module", format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]"));
+    }
 }
 
 fn command_stats(cx: &mut Cx<'_>, text: &mut InfoText) {

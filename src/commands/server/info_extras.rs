@@ -122,7 +122,7 @@ fn size_of_value(entry: EntryRef<'_>) -> Option<(usize, usize)> {
         ValueType::Set => (2, SetRef::new(entry).len()),
         ValueType::Zset => (3, ZsetRef::new(entry).len() as usize),
         ValueType::Hash => (4, HashRef::new(entry).len()),
-        ValueType::Stream | ValueType::Array => return None,
+        _ => return None,
     })
 }
 

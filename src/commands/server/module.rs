@@ -1,14 +1,26 @@
-//! Handlers of MODULE. Cairn cannot load Redis modules, which are C libraries. So MODULE LIST is empty, and MODULE LOAD
-//! returns the error that Redis returns if it cannot load a library.
+//! Handlers of MODULE. Cairn cannot load Redis modules, which are C libraries. MODULE LIST has the built-in ones, and
+//! MODULE LOAD returns the error that Redis returns if it cannot load a library.
 
 use super::command::write_help;
+use crate::config::modules::BUILT_IN;
 use crate::execution::context::{CommandResult, Cx};
-use crate::resp::ReplyError;
+use crate::resp::{ReplyError, ReplyWriter};
 
 /// MODULE LIST
 pub fn list(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
-    cx.reply.array(0);
+    write_modules(&mut cx.reply);
     Ok(())
+}
+
+pub fn write_modules(reply: &mut ReplyWriter<'_>) {
+    reply.array(BUILT_IN.len());
+    for module in BUILT_IN {
+        reply.map(4);
+        ["name", module.name, "ver"].iter().for_each(|text| reply.bulk_text(text));
+        reply.integer(module.version.into());
+        ["path", "", "args"].iter().for_each(|text| reply.bulk_text(text));
+        reply.array(0);
+    }
 }
 
 /// MODULE LOAD path [arg ...], MODULE LOADEX path [CONFIG name value ...] [ARGS arg ...]
@@ -29,7 +41,7 @@ pub fn help(cx: &mut Cx<'_>, _: &[&[u8]]) -> CommandResult {
         "MODULE",
         &[
             "LIST",
-            "    List the loaded modules. Cairn has none.",
+            "    List the built-in modules.",
             "LOAD <path> [<arg> ...]",
             "    Not supported. Always fails.",
             "LOADEX <path> [CONFIG <name> <value> [...]] [ARGS <arg> [...]]",
@@ -47,9 +59,9 @@ mod tests {
     use crate::execution::testing::TestServer;
 
     #[test]
-    fn modules_are_not_supported() {
+    fn modules_cannot_be_loaded() {
         let mut server = TestServer::new();
-        server.expect(&[("MODULE LIST", "*0\r\n")]);
+        assert!(server.run("MODULE LIST").starts_with("*1\r\n*8\r\n$4\r\nname\r\n$6\r\nReJSON\r\n"));
         assert!(server.run("MODULE LOAD x").starts_with(
             "-ERR MODULE command not allowed. If the enable-module-command option is set to \"local\", you can run it"
         ));

@@ -11,6 +11,7 @@ mod geo;
 mod hash;
 mod hash_expiry;
 mod hyperloglog;
+mod json;
 mod list;
 mod pubsub;
 mod scripting;
@@ -34,6 +35,7 @@ pub static GROUPS: &[&[CommandSpec]] = &[
     hash::ROWS,
     hash_expiry::ROWS,
     hyperloglog::ROWS,
+    json::ROWS,
     list::ROWS,
     pubsub::ROWS,
     scripting::ROWS,

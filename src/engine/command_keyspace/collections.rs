@@ -82,15 +82,38 @@ impl CommandKeyspace<'_> {
                 of_type(self.entry(location, at), value_type)?;
                 at
             }
-            None => {
-                let access = self.new_key_lru();
-                let entry = make().into_entry(key, None, access);
-                let at = self.db_for_change(location).insert(location.hash, entry);
-                self.notify(notify::NEW, "new", key);
-                at
-            }
+            None => self.insert_collection(location, key, make()),
         };
         Ok(self.edit_at(location, at, key, change))
+    }
+
+    /// Replaces the whole collection of a key with `replace`, or creates a missing key with the result of `make`. The key
+    /// keeps its expiry.
+    #[inline]
+    pub fn replace_or_insert(
+        &mut self,
+        key: &[u8],
+        value_type: ValueType,
+        make: impl FnOnce() -> CollectionValue,
+        replace: impl FnOnce(&mut Entry),
+    ) -> Result<(), ReplyError> {
+        let (location, at) = self.find_for(Intent::Write, key);
+        if let Some(at) = at {
+            of_type(self.entry(location, at), value_type)?;
+            self.db_for_change(location).update(at, replace);
+        } else {
+            self.insert_collection(location, key, make());
+        }
+        self.signal_modified_key(location, key);
+        Ok(())
+    }
+
+    #[inline]
+    fn insert_collection(&mut self, location: KeyLocation, key: &[u8], value: CollectionValue) -> EntryPosition {
+        let entry = value.into_entry(key, None, self.new_key_lru());
+        let at = self.db_for_change(location).insert(location.hash, entry);
+        self.notify(notify::NEW, "new", key);
+        at
     }
 
     /// Lets `change` edit the consumer groups or the last ID of a stream. `change` returns the number of changes and a

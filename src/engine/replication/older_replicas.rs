@@ -125,12 +125,12 @@ impl OlderReplicas {
 
     #[cold]
     fn refuse_if_online(&self, feature: Feature) -> Result<(), ReplyError> {
-        let Some((host, port)) = self.online_without(feature).first().map(|replica| replica.address()) else {
-            return Ok(());
-        };
-        let (data, servers) = (feature.description(), feature.servers());
+        let Some(replica) = self.online_without(feature).into_iter().next() else { return Ok(()) };
+        let ((host, port), data, servers) = (replica.address(), feature.description(), feature.servers());
+        let hint =
+            if replica.options.lock().is_unchecked { ". Let this server reach its port to check it" } else { "" };
         Err(ReplyError::Text(
-            format!("ERR the replica {host}:{port} cannot hold {data}. Remove it, or use {servers}").into(),
+            format!("ERR the replica {host}:{port} cannot hold {data}. Remove it, or use {servers}{hint}").into(),
         ))
     }
 

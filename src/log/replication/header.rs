@@ -42,7 +42,7 @@ pub struct StreamHeader {
 /// Describes the writes in the stream that an older replica cannot run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NewerWrites {
-    /// The features that these writes use, as bits of the layer `replication`.
+    /// The features that these writes use, as bits of `types/features.rs`.
     pub features: u8,
     /// No such write begins at this offset or later.
     pub end_offset: u64,

@@ -6,6 +6,8 @@
 //! allowed during a busy script. All of this happens on the thread of the worker, so the tasks of the connections
 //! cannot run at the same time. After the script, the runtime polls the connections as before.
 
+use std::task::Waker;
+
 use super::run::parse_limits;
 use super::{Connection, RequestDelay};
 use crate::engine::clients::flag;
@@ -31,7 +33,7 @@ impl Connection {
 
     fn read_and_reply(&mut self, executor: &mut Executor) {
         if self.held.is_some() {
-            let Ok((mut bytes, attachments)) = self.release_replies(&executor.worker, None) else { return };
+            let Ok((mut bytes, attachments)) = self.release_replies(&executor.worker, Waker::noop()) else { return };
             self.unsent.take_output(&mut bytes, attachments, 0);
             if self.write_unsent().is_err() {
                 self.on_write_error();

@@ -131,7 +131,7 @@ impl Connection {
             cx.waker().wake_by_ref();
             return true;
         }
-        match self.release_replies(&executor.worker, Some(cx.waker())) {
+        match self.release_replies(&executor.worker, cx.waker()) {
             Ok((mut bytes, attachments)) => self.send_released(cx, &mut bytes, attachments, &executor.worker),
             Err(retry_ms) => {
                 let held = self.held.as_mut().expect("the replies are still held");
@@ -142,21 +142,20 @@ impl Connection {
     }
 
     /// Counts and returns the held output if its wait is over. Otherwise returns the deadline for the next call as the error.
-    /// `None` means no deadline. If the wait ends earlier, the client is woken. Only a call with a `waker` starts a
-    /// sync of the log.
+    /// `None` means no deadline. If the wait ends earlier, the client is woken.
     pub(super) fn release_replies(
         &mut self,
         worker: &Worker,
-        waker: Option<&Waker>,
+        waker: &Waker,
     ) -> Result<(Vec<u8>, Attachments), Option<u64>> {
         let Some(held) = &mut self.held else { return Ok(Default::default()) };
         let (engine, stream) = (&worker.engine, &worker.engine.feeds.replication_stream);
         let log = held.ticket.zip(worker.effect_sink());
         let unsynced_log = log.filter(|(ticket, log)| !log.is_durable(*ticket));
-        match (unsynced_log, waker) {
-            (Some((_, log)), _) if log.has_failed() => self.handle.kill(),
-            (Some((ticket, log)), Some(waker)) => log.wake_when_durable(ticket, waker),
-            (Some(_), None) | (None, _) => {}
+        match unsynced_log {
+            Some((_, log)) if log.has_failed() => self.handle.kill(),
+            Some((ticket, log)) => log.wake_when_durable(ticket, waker),
+            None => {}
         }
         let dependencies = held.dependent.iter().map(|reply| reply.dependency);
         let (first, last) = (dependencies.clone().min(), dependencies.max());

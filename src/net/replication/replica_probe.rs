@@ -30,12 +30,16 @@ pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, ha
     match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(missing) => replica.options.lock().rdb_content.missing.0 |= missing.0,
         Err(error) => {
-            replica.options.lock().is_unchecked = true;
+            let mut options = replica.options.lock();
+            options.is_unchecked = true;
+            // No RDB version shows whether a replica has a module.
+            options.rdb_content.missing.0 |= Feature::Json.bit();
+            drop(options);
             let (host, port) = replica.address();
             tracing::warn!(
                 "Cannot ask the replica {host}:{port} which commands it knows: {error}. After a write of newer data, it \
-                 needs a full sync, which an older Redis cannot load. Let this server reach its port: check its bind and \
-                 protected-mode."
+                 needs a full sync, which an older Redis cannot load. JSON writes are refused. Let this server reach its \
+                 port: check its bind and protected-mode."
             );
         }
     }

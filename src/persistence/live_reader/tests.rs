@@ -24,7 +24,7 @@ use crate::types::digest;
 /// Number of items of each large value, and of small keys.
 const ITEMS: u64 = 1200;
 /// Number of kinds of changes that edit a large value and do not replace it. They come first in [`random_change`].
-const EDITS: u64 = 32;
+const EDITS: u64 = 35;
 /// Number of groups or consumers that need several steps.
 const CROWD: u64 = 400;
 const FAR_FUTURE_MS: u64 = 1 << 45;
@@ -35,6 +35,7 @@ fn item(number: u64) -> String {
 
 fn filled_server() -> TestServer {
     let mut server = TestServer::with_config(|config| config.list_max_listpack_size = 3);
+    server.run("JSON.SET {t}json $ []");
     for number in 1..=ITEMS {
         let item = item(number);
         for line in [
@@ -45,6 +46,7 @@ fn filled_server() -> TestServer {
             format!("XADD {{t}}stream {number} field {item}"),
             format!("APPEND {{t}}string {item}"),
             format!("ARINSERT {{t}}array {item}{item}"),
+            format!("JSON.ARRAPPEND {{t}}json $ [{number},{}0]", "1e300,".repeat(15)),
             format!("SET {{t}}{number} old"),
         ] {
             server.run(&line);
@@ -67,7 +69,7 @@ fn filled_server() -> TestServer {
 fn random_change(rng: &mut Rng, kinds: u64) -> String {
     let number = rng.below(ITEMS + 100);
     let (item, few, some) = (item(number), rng.below(20), rng.below(ITEMS / 2));
-    let large = ["list", "set", "zset", "hash", "stream", "string", "array"][rng.below(7) as usize];
+    let large = ["list", "set", "zset", "hash", "stream", "string", "array", "json"][rng.below(8) as usize];
     match rng.below(kinds) {
         0 => format!("LPUSH {{t}}list {item} {item}"),
         1 => format!("RPUSH {{t}}list {item}"),
@@ -101,12 +103,15 @@ fn random_change(rng: &mut Rng, kinds: u64) -> String {
         29 => format!("ARRING {{t}}array {} new", 2 * ITEMS + few / 19),
         30 => format!("XNACK {{t}}stream group SILENT IDS 2 {few} {some} FORCE"),
         31 => format!("XADD {{t}}stream IDMP producer {some} * field new"),
-        32 => format!("DEL {{t}}{large}"),
-        33 => format!("RENAME {{t}}{large} {{t}}{number}"),
-        34 => format!("LTRIM {{t}}list {some} {some}"),
-        35 => format!("SPOP {{t}}set {ITEMS}"),
-        36 => "XTRIM {t}stream MAXLEN 0".into(),
-        37 => format!("SET {{t}}{large} new"),
+        32 => format!("JSON.SET {{t}}json $[{some}][0] {few}"),
+        33 => format!("JSON.ARRINSERT {{t}}json $ {some} [{few}]"),
+        34 => format!("JSON.DEL {{t}}json $[{some}:{}]", some + few),
+        35 => format!("DEL {{t}}{large}"),
+        36 => format!("RENAME {{t}}{large} {{t}}{number}"),
+        37 => format!("LTRIM {{t}}list {some} {some}"),
+        38 => format!("SPOP {{t}}set {ITEMS}"),
+        39 => "XTRIM {t}stream MAXLEN 0".into(),
+        40 => format!("SET {{t}}{large} new"),
         _ => ["SWAPDB 0 3", "FLUSHALL"][rng.below(2) as usize].into(),
     }
 }

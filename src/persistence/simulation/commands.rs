@@ -4,6 +4,8 @@ use crate::base::clock;
 use crate::base::random::Rng;
 use crate::rdb::RdbValue;
 use crate::rdb::payload;
+use crate::store::ValueType;
+use crate::types::testing::{add_item, change_item};
 
 /// A command with its arguments.
 pub type RequestWords = Vec<Vec<u8>>;
@@ -191,6 +193,14 @@ fn one_key_command(rng: &mut Rng) -> RequestWords {
     }
 }
 
+/// Each type prefers some keys, so that most of these writes succeed.
+fn write_of_any_type(rng: &mut Rng) -> RequestWords {
+    let (key, text) = (key(rng), "t".repeat([1, 70, 3000][rng.below(3) as usize]));
+    let preferred = key.bytes().map(usize::from).sum::<usize>() + usize::from(one_in(rng, 10));
+    let row = if one_in(rng, 3) { change_item } else { add_item };
+    parse_request(&row(ValueType::ALL[preferred % ValueType::ALL.len()], &key, rng.below(6), &text))
+}
+
 fn all_keys_command(rng: &mut Rng) -> RequestWords {
     match rng.below(12) {
         0 => parse_request("FLUSHDB"),
@@ -206,8 +216,9 @@ fn all_keys_command(rng: &mut Rng) -> RequestWords {
 /// Returns a random command.
 pub fn command(rng: &mut Rng) -> RequestWords {
     match rng.below(100) {
-        0..=29 => set(rng),
-        30..=64 => one_key_command(rng),
+        0..=19 => set(rng),
+        20..=39 => write_of_any_type(rng),
+        40..=64 => one_key_command(rng),
         65..=80 => several_key_command(rng),
         81..=89 => expire(rng),
         90..=94 => restore(rng),

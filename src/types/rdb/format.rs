@@ -16,7 +16,7 @@
 //! ```
 //! Lengths are big-endian. All other numbers are little-endian.
 
-use crate::rdb::RdbValue;
+use super::value::RdbValue;
 
 /// Newest version of Redis's RDB format that Cairn reads.
 pub const REDIS_VERSION_MAX: u32 = 14;

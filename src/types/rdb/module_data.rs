@@ -51,7 +51,7 @@ fn skip_rest<R: Read>(source: &mut ChecksumReader<R>) -> Result<bool, RdbError> 
     Ok(has_data)
 }
 
-/// Returns `None` at the end of the items, and false for the integer 0.
+/// Skips one item. Returns `None` at the end, false for the integer 0, and otherwise true.
 fn skip_item<R: Read>(source: &mut ChecksumReader<R>) -> Result<Option<bool>, RdbError> {
     match source.read_length()? {
         tag::END => return Ok(None),
@@ -85,4 +85,20 @@ pub(crate) fn version(id: u64) -> u8 {
 /// Returns the name in a module id. The id has nine characters of 6 bits each, and then 10 bits for the version.
 pub(crate) fn name(id: u64) -> String {
     (0..9).map(|index| NAME_CHARACTERS[(id >> (58 - 6 * index)) as usize & 0x3f] as char).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_counts_of_zero_are_no_data() {
+        for (items, has_data) in
+            [(&b"\x02\x01\x02\0\0"[..], false), (b"\x02\x02\x02\x01\0", true), (b"\x02\x01\x05\0\0", true)]
+        {
+            let mut source = ChecksumReader::from_bytes(items, 100);
+            assert_eq!((skip_aux(&mut source).unwrap(), source.offset()), (has_data, 5));
+        }
+        assert_eq!(name(id(b"ReJSON-RL", 3)), "ReJSON-RL");
+    }
 }

@@ -89,11 +89,13 @@ fn skip_parts<R: Read>(source: &mut ChecksumReader<R>, parts: &[Part]) -> Result
 mod tests {
     use super::*;
     use crate::types::rdb::error::RdbFault;
+    use crate::types::rdb::module_data;
     use crate::types::rdb::value::{ValueBuffer, read};
 
     #[test]
     fn exactly_the_types_that_can_be_read_can_be_skipped() {
-        for type_byte in 0..=255 {
+        // `module_data` skips the values of modules.
+        for type_byte in (0..=255).filter(|byte| *byte != module_data::VALUE) {
             let mut buffer = ValueBuffer::default();
             let error = read(&mut ChecksumReader::from_bytes(b"", 0), type_byte, b"", 0, &mut buffer);
             let can_be_read = matches!(error, Err(RdbError { fault: RdbFault::Truncated, .. }));

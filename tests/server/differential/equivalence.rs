@@ -137,6 +137,10 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
             let shared: Vec<Reply> = ours.iter().filter(|name| name.bytes() != b"script|show").cloned().collect();
             same_members(&shared, theirs)
         }
+        // The oracle runs without the module for JSON.
+        (b"ACL", Reply::Array(ours), Reply::Array(theirs)) if subcommand == b"CAT" => {
+            same_members(ours, &[&theirs[..], &[Reply::bulk("json")]].concat())
+        }
         // Generated passwords are random.
         (b"ACL", Reply::Bulk(ours), Reply::Bulk(theirs)) if subcommand == b"GENPASS" => ours.len() == theirs.len(),
         // The oracle repeats the command in its reply only up to the first zero byte.
@@ -168,7 +172,8 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         }
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
-        (b"MODULE", Reply::Array(ours), Reply::Array(_)) => ours.is_empty(),
+        // The oracle has vector sets, and Cairn has JSON.
+        (b"MODULE", Reply::Array(ours), Reply::Array(theirs)) => ours.len() == theirs.len(),
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {
             !tested.is_error() && !oracle.is_error()

@@ -64,6 +64,15 @@ const CALLS: &str = r#"
     EVAL return(1) 1 s; EVAL return(redis.call('get',KEYS[1])) 1 s; EVAL return(redis.call('touch',KEYS[1])) 1 s;
     EVAL_RO return(1) 1 s;"#;
 
+/// The oracle runs without the module for JSON. So these calls have a test of their own.
+const JSON_WRITES: &str = r#"
+    JSON.SET j $ 1; JSON.SET j n 2; JSON.MSET j n 2; JSON.MERGE j n 2; JSON.DEL j n; JSON.FORGET j n; JSON.CLEAR j;
+    JSON.NUMINCRBY j n 1; JSON.NUMMULTBY j n 2; JSON.NUMPOWBY j n 2; JSON.TOGGLE j b; JSON.STRAPPEND j t "\x22x\x22";
+    JSON.ARRAPPEND j a 1; JSON.ARRINSERT j a 0 1; JSON.ARRPOP j a; JSON.ARRTRIM j a 0 0"#;
+const JSON_READS: &str = "
+    JSON.GET j; JSON.MGET j n; JSON.RESP j; JSON.TYPE j; JSON.DEBUG MEMORY j; JSON.STRLEN j t; JSON.ARRINDEX j a 1;
+    JSON.ARRLEN j a; JSON.OBJKEYS j; JSON.OBJLEN j";
+
 const NOT_COMPARED: &[(&str, &str)] = &[
     ("clusterscan", "its key is a cursor"),
     ("delifeq", "only Valkey has it"),
@@ -196,6 +205,27 @@ fn commands_use_the_same_keys_for_lrm_as_in_redis_8_beside_valkey() {
     compare("allkeys-lrm");
 }
 
+#[test]
+fn each_json_command_is_one_use_and_only_writes_count_for_lrm() {
+    let server = Server::start_with(&["--lfu-log-factor", "0", "--lfu-decay-time", "0"]);
+    let mut client = server.client();
+    client.command(&["JSON.SET", "j", "$", r#"{"n":3,"b":true,"t":"","a":[1,2]}"#]);
+    let payload = client.run("DUMP j");
+    let mut clock_after = |call: &str, policy: &str, field: &str| {
+        assert_eq!(client.command(&["CONFIG", "SET", "maxmemory-policy", policy]), Reply::ok());
+        let restore = [&b"RESTORE"[..], b"j", b"0", payload.bytes(), b"REPLACE", field.as_bytes(), b"200"];
+        assert_eq!(client.command(&restore), Reply::ok());
+        assert!(!client.run(call).is_error(), "{call}");
+        client.command(&["OBJECT", field, "j"]).integer()
+    };
+    for (is_write, list) in [(true, JSON_WRITES), (false, JSON_READS)] {
+        for call in calls(list) {
+            assert_eq!(clock_after(call, "allkeys-lfu", "FREQ"), 201, "{call}");
+            assert_eq!(clock_after(call, "allkeys-lrm", "IDLETIME") < 200, is_write, "{call}");
+        }
+    }
+}
+
 /// Appends the names of the commands and subcommands that have keys. `commands` has the format of COMMAND INFO.
 fn collect_commands_with_keys(commands: &Reply, names: &mut Vec<String>) {
     for command in commands.items() {
@@ -212,7 +242,9 @@ fn each_command_with_keys_is_compared() {
     assert!(names.len() > 200, "{names:?}");
     names.retain(|name| {
         let start = format!("{} ", name.to_uppercase().replace('|', " "));
-        calls(CALLS).any(|call| call.starts_with(&start)) == NOT_COMPARED.iter().any(|(other, _)| other == name)
+        let has_call =
+            [CALLS, JSON_WRITES, JSON_READS].into_iter().flat_map(calls).any(|call| call.starts_with(&start));
+        has_call == NOT_COMPARED.iter().any(|(other, _)| other == name)
     });
     assert!(names.is_empty(), "these commands must be either in CALLS or in NOT_COMPARED: {names:?}");
 }

@@ -1,0 +1,112 @@
+//! Paths: the JSONPath of Redis 8.8, and the older dot paths. `parse.rs` has the grammar.
+
+mod parse;
+mod select;
+
+use std::borrow::Cow;
+
+use smallvec::SmallVec;
+
+pub(crate) use self::select::from_end;
+use crate::{Number, View};
+
+/// The position of a value in its document: the index of an item on each level.
+pub type Location = SmallVec<[u32; 6]>;
+
+pub struct Path<'p> {
+    steps: Steps<'p>,
+    is_legacy: bool,
+}
+
+type Steps<'p> = SmallVec<[Step<'p>; 4]>;
+
+enum Step<'p> {
+    Name(Cow<'p, [u8]>),
+    /// A negative index counts from the end.
+    Index(i64),
+    /// Several names, or several indexes.
+    Union(Vec<Step<'p>>),
+    Slice {
+        start: i64,
+        end: i64,
+        stride: usize,
+    },
+    All,
+    /// The value and all values inside it.
+    Descendants,
+    Filter(Box<Filter<'p>>),
+}
+
+enum Filter<'p> {
+    Or(Vec<Filter<'p>>),
+    And(Vec<Filter<'p>>),
+    Exists(Operand<'p>),
+    /// True if any value on the left and any value on the right have this relation.
+    Compare(Operand<'p>, Relation, Operand<'p>),
+    NotEqual(Operand<'p>, Operand<'p>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Relation {
+    Equal,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    /// The right side is a regular expression.
+    Matches,
+}
+
+enum Operand<'p> {
+    Null,
+    Bool(bool),
+    Number(Number),
+    /// Owned if the literal has an escape.
+    String(Cow<'p, [u8]>),
+    /// A path from `@`.
+    Current(Steps<'p>),
+    /// A path from `$`.
+    Root(Steps<'p>),
+}
+
+impl Operand<'_> {
+    fn literal(&self) -> Option<View<'_>> {
+        match self {
+            Operand::Null => Some(View::Null),
+            Operand::Bool(flag) => Some(View::Bool(*flag)),
+            Operand::Number(number) => Some(View::Number(*number)),
+            Operand::String(string) => Some(View::String(string)),
+            Operand::Current(_) | Operand::Root(_) => None,
+        }
+    }
+}
+
+/// Returns true if the steps can select at most one value.
+#[inline]
+fn is_static(steps: &[Step<'_>]) -> bool {
+    steps.iter().all(|step| matches!(step, Step::Name(_) | Step::Index(_)))
+}
+
+impl Path<'_> {
+    /// Returns true if the text is a dot path. Commands then reply with one value instead of all.
+    pub fn is_legacy_text(text: &[u8]) -> bool {
+        !matches!(text, b"$" | [b'$', b'.' | b'[', ..])
+    }
+
+    pub fn is_legacy(&self) -> bool {
+        self.is_legacy
+    }
+
+    pub fn is_root(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    pub fn is_static(&self) -> bool {
+        is_static(&self.steps)
+    }
+
+    /// Returns the name of the member that the last step selects.
+    pub(crate) fn last_name(&self) -> Option<&[u8]> {
+        if let Step::Name(name) = self.steps.last()? { Some(name) } else { None }
+    }
+}

@@ -1,0 +1,425 @@
+//! The changes that commands make. Each finds and checks all its targets first, so an error changes nothing.
+//!
+//! Deeper targets change first, except in a merge. So no change moves a target that is still to change. If a path selects a value twice,
+//! the value changes twice.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
+
+use crate::edit::{Edit, edit_document};
+use crate::packed::{self, FALSE, TRUE};
+use crate::path::from_end;
+use crate::values::Values;
+use crate::{Container, Document, Error, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path, Value, View};
+
+/// One result for each selected value. It is `None` if the value has the wrong type.
+pub type Results<T> = SmallVec<[Option<T>; 1]>;
+
+fn value_at<'d>(root: Value<'d>, location: &[u32]) -> Value<'d> {
+    let child = |value: Value<'d>, index: &u32| value.as_container()?.get(*index as usize);
+    location.iter().try_fold(root, child).expect("the location exists")
+}
+
+fn container_at<'d>(root: Value<'d>, location: &[u32]) -> Container<'d> {
+    value_at(root, location).as_container().expect("the value is a container")
+}
+
+/// The selected values that have the right type, each with what the change needs of its old state.
+struct Targets<F> {
+    /// With the position among all selected values.
+    found: SmallVec<[(usize, Location, F); 1]>,
+    selected_count: usize,
+}
+
+impl<F> Targets<F> {
+    #[inline]
+    fn find(
+        root: Value<'_>,
+        path: &Path<'_>,
+        limits: &Limits,
+        old_state: impl Fn(Value<'_>) -> Option<F>,
+    ) -> Result<Self, Error> {
+        let mut targets = Targets { found: SmallVec::new(), selected_count: 0 };
+        path.for_each(root, limits, &mut |value, location| {
+            if let Some(old_state) = old_state(value) {
+                targets.found.push((targets.selected_count, Location::from_slice(location), old_state));
+            }
+            targets.selected_count += 1;
+        })?;
+        if targets.found.len() > 1 {
+            targets.found.sort_by_key(|(_, location, _)| Reverse(location.len()));
+        }
+        Ok(targets)
+    }
+
+    /// Fails if the document cannot take `bytes` and `depth` more at each target.
+    #[inline]
+    fn check_room(&self, root: Value<'_>, bytes: usize, depth: usize, limits: &Limits) -> Result<(), Error> {
+        if self.found.first().is_some_and(|(_, deepest, _)| deepest.len() + depth > limits.depth) {
+            return Err(Error::TooDeep);
+        }
+        let total = bytes.saturating_mul(self.found.len()).saturating_add(root.memory_bytes());
+        if total > limits.bytes { Err(Error::TooLarge) } else { Ok(()) }
+    }
+
+    /// Calls `change` for each target. Its last argument is true if no target has changed yet.
+    #[inline]
+    fn change<T>(&self, mut change: impl FnMut(&[u32], &F, bool) -> T) -> Results<T> {
+        let mut results: Results<T> = (0..self.selected_count).map(|_| None).collect();
+        for (number, (position, location, old_state)) in self.found.iter().enumerate() {
+            results[*position] = Some(change(location, old_state, number == 0));
+        }
+        results
+    }
+}
+
+impl Targets<usize> {
+    /// Finds arrays with their lengths.
+    fn arrays(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> Result<Self, Error> {
+        Targets::find(root, path, limits, |value| value.as_array().map(Container::len))
+    }
+
+    /// Calls `change` with the location and the present length of each array.
+    #[inline]
+    fn change_arrays<T>(
+        &self,
+        document: &mut dyn Document,
+        change: impl Fn(&mut dyn Document, &[u32], usize) -> T,
+    ) -> Results<T> {
+        self.change(|location, len, is_first| {
+            let len = if is_first { *len } else { container_at(document.root(), location).len() };
+            change(document, location, len)
+        })
+    }
+}
+
+fn remove_items(document: &mut dyn Document, location: &[u32], range: std::ops::Range<usize>) {
+    if !range.is_empty() {
+        edit_document(document, location, &Edit::Splice { range, items: &Values::default(), count: 0 });
+    }
+}
+
+/// Appends a member, and returns its index.
+fn add_member(document: &mut dyn Document, object: &[u32], name: &[u8], value: Value<'_>) -> usize {
+    let len = container_at(document.root(), object).len();
+    edit_document(document, object, &Edit::Splice { range: len..len, items: &Values::member(name, value), count: 1 });
+    len
+}
+
+/// The last member takes the place of the removed one, as in Redis.
+fn remove_member(document: &mut dyn Document, location: &[u32], name: &[u8]) {
+    let object = container_at(document.root(), location);
+    let Some((index, _)) = object.find(name) else { return };
+    let last = object.len() - 1;
+    let moved = (index < last).then(|| object.sequence_from(last).next_member()).flatten();
+    let moved = moved.map(|(name, value)| Values::member(name, value));
+    remove_items(document, location, last..last + 1);
+    if let Some(items) = &moved {
+        edit_document(document, location, &Edit::Splice { range: index..index + 1, items, count: 1 });
+    }
+}
+
+/// The options NX and XX.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Always,
+    IfMissing,
+    IfPresent,
+}
+
+/// The places that get a new value. It is valid until the document changes.
+pub struct Assignment<'a> {
+    /// The values to replace, or the object that gets `new_name`.
+    targets: Targets<()>,
+    new_name: Option<&'a [u8]>,
+    value: Value<'a>,
+}
+
+impl<'a> Assignment<'a> {
+    /// Returns `None` if there is no such place. Only a path of names and indexes can create a member.
+    #[inline]
+    pub fn find(
+        root: Value<'_>,
+        path: &'a Path<'_>,
+        new: &'a Parsed,
+        condition: Condition,
+        limits: &Limits,
+    ) -> Result<Option<Self>, Error> {
+        let (mut targets, mut new_name) = (Targets::find(root, path, limits, |_| Some(()))?, None);
+        let exists = !targets.found.is_empty();
+        match condition {
+            Condition::IfPresent if !exists => return Ok(None),
+            Condition::Always | Condition::IfPresent if exists => {}
+            _ if !path.is_static() => return Err(Error::PathIsNotStatic),
+            _ if exists => return Ok(None),
+            _ => {
+                new_name = Some(path.last_name().ok_or(Error::NoSuchElement)?);
+                let Some((_, parent)) = path.parent(root).filter(|(parent, _)| parent.as_object().is_some()) else {
+                    return Ok(None);
+                };
+                targets.found.push((0, parent, ()));
+            }
+        }
+        let value = new.value();
+        if !path.is_root() {
+            targets.check_room(root, value.memory_bytes(), new.depth + usize::from(new_name.is_some()), limits)?;
+        }
+        Ok(Some(Assignment { targets, new_name, value }))
+    }
+
+    #[inline]
+    pub fn set(&self, document: &mut dyn Document) {
+        for (_, location, ()) in &self.targets.found {
+            match self.new_name {
+                Some(name) => drop(add_member(document, location, name, self.value)),
+                None => edit_document(document, location, &Edit::Replace(self.value)),
+            }
+        }
+    }
+
+    /// Applies the value as a merge patch (RFC 7396). A new member gets the patch as it is.
+    ///
+    /// As in Redis, outer targets change first. This can move the inner targets. So they are found again by their names,
+    /// and skipped if they are gone.
+    pub fn merge(&self, document: &mut dyn Document) {
+        match &self.targets.found[..] {
+            _ if self.new_name.is_some() => self.set(document),
+            [(_, location, ())] => merge(document, &mut location.clone(), self.value),
+            found => {
+                let old = OwnedDocument::new(document.root());
+                for (_, location, ()) in found.iter().rev() {
+                    if let Some(mut location) = find_again(old.root(), location, document.root()) {
+                        merge(document, &mut location, self.value);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the location in `new` with the same names and array indexes as `location` in `old`.
+fn find_again(mut old: Value<'_>, location: &[u32], mut new: Value<'_>) -> Option<Location> {
+    let step = |&index: &u32| {
+        let (container, found) = (old.as_container()?, index as usize);
+        let found = if container.is_object() {
+            let name;
+            (name, old) = container.sequence_from(found).next_member()?;
+            new.as_object()?.find(name)?
+        } else {
+            old = container.get(found)?;
+            (found, new.as_array()?.get(found)?)
+        };
+        new = found.1;
+        Some(found.0 as u32)
+    };
+    location.iter().map(step).collect()
+}
+
+fn merge(document: &mut dyn Document, location: &mut Location, patch: Value<'_>) {
+    let Some(patch) = patch.as_object() else { return edit_document(document, location, &Edit::Replace(patch)) };
+    if value_at(document.root(), location).as_object().is_none() {
+        edit_document(document, location, &Edit::Replace(Value::EMPTY_OBJECT));
+    }
+    for (name, value) in patch.members() {
+        if let View::Null = value.view() {
+            remove_member(document, location, name);
+            continue;
+        }
+        let found = container_at(document.root(), location).find(name).map(|(index, _)| index);
+        if found.is_none() && !value.removes_member() {
+            add_member(document, location, name, value);
+            continue;
+        }
+        let index = found.unwrap_or_else(|| add_member(document, location, name, Value::EMPTY_OBJECT));
+        location.push(index as u32);
+        merge(document, location, value);
+        location.pop();
+    }
+}
+
+/// Returns the locations in the order of the document, without duplicates and without those inside another one.
+fn outermost<F>(targets: Targets<F>) -> Vec<Location> {
+    let mut locations: Vec<Location> = targets.found.into_iter().map(|(_, location, _)| location).collect();
+    locations.sort_unstable();
+    locations.dedup_by(|location, earlier| location.starts_with(earlier));
+    locations
+}
+
+/// Removes the selected values, and returns their number. The path must not be the root.
+pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
+    assert!(!path.is_root(), "the owner of a document removes it");
+    let mut locations = outermost(Targets::find(document.root(), path, limits, |_| Some(()))?);
+    locations.sort_by_key(|location| Reverse(location.len()));
+    let parent_of = |location: &Location| Location::from_slice(&location[..location.len() - 1]);
+    for siblings in locations.chunk_by(|one, other| parent_of(one) == parent_of(other)) {
+        let (parent, index_of) = (parent_of(&siblings[0]), |location: &Location| location[location.len() - 1] as usize);
+        let container = container_at(document.root(), &parent);
+        if container.is_object() {
+            let name_of =
+                |location| container.sequence_from(index_of(location)).next_member().map(|(name, _)| name.to_vec());
+            let mut names: Vec<Vec<u8>> = siblings.iter().filter_map(name_of).collect();
+            // The order of the removals decides the order of the other members.
+            names.sort_unstable();
+            names.iter().for_each(|name| remove_member(document, &parent, name));
+        } else {
+            remove_elements(document, &parent, &siblings.iter().map(index_of).collect::<Vec<_>>());
+        }
+    }
+    Ok(locations.len())
+}
+
+/// `indexes` must ascend.
+fn remove_elements(document: &mut dyn Document, array: &[u32], indexes: &[usize]) {
+    /// Each edit of a large array renumbers its chunks. With more edits, it is faster to copy the other elements.
+    const EDITS_MAX: usize = 256;
+    let runs = indexes.chunk_by(|one, next| one + 1 == *next);
+    if runs.clone().count() <= EDITS_MAX {
+        return runs.rev().for_each(|run| remove_items(document, array, run[0]..run[0] + run.len()));
+    }
+    let (range, mut kept, mut removed) =
+        (indexes[0]..indexes[indexes.len() - 1] + 1, Values::default(), indexes.iter().peekable());
+    let elements = range.clone().zip(container_at(document.root(), array).values_from(range.start));
+    elements.filter(|(index, _)| removed.next_if_eq(&index).is_none()).for_each(|(_, element)| kept.push(element));
+    edit_document(document, array, &Edit::Splice { count: range.len() - indexes.len(), range, items: &kept });
+}
+
+fn replace_number(document: &mut dyn Document, location: &[u32], number: Number) {
+    let bytes = packed::encode_number(number);
+    edit_document(document, location, &Edit::Replace(Value::Packed(&bytes[..packed::length(&bytes)])));
+}
+
+/// Empties containers and sets numbers to 0. Returns the number of values that were not empty or 0.
+pub fn clear(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
+    let has_content = |value: Value<'_>| match value.view() {
+        View::Array(container) | View::Object(container) => !container.is_empty(),
+        View::Number(number) => number.to_f64() != 0.0,
+        View::Null | View::Bool(_) | View::String(_) => false,
+    };
+    let locations = outermost(Targets::find(document.root(), path, limits, |value| has_content(value).then_some(()))?);
+    for location in &locations {
+        match value_at(document.root(), location).as_container().map(Container::is_object) {
+            Some(true) => edit_document(document, location, &Edit::Replace(Value::EMPTY_OBJECT)),
+            Some(false) => edit_document(document, location, &Edit::Replace(Value::EMPTY_ARRAY)),
+            None => replace_number(document, location, Number::Integer(0)),
+        }
+    }
+    Ok(locations.len())
+}
+
+/// Negates booleans, and returns their new values.
+pub fn toggle(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<Results<bool>, Error> {
+    let targets =
+        Targets::find(document.root(), path, limits, |value| matches!(value.view(), View::Bool(_)).then_some(()))?;
+    Ok(targets.change(|location, (), _| {
+        let new = matches!(value_at(document.root(), location).view(), View::Bool(false));
+        edit_document(document, location, &Edit::Replace(Value::Packed(&[if new { TRUE } else { FALSE }])));
+        new
+    }))
+}
+
+/// Changes numbers, and returns their new values. `operand` is called only if the path selects a number.
+#[inline]
+pub fn calculate<E: From<Error>>(
+    document: &mut dyn Document,
+    path: &Path<'_>,
+    operator: Operator,
+    operand: impl FnOnce() -> Result<Number, E>,
+    limits: &Limits,
+) -> Result<Results<Number>, E> {
+    let mut targets = Targets::find(document.root(), path, limits, |value| value.as_number())?;
+    if let [(_, _, number)] = &mut targets.found[..] {
+        *number = number.apply(operator, operand()?)?;
+    } else if !targets.found.is_empty() {
+        let (operand, mut latest) = (operand()?, BTreeMap::new());
+        for (_, location, number) in &mut targets.found {
+            let latest = latest.entry(&location[..]).or_insert(*number);
+            *latest = latest.apply(operator, operand)?;
+            *number = *latest;
+        }
+    }
+    Ok(targets.change(|location, number, _| {
+        replace_number(document, location, *number);
+        *number
+    }))
+}
+
+/// Appends to strings, and returns their new lengths in bytes. `text` is called only if the path selects a string.
+pub fn append_text<E: From<Error>>(
+    document: &mut dyn Document,
+    path: &Path<'_>,
+    text: impl FnOnce() -> Result<Vec<u8>, E>,
+    limits: &Limits,
+) -> Result<Results<usize>, E> {
+    let targets = Targets::find(document.root(), path, limits, |value| value.as_string().map(drop))?;
+    let text = if targets.found.is_empty() { Vec::new() } else { text()? };
+    targets.check_room(document.root(), text.len(), 0, limits)?;
+    Ok(targets.change(|location, (), _| {
+        let old = value_at(document.root(), location);
+        let string = old.as_string().expect("the value is a string");
+        let length = string.len() + text.len();
+        if let Value::Large(_) = old {
+            edit_document(document, location, &Edit::Append(&text));
+        } else {
+            let mut new = Values::default();
+            new.push_string(&[string, &text].concat());
+            edit_document(document, location, &Edit::Replace(new.iter().next().expect("there is a string")));
+        }
+        length
+    }))
+}
+
+/// Inserts elements before `index`, or at the end for `None`. Returns the new lengths of the arrays.
+#[inline]
+pub fn insert(
+    document: &mut dyn Document,
+    path: &Path<'_>,
+    index: Option<i64>,
+    new: &Parsed,
+    limits: &Limits,
+) -> Result<Results<usize>, Error> {
+    let targets = Targets::arrays(document.root(), path, limits)?;
+    targets.check_room(document.root(), new.values.bytes.len() + new.values.large_bytes(), new.depth + 1, limits)?;
+    if index.is_some_and(|index| targets.found.iter().any(|(_, _, len)| index.unsigned_abs() > *len as u64)) {
+        return Err(Error::IndexOutOfBounds);
+    }
+    Ok(targets.change_arrays(document, |document, location, len| {
+        let at = index.map_or(len, |index| from_end(index, len));
+        edit_document(document, location, &Edit::Splice { range: at..at, items: &new.values, count: new.count });
+        len + new.count
+    }))
+}
+
+/// Removes the element that is nearest to `index` from each array. Returns the elements, or `None` for an empty array.
+pub fn pop(
+    document: &mut dyn Document,
+    path: &Path<'_>,
+    index: i64,
+    limits: &Limits,
+) -> Result<Results<Option<OwnedDocument>>, Error> {
+    let targets = Targets::arrays(document.root(), path, limits)?;
+    Ok(targets.change_arrays(document, |document, location, len| {
+        let at = from_end(index, len).min(len.checked_sub(1)?);
+        let element = container_at(document.root(), location).get(at).map(OwnedDocument::new);
+        remove_items(document, location, at..at + 1);
+        element
+    }))
+}
+
+/// Keeps the elements from `first` to `last` in each array. Returns the new lengths.
+pub fn trim(
+    document: &mut dyn Document,
+    path: &Path<'_>,
+    first: i64,
+    last: i64,
+    limits: &Limits,
+) -> Result<Results<usize>, Error> {
+    Ok(Targets::arrays(document.root(), path, limits)?.change_arrays(document, |document, location, len| {
+        let end = (from_end(last, len) + 1).min(len);
+        let start = from_end(first, len).min(end);
+        remove_items(document, location, end..len);
+        remove_items(document, location, 0..start);
+        end - start
+    }))
+}

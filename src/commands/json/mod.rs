@@ -1,0 +1,90 @@
+//! Handlers of the JSON commands. Each write is its own effect, except in a few cases of JSON.MSET and JSON.ARRPOP.
+//!
+//! With a JSONPath, a reply has one element for each selected value. With a dot path, a read replies for the first
+//! value, and a write for the last one of the right type.
+
+mod get;
+mod inspect;
+mod replies;
+mod set;
+#[cfg(test)]
+mod tests;
+mod write;
+
+use cairn_json::{Error, Limits, Path, Value};
+pub use get::{get, mget, resp};
+pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
+pub use set::{merge, mset, set};
+pub use write::{arrappend, arrinsert, arrpop, arrtrim, clear, del, numincrby, nummultby, numpowby, strappend, toggle};
+
+use crate::base::number::parse_i64;
+use crate::config::special_values::KeyspaceEvents;
+use crate::engine::CommandKeyspace;
+use crate::execution::Cx;
+use crate::resp::ReplyError;
+use crate::store::ValueType;
+use crate::types::features::Feature;
+use crate::types::json::{EntryDocument, root_of};
+
+/// The path of a command whose path is optional.
+const DEFAULT_PATH: &[u8] = b".";
+
+const OTHER_TYPE: ReplyError = ReplyError::new("Existing key has wrong Redis type");
+const NO_KEY: ReplyError = ReplyError::new("ERR could not perform this operation on a key that doesn't exist");
+const NO_PATH: ReplyError = ReplyError::new("ERR Path does not exist");
+const NO_ARRAY: ReplyError = ReplyError::new("ERR Path does not exist or not an array");
+const NOT_A_STRING: ReplyError = ReplyError::new("WRONGTYPE wrong type of path value - expected string");
+
+impl From<Error> for ReplyError {
+    #[cold]
+    fn from(error: Error) -> ReplyError {
+        ReplyError::Text(error.to_string().into())
+    }
+}
+
+/// A write that has run once must run again, whatever the limits of this server are.
+fn limits(cx: &Cx<'_>) -> &'static Limits {
+    if cx.keyspace.is_replay() { &Limits::ACCEPTED } else { &Limits::CLIENT }
+}
+
+#[inline]
+fn parse_path<'p>(cx: &Cx<'_>, text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
+    Ok(Path::parse(text.copied().unwrap_or(DEFAULT_PATH), limits(cx))?)
+}
+
+fn parse_index(text: &[u8]) -> Result<i64, ReplyError> {
+    parse_i64(text).ok_or(ReplyError::new("Couldn't parse as integer"))
+}
+
+#[inline]
+fn read_root<'k>(keyspace: &'k mut CommandKeyspace<'_>, key: &[u8]) -> Result<Option<Value<'k>>, ReplyError> {
+    Ok(keyspace.read_collection(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.map(root_of))
+}
+
+/// Calls `change` with the document, if the key exists. `change` returns whether it has changed the document, and a
+/// result. After a change, sends the keyspace event `event`.
+#[inline]
+fn edit<R>(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    event: &'static str,
+    change: impl FnOnce(&mut EntryDocument<'_>, &Limits) -> Result<(bool, R), ReplyError>,
+) -> Result<Option<R>, ReplyError> {
+    cx.engine().check_newer_write(Feature::Json, cx.session)?;
+    let limits = limits(cx);
+    let outcome = cx.keyspace.edit(key, ValueType::Json, |entry| {
+        let outcome = change(&mut EntryDocument(entry), limits);
+        (u64::from(matches!(outcome, Ok((true, _)))), outcome)
+    });
+    let Some((has_changed, result)) = outcome.map_err(|_| OTHER_TYPE)?.transpose()? else { return Ok(None) };
+    if has_changed {
+        after_change(cx, key, event);
+    }
+    Ok(Some(result))
+}
+
+#[inline]
+fn after_change(cx: &mut Cx<'_>, key: &[u8], event: &'static str) {
+    cx.engine().on_newer_write(Feature::Json);
+    cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
+}

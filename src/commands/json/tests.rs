@@ -1,0 +1,93 @@
+//! Tests of what differs from Redis, and of effects. `tests/server/json.rs` compares the usual replies.
+
+use crate::execution::testing::TestServer;
+
+/// Runs a command whose arguments are separated by spaces, and returns its reply with spaces for line ends.
+fn run(server: &mut TestServer, line: &str) -> String {
+    let reply = server.call(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    String::from_utf8(reply).unwrap().replace("\r\n", " ").trim_end().to_owned()
+}
+
+fn document(server: &mut TestServer, key: &str) -> String {
+    run(server, &format!("JSON.GET {key}")).split_once(' ').map_or("nil", |(_, text)| text).to_owned()
+}
+
+#[test]
+fn floats_are_exact_unless_the_client_asks_for_fewer_bits() {
+    let mut server = TestServer::new();
+    for (arguments, expected) in [
+        ("[100.125,0.10000000149011612]", "[100.125,0.10000000149011612]"),
+        ("[0.1,3.14159265,1234.5678,2] FPHA FP16", "[0.1,3.14,1235.0,2.0]"),
+        ("[3.14159265,70000] FPHA bf16", "[3.14,70144.0]"),
+        ("[[3.14159265],[0.1,null],0.123456789] FPHA FP32", "[[3.1415927],[0.10000000149011612,null],0.123456789]"),
+    ] {
+        assert_eq!(run(&mut server, &format!("JSON.SET k $ {arguments}")), "+OK");
+        assert_eq!(document(&mut server, "k"), expected);
+    }
+    assert_eq!(run(&mut server, "JSON.SET k $ [1,70000] FPHA FP16"), "-value out of range for F16 at line 1 column 9");
+}
+
+#[test]
+fn a_failing_write_changes_nothing() {
+    let (mut server, before) = (TestServer::new(), r#"{"a":[1],"b":[],"n":[1,9223372036854775807]}"#);
+    run(&mut server, &format!("JSON.SET k $ {before}"));
+    server.captured_effects();
+    let deep = "[".repeat(127) + &"]".repeat(127);
+    for (line, error) in [
+        ("JSON.NUMINCRBY k $.n[*] 1", "-ERR numeric overflow"),
+        ("JSON.ARRINSERT k $.* 1 7", "-ERR index out of bounds"),
+        ("JSON.MSET k $.a 1 new $ 1 k $.b {x}", "-key must be a string at line 1 column 2"),
+        ("JSON.MSET k $.a 1 new $ 1 k $.b[5] 1", "-ERR array index out of range"),
+        (
+            "JSON.MSET k $.a 1 k $.b[ 1",
+            "-Error occurred at position 4, expected a string, an index, a slice, `*` or `?`",
+        ),
+        (&format!("JSON.MSET k $.b [[[1]]] k $..* {}", &deep[2..252]), "-ERR recursion limit exceeded"),
+        (&format!("JSON.SET k $.a {deep}"), "-ERR recursion limit exceeded"),
+    ] {
+        assert_eq!(run(&mut server, line), error);
+    }
+    assert_eq!([document(&mut server, "k"), document(&mut server, "new")], [before, "nil"]);
+    assert!(server.effects().is_empty());
+}
+
+#[test]
+fn effects_have_only_the_change() {
+    let mut server = TestServer::new();
+    run(&mut server, &format!(r#"JSON.SET k $ {{"list":[1,2],"text":"{}"}}"#, "x".repeat(100_000)));
+    server.captured_effects();
+    run(&mut server, "HELLO 3");
+    for (line, expected) in [
+        ("JSON.NUMINCRBY k $.list[0] 1", &["JSON.NUMINCRBY k $.list[0] 1"][..]),
+        ("JSON.NUMINCRBY k $.text 1", &[]),
+        ("JSON.MSET k $.n 1 other $ 2", &["begin", "JSON.MSET k $.n 1", "JSON.MSET other $ 2", "end"]),
+        ("JSON.MSET k $.new {} k $.new.inner 2", &["JSON.MSET k $.new {}"]),
+        ("JSON.SET k format [1]", &["JSON.SET k format [1]"]),
+        ("JSON.ARRPOP k FORMAT STRINGS format 0", &["JSON.ARRPOP k .format 0"]),
+        ("JSON.ARRPOP k FORMAT EXPAND $.list 0", &["JSON.ARRPOP k $.list 0"]),
+    ] {
+        run(&mut server, line);
+        assert_eq!(server.effects(), expected, "{line}");
+    }
+}
+
+#[test]
+fn several_paths_keep_their_order_and_a_value_is_removed_once() {
+    let mut server = TestServer::new();
+    run(&mut server, r#"JSON.SET k $ {"a":[1,2,3],"b":"7"}"#);
+    assert_eq!(run(&mut server, "JSON.DEL k $.a[0,0]"), ":1");
+    assert_eq!(document(&mut server, "k b a b"), r#"{"b":"7","a":[2,3]}"#);
+}
+
+#[test]
+fn a_new_root_keeps_the_expiry() {
+    let mut server = TestServer::new();
+    run(&mut server, "JSON.SET k $ 1");
+    run(&mut server, "PEXPIREAT k 4000000000000");
+    for length in [100_000, 10, 5000, 4500, 100_000, 3] {
+        let text = format!("\"{}\"", "x".repeat(length));
+        run(&mut server, &format!("JSON.SET k $ {text}"));
+        assert!(document(&mut server, "k") == text);
+        assert_eq!(run(&mut server, "PEXPIRETIME k"), ":4000000000000");
+    }
+}

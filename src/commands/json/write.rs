@@ -1,0 +1,224 @@
+//! Handlers that change or remove values of an existing document.
+
+use cairn_json::update::{self, Results};
+use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
+
+use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
+use super::{
+    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, parse_index, parse_path,
+};
+use crate::execution::{CommandResult, Cx};
+use crate::resp::{Protocol, ReplyError, ReplyWriter};
+use crate::store::{ValueType, lazyfree};
+use crate::types::features::Feature;
+use crate::types::json::EntryDocument;
+
+/// Like [`edit`], for a change that has a result for each selected value. The key must exist.
+#[inline]
+fn edit_each<T>(
+    cx: &mut Cx<'_>,
+    key: &[u8],
+    event: &'static str,
+    change: impl FnOnce(&mut dyn Document, &Limits) -> Result<Results<T>, ReplyError>,
+) -> Result<Results<T>, ReplyError> {
+    let change = |document: &mut EntryDocument<'_>, limits: &Limits| {
+        change(document, limits).map(|results| (results.iter().any(Option::is_some), results))
+    };
+    edit(cx, key, event, change)?.ok_or(NO_KEY)
+}
+
+/// `no_value` is the reply if a dot path selects no value of the right type.
+#[inline]
+fn reply_results<T>(
+    cx: &mut Cx<'_>,
+    path: &Path<'_>,
+    results: Results<T>,
+    no_value: ReplyError,
+    write: impl Fn(&mut ReplyWriter<'_>, T),
+) -> CommandResult {
+    if path.is_legacy() {
+        write(&mut cx.reply, results.into_iter().flatten().next_back().ok_or(no_value)?);
+    } else {
+        write_each(&mut cx.reply, results.into_iter(), write);
+    }
+    Ok(())
+}
+
+/// Parses the operand of a command whose errors have the code ERR in Redis.
+fn parse_operand(text: &[u8], limits: &Limits) -> Result<Parsed, ReplyError> {
+    Parsed::new(text, limits).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))
+}
+
+/// JSON.DEL key [path], JSON.FORGET key [path]. As in Redis, the key is removed with the last item of its root.
+pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (key, path) = (args[1], parse_path(cx, args.get(2))?);
+    let (count, removes_key) = if path.is_root() {
+        let exists = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some();
+        if exists {
+            cx.engine().check_newer_write(Feature::Json, cx.session)?;
+            after_change(cx, key, "json.del");
+        }
+        (usize::from(exists), exists)
+    } else {
+        let outcome = edit(cx, key, "json.del", |document, limits| {
+            let count = update::delete(document, &path, limits)?;
+            Ok((count > 0, (count, count > 0 && document.root().as_container().is_some_and(|root| root.is_empty()))))
+        });
+        outcome?.unwrap_or_default()
+    };
+    if removes_key {
+        lazyfree::free_entry(cx.keyspace.remove(key));
+    }
+    write_length(&mut cx.reply, count);
+    Ok(())
+}
+
+/// JSON.CLEAR key [path]
+pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if args.len() > 3 {
+        return Err(ReplyError::wrong_arity(&cx.command.full_name));
+    }
+    let path = parse_path(cx, args.get(2))?;
+    let count = edit(cx, args[1], "json.clear", |document, limits| {
+        Ok(update::clear(document, &path, limits).map(|count| (count > 0, count))?)
+    });
+    write_length(&mut cx.reply, count?.ok_or(NO_KEY)?);
+    Ok(())
+}
+
+/// JSON.TOGGLE key path
+pub fn toggle(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let path = parse_path(cx, args.get(2))?;
+    let results =
+        edit_each(cx, args[1], "json.toggle", |document, limits| Ok(update::toggle(document, &path, limits)?))?;
+    reply_results(
+        cx,
+        &path,
+        results,
+        ReplyError::new("ERR Path does not exist or not a bool"),
+        |reply, flag| match path.is_legacy() {
+            true => reply.bulk_text(if flag { "true" } else { "false" }),
+            false => reply.integer(flag.into()),
+        },
+    )
+}
+
+/// JSON.NUMINCRBY key path number
+pub fn numincrby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    calculate(cx, args, Operator::Add, "json.numincrby")
+}
+
+/// JSON.NUMMULTBY key path number
+pub fn nummultby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    calculate(cx, args, Operator::Multiply, "json.nummultby")
+}
+
+/// JSON.NUMPOWBY key path number
+pub fn numpowby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    calculate(cx, args, Operator::Power, "json.numpowby")
+}
+
+fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'static str) -> CommandResult {
+    let path = parse_path(cx, args.get(2))?;
+    let results = edit_each(cx, args[1], event, |document, limits| {
+        let operand = || parse_operand(args[3], limits)?.value().as_number().ok_or(ReplyError::new("bad input number"));
+        update::calculate(document, &path, operator, operand, limits)
+    })?;
+    if cx.reply.protocol == Protocol::Resp3 {
+        write_each(&mut cx.reply, results.into_iter(), write_number);
+        return Ok(());
+    }
+    let mut out = Vec::with_capacity(32);
+    if path.is_legacy() {
+        let no_number = ReplyError::new("ERR Path does not exist or does not contains a number");
+        text::write_number(&mut out, results.into_iter().flatten().next_back().ok_or(no_number)?);
+    } else {
+        out.push(b'[');
+        for (index, result) in results.into_iter().enumerate() {
+            out.extend((index > 0).then_some(b','));
+            match result {
+                Some(number) => text::write_number(&mut out, number),
+                None => out.extend_from_slice(b"null"),
+            }
+        }
+        out.push(b']');
+    }
+    cx.reply.bulk(&out);
+    Ok(())
+}
+
+/// JSON.STRAPPEND key [path] string
+pub fn strappend(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (path, value) = (parse_path(cx, args.get(2).filter(|_| args.len() > 3))?, args.get(3).unwrap_or(&args[2]));
+    let results = edit_each(cx, args[1], "json.strappend", |document, limits| {
+        let text = || parse_operand(value, limits)?.value().as_string().map(<[u8]>::to_vec).ok_or(NOT_A_STRING);
+        update::append_text(document, &path, text, limits)
+    })?;
+    reply_results(cx, &path, results, ReplyError::new("ERR Path does not exist or not a string"), write_length)
+}
+
+/// JSON.ARRAPPEND key path value [value ...]
+pub fn arrappend(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    if args.len() < 4 {
+        return Err(ReplyError::wrong_arity(&cx.command.full_name));
+    }
+    insert(cx, args, None, &args[3..], "json.arrappend")
+}
+
+/// JSON.ARRINSERT key path index value [value ...]
+pub fn arrinsert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    insert(cx, args, Some(parse_index(args[3])?), &args[4..], "json.arrinsert")
+}
+
+fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]], event: &'static str) -> CommandResult {
+    let (new, path) = (Parsed::all(values, limits(cx))?, parse_path(cx, args.get(2))?);
+    let results =
+        edit_each(cx, args[1], event, |document, limits| Ok(update::insert(document, &path, index, &new, limits)?))?;
+    reply_results(cx, &path, results, NO_ARRAY, write_length)
+}
+
+/// JSON.ARRTRIM key path first last
+pub fn arrtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (first, last, path) = (parse_index(args[3])?, parse_index(args[4])?, parse_path(cx, args.get(2))?);
+    let results = edit_each(cx, args[1], "json.arrtrim", |document, limits| {
+        Ok(update::trim(document, &path, first, last, limits)?)
+    })?;
+    reply_results(cx, &path, results, NO_ARRAY, write_length)
+}
+
+/// JSON.ARRPOP key [FORMAT STRINGS | EXPAND1 | EXPAND] [path [index]]
+pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
+    let (format, rest) = match &args[2..] {
+        [word, name, rest @ ..] if word.eq_ignore_ascii_case(b"FORMAT") => (Format::parse(name)?, rest),
+        rest => (Format::Strings, rest),
+    };
+    let has_format = rest.len() + 2 < args.len();
+    match format {
+        Format::String => return Err(WRONG_FORMAT),
+        _ if has_format => Format::require_resp3(cx)?,
+        _ => {}
+    }
+    // Redis takes an invalid index for the default.
+    let (path, index) =
+        (parse_path(cx, rest.first())?, rest.get(1).and_then(|text| parse_index(text).ok()).unwrap_or(-1));
+    if path.is_legacy() && format != Format::Strings {
+        return Err(ReplyError::new("Legacy paths are supported only with FORMAT STRINGS"));
+    }
+    let results = edit(cx, args[1], "json.arrpop", |document, limits| {
+        let results = update::pop(document, &path, index, limits)?;
+        Ok((results.iter().flatten().any(Option::is_some), results))
+    });
+    let results = results?.ok_or(NO_KEY)?;
+    // A replica of Redis would refuse the option, because its primary uses RESP2. With a dot, the path `format`
+    // cannot be taken for the option.
+    if has_format {
+        let text = rest.first().copied().unwrap_or(DEFAULT_PATH);
+        let dot: &[u8] = if path.is_legacy() && !text.starts_with(b".") { b"." } else { b"" };
+        let effect: [&[u8]; 4] = [b"JSON.ARRPOP", args[1], &[dot, text].concat(), &index.to_string().into_bytes()];
+        cx.keyspace.effect.set(cx.keyspace.db, &effect);
+    }
+    reply_results(cx, &path, results, NO_ARRAY, |reply, element| match element {
+        Some(element) => format.write(reply, element.root()),
+        None => reply.null(),
+    })
+}

@@ -1,0 +1,36 @@
+//! A row of sample writes for each type of value. The disk simulation and `tests/server/conformance.rs` use them.
+
+use super::ValueType;
+
+/// Returns a write that adds the item `number` with `text`, and creates a missing key. `text` has no spaces.
+pub fn add_item(value_type: ValueType, key: &str, number: u64, text: &str) -> String {
+    match value_type {
+        ValueType::String => format!("APPEND {key} {text}{number}"),
+        ValueType::List => format!("RPUSH {key} {text}{number}"),
+        ValueType::Set => format!("SADD {key} {text}{number}"),
+        ValueType::Zset => format!("ZADD {key} {number}.5 {text}{number}"),
+        ValueType::Hash => format!("HSET {key} field{number} {text}"),
+        ValueType::Stream => format!("XADD {key} 1-* field {text}"),
+        ValueType::Array => format!("ARSET {key} {} {text}", 2 * number),
+        ValueType::Json => format!(r#"JSON.MERGE {key} $ {{"m{number}":{{"text":"{text}","list":[{number},null]}}}}"#),
+    }
+}
+
+/// Returns a write that changes or removes a part of the value, near the item `number`.
+pub fn change_item(value_type: ValueType, key: &str, number: u64, text: &str) -> String {
+    let choices = match value_type {
+        ValueType::String => [format!("SETRANGE {key} {number} x"), format!("SETBIT {key} {number} 1")],
+        ValueType::List => [format!("LPOP {key}"), format!("LREM {key} 1 {text}{number}")],
+        ValueType::Set => [format!("SREM {key} {text}{number}"), format!("SADD {key} {number}")],
+        ValueType::Zset => [format!("ZREM {key} {text}{number}"), format!("ZINCRBY {key} 7 {text}{number}")],
+        ValueType::Hash => {
+            [format!("HDEL {key} field{number}"), format!("HPEXPIREAT {key} 4000000000000 FIELDS 1 field{number}")]
+        }
+        ValueType::Stream => [format!("XDEL {key} 1-{number}"), format!("XTRIM {key} MINID 1-{}", number / 8)],
+        ValueType::Array => [format!("ARDEL {key} {}", 2 * number), format!("ARINSERT {key} {text}")],
+        ValueType::Json => {
+            [format!("JSON.DEL {key} $.m{number}"), format!("JSON.ARRAPPEND {key} $.m{number}.list 0.1")]
+        }
+    };
+    choices[number as usize % 2].clone()
+}

@@ -1,0 +1,114 @@
+//! JSON documents: the replies of Redis 8.8, stored forms, and replicas without JSON. `conformance.rs` has what holds for
+//! all types, and `tests/modules/` the comparisons that need RedisJSON.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::replication::wait_for_link;
+use crate::support::{DataDirectory, Protocol, Reply, Server, check, run_to_exit, wait_until};
+use crate::tool::{Directory, cairn};
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(name)
+}
+
+/// `tests/modules/json_replies.py --record` has written the file. A reply with a random order is left out.
+#[test]
+fn replies_are_those_that_redis_has_given() {
+    let server = Server::start();
+    let mut clients = [server.client(), server.client()];
+    clients[1].hello(Protocol::Resp3);
+    check(&mut clients[0], "SET {k}string x");
+    let lines = fs::read_to_string(fixture("json-replies.jsonl")).unwrap();
+    assert!(lines.lines().count() > 1000);
+    for line in lines.lines() {
+        let (protocol, command, expected): (usize, Vec<String>, Option<String>) = serde_json::from_str(line).unwrap();
+        let found = String::from_utf8(clients[protocol - 2].command_bytes(&command)).unwrap();
+        let Some(expected) = expected else { continue };
+        let is_invalid_path = [&found, &expected].iter().all(|reply| reply.starts_with("-Error occurred at position"));
+        assert!(found == expected || is_invalid_path, "{line}\n{found}");
+    }
+}
+
+/// Checks the documents of `tests/fixtures/make-json`.
+fn assert_has_fixture(server: &Server) {
+    let mut client = server.client();
+    let small =
+        r#"{"z":[1,-300,18446744073709551615,0.1,null],"a":{"é":"\n","t":true},"halves":[1.5,-2.0],"bytes":[1,2]}"#;
+    assert_eq!(client.run("JSON.GET small").text(), small);
+    let large = format!(
+        r#"{{"list":[{}],"text":"{}"}}"#,
+        vec![format!("\"{}\"", "x".repeat(1000)); 140].join(","),
+        "y".repeat(20_000)
+    );
+    assert!(client.run("JSON.GET large").text() == large);
+    check(&mut client, "DBSIZE => :3\nJSON.GET counter $.n => \"[8]\"\nPEXPIRETIME small => :4000000000000");
+}
+
+#[test]
+fn a_snapshot_of_redis_8_is_read() {
+    let directory = DataDirectory::new();
+    fs::copy(fixture("json-redis-8.8.rdb"), directory.path("dump.rdb")).unwrap();
+    assert_has_fixture(&Server::start_on(&directory, &[]));
+}
+
+#[test]
+fn a_log_with_documents_is_read_and_exported() {
+    let directory = Directory::new();
+    fs::create_dir_all(directory.path("data/cairn-log")).unwrap();
+    for file in fs::read_dir(fixture("json-v1/cairn-log")).unwrap().map(|entry| entry.unwrap()) {
+        fs::copy(file.path(), directory.path("data/cairn-log").join(file.file_name())).unwrap();
+    }
+    assert_has_fixture(&directory.serve("data", &[]));
+    fs::create_dir(directory.path("exported")).unwrap();
+    let export = ["export", &directory.text("data"), "--rdb", &directory.text("exported/dump.rdb")];
+    cairn(&[&export[..], &["--for", "redis7"]].concat()).expect(2, "in database 0 is a JSON document");
+    cairn(&[&export[..], &["--for", "redis-stack"]].concat()).expect(0, "has 3 keys");
+    assert_has_fixture(&directory.serve("exported", &[]));
+}
+
+#[test]
+fn a_replica_without_json_is_protected() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    let follow = ["--replicaof", &format!("127.0.0.1 {}", primary.port())];
+    let (mut replica, mut client) = (Server::start_redis(&follow), primary.client());
+    wait_for_link(&mut replica.client());
+    check(&mut client, "SET plain 1\nWAIT 1 0 => :1\nJSON.SET document $ 1 => contains \"cannot hold JSON documents\"");
+    replica.kill();
+    client.wait_for("JSON.SET document $ 1", &Reply::ok());
+    let replica = Server::start_redis(&follow);
+    wait_until("the sync is refused", || client.info("replication", "refused_replica_lacks") == "json");
+    check(&mut replica.client(), "DBSIZE => :0");
+}
+
+/// The handshake is that of release 2a255aec.
+#[test]
+fn an_older_cairn_replica_is_protected() {
+    let primary = Server::start();
+    let (mut client, mut replica) = (primary.client(), primary.client());
+    check(
+        &mut replica,
+        "REPLCONF listening-port 1\nREPLCONF capa eof capa psync2 capa cairn-slot-copy\nREPLCONF version 9.0.0",
+    );
+    replica.send_line("PSYNC ? -1");
+    wait_until("the replica is online", || client.run("INFO replication").text().contains("replicas_lack:json"));
+    check(&mut client, "ARSET array 0 x => :1\nJSON.SET document $ 1 => contains \"cannot hold JSON documents\"");
+}
+
+#[test]
+fn clients_find_the_module() {
+    let server = Server::start_with(&["--loadmodule", "/opt/redis/rejson.so"]);
+    let conversation = r#"
+        MODULE LIST                               => [["name" "ReJSON" "ver" :80800 "path" "" "args" []]]
+        INFO modules                              => contains "module:name=ReJSON,ver=80800,"
+        COMMAND INFO json.set                     => [["json.set" :-4 [+write +denyoom +module] :1 :1 :1 [+@write +@json] _ _ _]]
+        ACL SETUSER reader on nopass ~* +@json -@write
+        ACL DRYRUN reader JSON.GET key            => +OK
+        ACL DRYRUN reader JSON.SET key $ 1        => contains "no permissions"
+        EVAL "redis.call('json.set', KEYS[1], '$', '[7]') return redis.call('json.get', KEYS[1], '$[0]')" 1 key => "[7]"
+        SCAN 0 TYPE rejson-rl COUNT 100000        => [_ ["key"]]
+    "#;
+    check(&mut server.client(), conversation);
+    assert!(!server.log().contains("loadmodule"), "{}", server.log());
+    assert_eq!(run_to_exit(&["-", "--check-config"], "user a on +@json -json.del\n").code, Some(0));
+}
