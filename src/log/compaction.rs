@@ -14,7 +14,7 @@
 //! | history of the key | what is written |
 //! |---|---|
 //! | ends with a removal | nothing |
-//! | one record, or few short ones | the same records |
+//! | one record, or few short ones if [`Compactor::copies_short_histories`] | the same records |
 //! | longer | the commands of the rebuilder, with the sequence number and the time of the last record |
 //!
 //! If there is a `WholeSlot` record, the rebuilder replays all records together. Both functions keep the order of the
@@ -119,6 +119,8 @@ struct KeyHistory {
 
 /// Compacts the records of one slot after another. Keeps its memory for the next slot.
 pub struct Compactor {
+    /// Copying is faster than rebuilding. But it keeps removed data, for example of HSET and HDEL.
+    pub copies_short_histories: bool,
     hasher: KeyHasher,
     cells: Vec<KeyCell>,
     generation: u32,
@@ -135,7 +137,7 @@ struct KeyCell {
 
 impl Compactor {
     pub fn new(hasher: KeyHasher) -> Compactor {
-        Compactor { hasher, cells: Vec::new(), generation: 0, histories: Vec::new() }
+        Compactor { copies_short_histories: true, hasher, cells: Vec::new(), generation: 0, histories: Vec::new() }
     }
 
     /// Copies the records of `run` to `out` in slot log format (epoch 0), and drops superseded records. Dropping stops
@@ -295,7 +297,7 @@ impl Compactor {
                 continue;
             }
             let short = history.records <= VERBATIM_RECORDS_MAX && history.bytes <= VERBATIM_BYTES_MAX;
-            if history.records == 1 || short {
+            if history.records == 1 || short && self.copies_short_histories {
                 copy_record(entry, out);
                 written += 1;
             } else if index == history.last {
@@ -578,6 +580,7 @@ mod tests {
             let records = history(&mut rng, 80, seed % 3 * 20);
             let mut out = b"before".to_vec();
             let keep_from_ms = if seed % 2 == 0 { 1000 + rng.below(700) } else { u64::MAX };
+            compactor.copies_short_histories = seed % 5 != 0;
             let stats = compactor
                 .compact(&TestCommands, &mut TestCommands, slot(), raw(&records), keep_from_ms, &mut out)
                 .unwrap();

@@ -112,6 +112,7 @@ impl SlotRewriter {
             .by_ref()
             .map_while(|stored| stored.map(|stored| (stored.raw, 0)).map_err(|found| fault = Some(found)).ok());
         let (records, keep_from_ms) = (checked.chain(pending.records()), options.keep_from_ms);
+        self.compactor.copies_short_histories = !options.compact_all;
         let stats = self.compactor.compact(&*rules.classifier, &mut *self.rebuilder, slot, records, keep_from_ms, out);
         if let Some(fault) = fault {
             out.truncate(start);
