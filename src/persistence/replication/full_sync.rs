@@ -133,7 +133,7 @@ fn write_live_rdb(
 }
 
 /// Fails if the reader has found a key that the replicas cannot hold.
-fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
+pub(super) fn check_keys(engine: &Engine, full_sync: &FullSync, reader: &LiveReader) -> io::Result<()> {
     for feature in full_sync.content.missing.iter() {
         if let Some((db, key)) = reader.newer_keys[feature as usize].get() {
             let key = key[..key.len().min(NAMED_KEY_BYTES_MAX)].escape_ascii();

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use super::full_sync::check_keys;
 use crate::base::memory;
 use crate::config::Config;
 use crate::engine::Engine;
@@ -43,7 +44,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
         key_delay: Duration::from_micros(u64::try_from(config.rdb_key_save_delay).unwrap_or(0)) * reader_count as u32,
     };
     libraries.codes().try_for_each(|code| output.send(|| slot_copy::encode_library(code)))?;
-    std::thread::scope(|scope| {
+    let outcome = std::thread::scope(|scope| {
         let spawn = |reader| {
             let output = &output;
             let work = move || memory::run_job(|| output.write_records(engine, reader));
@@ -55,7 +56,9 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
             outcome.inspect_err(|_| full_sync.cancel())
         };
         threads.into_iter().map(join).fold(Ok(()), Result::and)
-    })?;
+    });
+    // A thread that finds such a key cancels the others. Their errors must not hide the reason.
+    readers.iter().try_for_each(|reader| check_keys(engine, full_sync, reader)).and(outcome)?;
     drop(observer);
     full_sync.send(full_sync.pipe.memory.measure(|| slot_copy::encode_end(output.frames.load(Ordering::Relaxed))))?;
     Ok(SnapshotStats { keys: output.keys.into_inner(), bytes: full_sync.progress().bytes })
@@ -80,6 +83,7 @@ impl FrameOutput<'_> {
         let memory = &self.full_sync.pipe.memory;
         let (mut frame, mut key_count) = (None::<FrameBuilder>, 0);
         reader.read(&engine.keyspace, &mut NoPacer, &mut |records, keys| {
+            check_keys(engine, self.full_sync, reader)?;
             key_count += keys as u64;
             if let Some(full) = frame.take_if(|frame| frame.content_bytes() + records.len() > FRAME_BYTES) {
                 self.send(|| full.into_records_frame())?;
