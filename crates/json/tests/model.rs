@@ -375,6 +375,14 @@ fn limits_and_errors_leave_the_document_unchanged() {
     assert_eq!(text::of(document.root()), text.as_bytes());
     let patterns = parse(&(10..200).map(|count| json!(format!("\\w{{{count}}}"))).collect());
     assert_eq!(path("$[?(@=~@)]").select(patterns.value(), LIMITS).err(), Some(Error::TooMuchWork));
+    let long = parse(&json!(["ab".repeat(100_000)]));
+    let found = |text| path(text).select(long.value(), LIMITS).map(|values| values.len());
+    assert_eq!(
+        [found("$[?(@=~'a[ab]{200}b')]"), found("$[?(@=~'a([ab]{99}){99}c')]")],
+        [Ok(1), Err(Error::TooMuchWork)]
+    );
+    let filters = |count| format!("${}{}", "[?(@".repeat(count), ")]".repeat(count));
+    assert_eq!([8, 9].map(|count| Path::parse(filters(count).as_bytes(), LIMITS).is_ok()), [true, false]);
     assert!(Path::parse(format!("$[?{}", "(".repeat(100_000)).as_bytes(), LIMITS).is_err());
 }
 

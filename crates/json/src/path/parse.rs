@@ -20,7 +20,7 @@ use crate::{Error, Limits, Number};
 /// Limit for filters and parentheses inside each other. It protects the stack.
 const NESTING_MAX: usize = 128;
 /// A filter counts as this many parentheses, because its paths need stack for the depth of the document.
-const FILTER_NESTING: usize = 16;
+const FILTER_NESTING: usize = 15;
 
 impl<'p> Path<'p> {
     #[inline]

@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
 use smallvec::SmallVec;
 
 use super::{Filter, Location, Operand, Path, Relation, Step, is_static};
@@ -18,6 +20,8 @@ const MATCH_BYTES: usize = 64;
 /// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
 /// limit is that of Redis.
 const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
+/// A search can be at each position of a pattern at once. For this many positions, a byte of the text costs one more unit.
+const POSITIONS_PER_WORK: usize = 64;
 const CACHED_PATTERNS_MAX: usize = 8;
 /// Limit for the recursion of a search. It needs less than half of a stack of 2 MB.
 const NESTING_MAX: usize = 1024;
@@ -108,7 +112,37 @@ struct Search<'d> {
     bytes_left: usize,
     nesting: usize,
     /// The latest regular expressions by their text. `None` is an invalid one.
-    patterns: Vec<(Vec<u8>, Option<Regex>)>,
+    patterns: Vec<(Vec<u8>, Option<Pattern>)>,
+}
+
+struct Pattern {
+    regex: Regex,
+    work_per_byte: usize,
+}
+
+impl Pattern {
+    fn new(regex: Regex) -> Pattern {
+        let text = regex.as_str();
+        let can_be_long = text.len() >= POSITIONS_PER_WORK || text.contains('{');
+        let tree = can_be_long.then(|| ParserBuilder::new().utf8(false).build().parse(text).ok()).flatten();
+        Pattern { work_per_byte: 1 + tree.as_ref().map_or(0, position_count) / POSITIONS_PER_WORK, regex }
+    }
+}
+
+/// Counts the characters and classes of the longest alternative, with all counted repetitions.
+fn position_count(tree: &Hir) -> usize {
+    let inner = tree.kind().subs().iter().map(position_count);
+    match tree.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(_) => 1,
+        HirKind::Alternation(_) => inner.max().unwrap_or(0),
+        HirKind::Repetition(repeat) => {
+            inner.fold(repeat.max.unwrap_or(repeat.min).max(1) as usize, usize::saturating_mul)
+        }
+        HirKind::Empty | HirKind::Look(_) | HirKind::Capture(_) | HirKind::Concat(_) => {
+            inner.fold(0, usize::saturating_add)
+        }
+    }
 }
 
 impl<'d> Search<'d> {
@@ -300,14 +334,16 @@ impl<'d> Search<'d> {
     /// An invalid pattern matches nothing.
     #[inline(never)]
     fn is_match(&mut self, text: &[u8], pattern: &[u8]) -> Result<bool, Error> {
-        self.spend(text.len() + pattern.len() / 64)?;
+        self.spend(pattern.len() / 64)?;
         let cached = self.patterns.iter().position(|(known, _)| known == pattern);
         if cached.is_none() {
-            let regex = self.compile(pattern)?;
+            let compiled = self.compile(pattern)?.map(Pattern::new);
             self.patterns.truncate(CACHED_PATTERNS_MAX - 1);
-            self.patterns.insert(0, (pattern.to_vec(), regex));
+            self.patterns.insert(0, (pattern.to_vec(), compiled));
         }
-        Ok(self.patterns[cached.unwrap_or(0)].1.as_ref().is_some_and(|regex| regex.is_match(text)))
+        let at = cached.unwrap_or(0);
+        self.spend(self.patterns[at].1.as_ref().map_or(0, |pattern| pattern.work_per_byte.saturating_mul(text.len())))?;
+        Ok(self.patterns[at].1.as_ref().is_some_and(|pattern| pattern.regex.is_match(text)))
     }
 
     fn compile(&mut self, pattern: &[u8]) -> Result<Option<Regex>, Error> {
