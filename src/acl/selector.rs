@@ -167,9 +167,7 @@ impl Selector {
             _ => match rule {
                 [b'~' | b'%', ..] => self.add_key_pattern(rule)?,
                 [b'&', pattern @ ..] => self.add_channel_pattern(pattern)?,
-                [sign @ (b'+' | b'-'), name @ ..]
-                    if modules::is_acl_name(name) && context.catalogue.find(name).is_none() =>
-                {
+                [sign @ (b'+' | b'-'), name @ ..] if is_for_missing_module(*sign == b'+', name, context) => {
                     self.add_command_rule(*sign == b'+', name)
                 }
                 [sign @ (b'+' | b'-'), b'@', category @ ..] => self.set_category(*sign == b'+', category, context)?,
@@ -381,6 +379,14 @@ fn parse_key_access(text: &[u8]) -> Option<(KeyAccess, &[u8])> {
         access |= bit;
     }
     (access != 0).then_some((access, b""))
+}
+
+/// Returns true for the name in a rule that only a module of Redis 8 can understand.
+fn is_for_missing_module(allow: bool, name: &[u8], context: RuleContext<'_>) -> bool {
+    let command = name.split(|byte| *byte == b'|').next().and_then(|command| context.catalogue.find(command));
+    let allows_first_argument =
+        allow && command.is_some_and(|id| context.catalogue.commands[id].subcommands.is_empty());
+    modules::is_acl_name(name) && context.catalogue.find(name).is_none() && !allows_first_argument
 }
 
 #[cfg(test)]

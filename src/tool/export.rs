@@ -139,7 +139,9 @@ fn why_unfit(db: DbIndex, entry: EntryRef<'_>, features: &[Feature]) -> Option<S
         ValueType::Hash => format!("the hash {key} in database {db} has fields that expire"),
         ValueType::Stream => format!("the stream {key} in database {db} has idempotent producers or released entries"),
         ValueType::Array => format!("the key {key} in database {db} is an array"),
-        ValueType::Json => format!("the key {key} in database {db} is a JSON document"),
+        ValueType::Json => format!(
+            "the key {key} in database {db} is a JSON document, which needs --for redis8, redis-stack or valkey-json"
+        ),
         _ => format!("the key {key} in database {db} needs {}", feature.servers()),
     })
 }

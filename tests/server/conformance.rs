@@ -167,7 +167,7 @@ fn dumps_copies_and_backups_are_exact() {
     change(&source, 500, &USUAL);
     let (expected, mut client) = (digest(&source), source.client());
     let [from, to] = [&source, &target].map(|server| format!("127.0.0.1:{}", server.port()));
-    cairn(&["backup", &backups.text("backup"), "--server", &from]).expect(0, "is intact");
+    cairn(&["backup", &backups.text("backup"), "--server", &from]).expect(0, "16384 slots");
     cairn(&["restore", &backups.text("backup"), "--server", &to]).expect(0, "Restored");
     assert_eq!(digest(&target), expected);
     for key in client.run("KEYS *").items().iter().map(Reply::text) {

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::replication::wait_for_link;
-use crate::support::{DataDirectory, Protocol, Reply, Server, check, run_to_exit, wait_until};
+use crate::support::{Client, DataDirectory, Protocol, Reply, Server, check, run_to_exit, wait_until};
 use crate::tool::{Directory, cairn};
 
 fn fixture(name: &str) -> PathBuf {
@@ -67,6 +67,19 @@ fn a_log_with_documents_is_read_and_exported() {
     assert_has_fixture(&directory.serve("exported", &[]));
 }
 
+/// A release without JSON can then open the log.
+#[test]
+fn a_rewrite_leaves_no_record_of_a_removed_document() {
+    let directory = Directory::new();
+    let server = directory.serve("data", &[]);
+    let mut client = server.client();
+    check(&mut client, "SET {j}kept 1\nJSON.SET j $ 1\nJSON.DEL j => :1\nBGREWRITEAOF");
+    wait_until("the rewrite has ended", || client.info("persistence", "aof_rewrite_in_progress") == "0");
+    drop(server);
+    let log = cairn(&["log", &directory.text("data"), "--slot", "3564"]);
+    assert!(log.out.contains("kept") && !log.out.contains("JSON"), "{log:?}");
+}
+
 #[test]
 fn a_replica_without_json_is_protected() {
     let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
@@ -77,22 +90,35 @@ fn a_replica_without_json_is_protected() {
     replica.kill();
     client.wait_for("JSON.SET document $ 1", &Reply::ok());
     let replica = Server::start_redis(&follow);
-    wait_until("the sync is refused", || client.info("replication", "refused_replica_lacks") == "json");
+    wait_until("the sync is refused", || client.run("INFO replication").text().contains("refused_replica_lacks:json"));
     check(&mut replica.client(), "DBSIZE => :0");
 }
 
-/// The handshake is that of release 2a255aec.
-#[test]
-fn an_older_cairn_replica_is_protected() {
-    let primary = Server::start();
-    let (mut client, mut replica) = (primary.client(), primary.client());
+/// Asks for a full sync with the handshake of release 2a255aec.
+fn older_cairn_replica(primary: &Server) -> Client {
+    let mut replica = primary.client();
     check(
         &mut replica,
         "REPLCONF listening-port 1\nREPLCONF capa eof capa psync2 capa cairn-slot-copy\nREPLCONF version 9.0.0",
     );
     replica.send_line("PSYNC ? -1");
-    wait_until("the replica is online", || client.run("INFO replication").text().contains("replicas_lack:json"));
+    replica
+}
+
+#[test]
+fn an_older_cairn_replica_is_protected() {
+    let primary = Server::start();
+    let (mut client, mut replica) = (primary.client(), older_cairn_replica(&primary));
+    wait_until("the replica is online", || {
+        replica.send_line("REPLCONF ACK 0");
+        client.run("INFO replication").text().contains("replicas_lack:json")
+    });
     check(&mut client, "ARSET array 0 x => :1\nJSON.SET document $ 1 => contains \"cannot hold JSON documents\"");
+    drop(replica);
+    client.wait_for("JSON.SET document $ 1", &Reply::ok());
+    let _replica = older_cairn_replica(&primary);
+    wait_until("the sync is refused", || primary.log().contains("the key \"document\" in database 0 needs"));
+    assert_eq!(client.info("replication", "refused_replica_lacks"), "json");
 }
 
 #[test]
@@ -105,6 +131,10 @@ fn clients_find_the_module() {
         ACL SETUSER reader on nopass ~* +@json -@write
         ACL DRYRUN reader JSON.GET key            => +OK
         ACL DRYRUN reader JSON.SET key $ 1        => contains "no permissions"
+        ACL SETUSER one on nopass ~* +json.get|key +@slow
+        ACL DRYRUN one JSON.GET key               => +OK
+        ACL DRYRUN one JSON.GET other             => contains "no permissions"
+        ACL DRYRUN one JSON.DEBUG MEMORY key      => contains "no permissions"
         EVAL "redis.call('json.set', KEYS[1], '$', '[7]') return redis.call('json.get', KEYS[1], '$[0]')" 1 key => "[7]"
         SCAN 0 TYPE rejson-rl COUNT 100000        => [_ ["key"]]
     "#;

@@ -15,6 +15,12 @@ const fn row(name: &'static str, arity: i16, flags: Flags, keys: &'static [KeySp
     CommandSpec::new(CommandGroup::Json, name, arity, flags | MODULE, category::JSON, handler).keys(keys)
 }
 
+const DEBUG: CommandSpec = CommandSpec {
+    flags: READONLY | MODULE,
+    categories: category::JSON,
+    ..CommandSpec::container(CommandGroup::Json, "json.debug")
+};
+
 const KEY: ArgSpec = key("key", 0);
 const PATH: ArgSpec = string("path");
 const VALUE: ArgSpec = string("value");
@@ -53,14 +59,12 @@ pub static ROWS: &[CommandSpec] = &[
     row("json.clear", -2, WRITE, DELETES, json::clear)
         .doc("2.0.0", "Empties arrays and objects, and sets numbers to 0.", WITH_VALUES)
         .args(KEY_AND_PATH),
-    CommandSpec::container(CommandGroup::Json, "json.debug")
-        .doc("1.0.0", "Commands that inspect documents.", "Depends on the subcommand")
-        .subcommands(&[
-            row("help", 2, READONLY, &[], json::debug_help).doc("1.0.0", "Lists the subcommands.", "O(1)"),
-            row("memory", -3, READONLY, &[key_at(2, RO)], json::debug_memory)
-                .doc("1.0.0", "Returns the memory of values in bytes.", OF_PATH)
-                .args(KEY_AND_PATH),
-        ]),
+    DEBUG.doc("1.0.0", "Commands that inspect documents.", "Depends on the subcommand").subcommands(&[
+        row("help", 2, READONLY, &[], json::debug_help).doc("1.0.0", "Lists the subcommands.", "O(1)"),
+        row("memory", -3, READONLY, &[key_at(2, RO)], json::debug_memory)
+            .doc("1.0.0", "Returns the memory of values in bytes.", OF_PATH)
+            .args(KEY_AND_PATH),
+    ]),
     row("json.del", -2, WRITE, DELETES, json::del).doc("1.0.0", "Removes values.", WITH_VALUES).args(KEY_AND_PATH),
     row("json.forget", -2, WRITE, DELETES, json::del)
         .doc("1.0.0", "Is another name for JSON.DEL.", WITH_VALUES)
