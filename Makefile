@@ -20,13 +20,15 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
+# A folder with the modules of Redis 8.8, such as rejson.so. They have no package.
+MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
 LONG_unit := slow-tests fuzz
 LONG_sim1 := sim-clusters
 LONG_sim2 := sim-large sim-servers
 LONG_suites := tls-suite replication-suite cluster-suite
-LONG_peers := replication-peers tls-clients web-tests
+LONG_peers := replication-peers tls-clients json-clients web-tests
 LONG_cluster := cluster-acks cluster-moves cluster-clients
 LONG_soak := soak
 LONG_packages := package-tests
@@ -39,7 +41,7 @@ STARTED := $(shell date +%s)
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks \
+.PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
     dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build
 
@@ -70,7 +72,7 @@ deb: dist ## Build a Debian package in target/dist
 
 check: lint ## Run the lint and the quick tests: the unit tests without the simulations
 	$(STAGE) 'Quick tests'
-	cargo test --locked --quiet --lib --test config_files -- --skip simulation:: --skip simulator::
+	cargo test --locked --quiet --lib --test config_files --test model -- --skip simulation:: --skip simulator::
 
 test: setup-test lint rust-tests compat clients ## Run everything that CI runs
 	$(STAGE) "All stages passed in $$(( $$(date +%s) - $(STARTED) )) s"
@@ -125,6 +127,16 @@ cluster-clients: test-build ## Break a cluster while real clients write to it, w
 tls-clients: test-build ## Run real clients over TLS, and move from Redis 8.8 and Valkey and back, which takes about 3 minutes
 	$(STAGE) 'Real clients with TLS'
 	tests/clients/tls $(TEST_SERVER)
+
+json-clients: test-build ## Run the JSON functions of four client libraries, on one server and in a cluster
+	$(STAGE) 'Real clients with JSON'
+	tests/clients/documents $(TEST_SERVER)
+
+json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis and back (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so))
+	$(STAGE) 'JSON beside RedisJSON'
+	tests/modules/json_replies.py $(TEST_SERVER) $(MODULES)
+	tests/modules/json_moves.py $(TEST_SERVER) $(MODULES)
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web
@@ -183,10 +195,11 @@ sim-servers: setup-build ## Simulate crashes and disk errors of single servers a
 	$(STAGE) 'Simulation of servers'
 	CAIRN_SIM_SEEDS=$(SIM_SEEDS) CAIRN_SIM_SECONDS=$(SIM_SECONDS) cargo test --locked --lib simulation:: -- --nocapture
 
-bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=...)
+bench: build ## Compare the speed with Redis 8.8 and Valkey 9.1, and write docs/benchmarks.md (ROUNDS=... MODULES=...)
 	@tests/setup.sh bench
 	cargo build --release --locked --examples
 	python3 benches/peers.py $(SERVER) --rounds $(ROUNDS)
+	$(if $(MODULES),python3 benches/documents.py $(SERVER) $(MODULES) --rounds $(ROUNDS))
 
 bench-quick: build ## Print the table of docs/benchmarks.md after one round, which takes over an hour
 	@tests/setup.sh bench

@@ -67,17 +67,17 @@ def rust(program):
     return [target / "debug" / program]
 
 
-def go():
-    program = WORK / "go-cluster-load"
-    inputs = [HERE / "go" / name for name in ("go.mod", "go.sum", "main.go")]
-    install("go-redis", inputs, ["go", "build", "-C", HERE / "go", "-o", program, "."])
+def go(package="."):
+    program, home = WORK / f"go-{package.replace('.', 'cluster-load')}", HERE / "go"
+    inputs = [home / "go.mod", home / "go.sum", home / package / "main.go"]
+    install(program.name, inputs, ["go", "build", "-C", home, "-o", program, f"./{package}"])
     return [program]
 
 
-def java():
+def java(main_class="ClusterLoad"):
     jars, classes = WORK / "java" / "jars", WORK / "java" / "classes"
-    inputs = [HERE / "java" / name for name in ("pom.xml", "ClusterLoad.java")]
+    inputs = [HERE / "java" / name for name in ("pom.xml", "ClusterLoad.java", "Documents.java")]
     install("Jedis and Lettuce", inputs,
             ["mvn", "-B", "-q", "-f", inputs[0], "dependency:copy-dependencies", f"-DoutputDirectory={jars}"],
-            ["javac", "-cp", f"{jars}/*", "-d", classes, inputs[1]])
-    return ["java", "-Xmx256m", "-XX:+UseSerialGC", "-cp", f"{classes}:{jars}/*", "ClusterLoad"]
+            ["javac", "-cp", f"{jars}/*", "-d", classes, *inputs[1:]])
+    return ["java", "-Xmx256m", "-XX:+UseSerialGC", "-cp", f"{classes}:{jars}/*", main_class]

@@ -1,0 +1,114 @@
+#!/usr/bin/env python3
+"""Sends random JSON commands to Cairn and to Redis 8.8 with RedisJSON, and compares the replies and the documents.
+
+    tests/modules/json_replies.py SERVER MODULES            MODULES is a folder with rejson.so
+    ... --record tests/fixtures/json-replies.jsonl          also writes the commands and the replies of Redis
+"""
+
+import argparse
+import json
+import re
+import sys
+from itertools import islice
+from random import Random, randrange
+
+import json_commands
+from servers import Client, Server, redis_with_json
+
+DIFFERENCES_MAX = 12
+ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
+RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
+
+
+def comparable(reply):
+    """Cairn has its own text for an invalid path."""
+    return b"-Error occurred at position\r\n" if reply.startswith(b"-Error occurred") else reply
+
+
+def is_known_difference(command, replies, documents):
+    """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
+    (expected, found), (before, of_redis, of_cairn) = replies, documents
+    name, key, *arguments = command
+    has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
+    is_dot_path = not any(argument.startswith("$") for argument in arguments)
+    return (
+        # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
+        (expected.startswith(b"-") and of_redis != before)
+        # Redis cannot clear an element of an array of numbers, or merge into it.
+        or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
+        # Redis finds no element of an array of numbers equal to the value of another path.
+        or re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments))
+        # If a call has two faults, the servers can report different ones.
+        or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
+        # Redis counts a cleared value twice, and replies for another one of several arrays.
+        or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
+        or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
+        # In an array of integers, Redis goes past the largest signed integer.
+        or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
+        or (name == "JSON.GET" and any(mark in arguments[-1] for mark in ('" ', "' ", ' "', " '")))
+    )
+
+
+def compare(cairn, redis, commands, lines):
+    """Adds the equal replies to `lines`, and yields each difference. Ends early if Redis crashes."""
+    clients = {protocol: (Client(cairn.port, protocol), Client(redis.port, protocol)) for protocol in (2, 3)}
+    for server in (cairn, redis):
+        server.client("SET", "{k}string", "x")
+    for protocol, command in commands:
+        key = command[1]
+        before = redis.client.raw("JSON.GET", key)
+        try:
+            expected = comparable(clients[protocol][1].raw(*command))
+        except ConnectionError:
+            print(f"Redis has crashed at {str(command)[:200]}")
+            lines.append(RESET)
+            return
+        found = comparable(clients[protocol][0].raw(*command))
+        own, after = (server.client.raw("JSON.GET", key) for server in (cairn, redis))
+        if (found, own) == (expected, after):
+            lines.append([protocol, command, expected.decode()])
+            if after != before and len(lines) % 2:
+                lines.append([2, ["JSON.GET", key], after.decode()])
+            continue
+        # The members of an expanded object have a random order in Redis.
+        if "EXPAND" in command and own == after and sorted(found.split()) == sorted(expected.split()):
+            lines.append([protocol, command, None])
+            continue
+        if not is_known_difference(command, (expected, found), (before, after, own)):
+            cells = (str(one)[:300] for one in (command, before, expected, after, found, own))
+            yield "RESP{} {}\n  before {}\n  Redis  {} {}\n  Cairn  {} {}".format(protocol, *cells)
+        for server in (cairn, redis):
+            server.client(*RESET[1])
+        lines.append(RESET)
+
+
+def random_commands(arguments):
+    random = Random(arguments.seed)
+    for _ in range(arguments.count):
+        protocol = random.choice([2, 3])
+        yield protocol, json_commands.command(random, protocol, not arguments.record)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("server")
+    parser.add_argument("modules")
+    parser.add_argument("--count", type=int, default=100_000)
+    parser.add_argument("--seed", type=int, default=randrange(1 << 32))
+    parser.add_argument("--record")
+    arguments = parser.parse_args()
+    print(f"seed {arguments.seed}")
+    commands, lines, differences = random_commands(arguments), [], []
+    while commands.gi_frame and len(differences) < DIFFERENCES_MAX:
+        with Server(arguments.server) as cairn, redis_with_json(arguments.modules) as redis:
+            differences += islice(compare(cairn, redis, commands, lines), DIFFERENCES_MAX)
+    if differences:
+        sys.exit("\n".join([*differences, f"0 passed, {len(differences)} failed"]))
+    if arguments.record:
+        with open(arguments.record, "w") as file:
+            file.writelines(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
+    print(f"{arguments.count} passed, 0 failed")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,91 @@
+"""Servers on the loopback address, and a client that keeps the bytes of each reply."""
+
+import socket
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+REDIS = Path(__file__).resolve().parents[1] / "clients" / ".work" / "redis8" / "bin" / "redis-server"
+TIMEOUT_S = 120
+
+
+def wait_until(what, condition):
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"timeout: {what}"
+        time.sleep(0.02)
+
+
+class Client:
+    def __init__(self, port, protocol=2):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=TIMEOUT_S)
+        self.input = self.socket.makefile("rb")
+        if protocol == 3:
+            self.raw("HELLO", 3)
+
+    def raw(self, *words):
+        """Returns the bytes of the reply."""
+        words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
+        self.socket.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words))
+        return self.read()
+
+    def read(self):
+        line = self.input.readline()
+        if not line:
+            raise ConnectionError("the server has closed the connection")
+        kind = line[:1]
+        count = int(line[1:]) if kind in b"$=*~%" else -1
+        if kind in b"$=" and count >= 0:
+            return line + self.input.read(count + 2)
+        return line + b"".join(self.read() for _ in range(2 * count if kind == b"%" else count))
+
+    def __call__(self, *words):
+        """Returns the content of a reply that is no array, or None for null. Fails after an error."""
+        reply = self.raw(*words)
+        assert not reply.startswith(b"-"), (words[:3], reply)
+        if reply.startswith(b"$"):
+            return None if reply == b"$-1\r\n" else reply[reply.index(b"\n") + 1 : -2]
+        return reply[1:-2]
+
+    def info(self, field):
+        return dict(line.partition(":")[::2] for line in self("INFO").decode().splitlines()).get(field)
+
+
+class Server:
+    """A server in a new directory. `prepare` can put files into this directory before the start."""
+
+    def __init__(self, binary, *options, prepare=None):
+        self.temporary = tempfile.TemporaryDirectory(prefix="cairn-modules-")
+        self.folder = Path(self.temporary.name)
+        if prepare:
+            prepare(self.folder)
+        with socket.socket() as listener:
+            listener.bind(("127.0.0.1", 0))
+            self.port = listener.getsockname()[1]
+        common = ["--port", self.port, "--bind", "127.0.0.1", "--dir", self.folder, "--logfile", self.folder / "log"]
+        self.process = subprocess.Popen([str(word) for word in (binary, *common, *options)], stderr=subprocess.DEVNULL)
+
+    def __enter__(self):
+        wait_until("the server answers", self.is_ready)
+        self.client = Client(self.port)
+        return self
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+        self.temporary.cleanup()
+
+    def is_ready(self):
+        assert self.process.poll() is None, self.log()
+        try:
+            return Client(self.port).raw("DBSIZE").startswith(b":")
+        except OSError:
+            return False
+
+    def log(self):
+        return (self.folder / "log").read_text()
+
+
+def redis_with_json(modules, *options, prepare=None):
+    return Server(REDIS, "--loadmodule", Path(modules).resolve() / "rejson.so", *options, prepare=prepare)
