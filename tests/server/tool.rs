@@ -197,8 +197,8 @@ fn log_prints_the_changes_of_a_running_server() {
     let mut client = server.client();
     client.command(&[&b"SET"[..], b"{a}key", b"with \"quotes\"\r\n\0\xff"]);
     client.run("SET {a}other 1");
-    client.run("INCRBY {a}other 5");
     checkpoint(&mut client);
+    client.run("INCRBY {a}other 5");
     client.run("APPEND {a}key more");
     client.run("MULTI");
     client.run("DEL {a}key");

@@ -45,7 +45,7 @@ fn a_batch_loses_no_byte_if_sockets_fill_up_or_close() {
     let directory = DataDirectory::new();
     let path = directory.path("socket");
     // A Unix socket is full after about 200 KB.
-    let server = Server::start_with(&["--io-threads", "1", "--unixsocket", path.to_str().unwrap()]);
+    let server = Server::start_on(&directory, &["--io-threads", "1", "--unixsocket", path.to_str().unwrap()]);
     let mut clients: Vec<Client> = (0..12).map(|_| Client::connect_unix(&path).unwrap()).collect();
     let text = |number: usize, round: usize| format!("{number:03}-{round:03}.").repeat(900);
     for round in 0..ROUNDS {
