@@ -381,7 +381,8 @@ fn parse_key_access(text: &[u8]) -> Option<(KeyAccess, &[u8])> {
     (access != 0).then_some((access, b""))
 }
 
-/// Returns true for the name in a rule that only a module of Redis 8 can understand.
+/// Returns true for the name in a rule that only a module of Redis 8 can understand. Cairn understands
+/// `+command|argument` for each of its commands without subcommands.
 fn is_for_missing_module(allow: bool, name: &[u8], context: RuleContext<'_>) -> bool {
     let command = name.split(|byte| *byte == b'|').next().and_then(|command| context.catalogue.find(command));
     let allows_first_argument =

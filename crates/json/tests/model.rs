@@ -366,7 +366,7 @@ fn limits_and_errors_leave_the_document_unchanged() {
         update::insert(&mut document, &path("$..*"), None, &deep, LIMITS).err(),
         update::append_text(&mut document, &path("$.list[*]"), || Ok(vec![b'x'; 1000]), small).err(),
         update::calculate(&mut document, &path("$.list[*]"), Operator::Add, || Ok(Number::Integer(1)), LIMITS).err(),
-        path("$['deep','deep']").select(document.root(), small).err(),
+        path("$['deep','deep','deep','deep']").select(document.root(), small).err(),
     ];
     assert_eq!(
         errors,
@@ -381,6 +381,9 @@ fn limits_and_errors_leave_the_document_unchanged() {
         [found("$[?(@=~'a[ab]{200}b')]"), found("$[?(@=~'a([ab]{99}){99}c')]")],
         [Ok(1), Err(Error::TooMuchWork)]
     );
+    assert_eq!(found("$[?(@=~'a[ab]{200}c|b[ab]{200}d')]"), Err(Error::TooMuchWork));
+    let short = parse(&json!(vec!["x".repeat(95); 10_000]));
+    assert_eq!(path("$[?(@=~'^x{1,2000}$')]").select(short.value(), LIMITS).map(|values| values.len()), Ok(10_000));
     let filters = |count| format!("${}{}", "[?(@".repeat(count), ")]".repeat(count));
     assert_eq!([8, 9].map(|count| Path::parse(filters(count).as_bytes(), LIMITS).is_ok()), [true, false]);
     assert!(Path::parse(format!("$[?{}", "(".repeat(100_000)).as_bytes(), LIMITS).is_err());

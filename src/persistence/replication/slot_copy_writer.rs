@@ -57,7 +57,7 @@ pub(super) fn write_slot_copy(engine: &Engine, full_sync: &FullSync, config: &Co
         };
         threads.into_iter().map(join).fold(Ok(()), Result::and)
     });
-    // A thread that finds such a key cancels the others. Their errors must not hide the reason.
+    // A thread cancels the others at a key that the replica cannot hold. Their errors must not hide this reason.
     readers.iter().try_for_each(|reader| check_keys(engine, full_sync, reader)).and(outcome)?;
     drop(observer);
     full_sync.send(full_sync.pipe.memory.measure(|| slot_copy::encode_end(output.frames.load(Ordering::Relaxed))))?;

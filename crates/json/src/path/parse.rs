@@ -19,7 +19,8 @@ use crate::{Error, Limits, Number};
 
 /// Limit for filters and parentheses inside each other. It protects the stack.
 const NESTING_MAX: usize = 128;
-/// A filter counts as this many parentheses, because its paths need stack for the depth of the document.
+/// A filter counts as this many parentheses, because its paths need stack for the depth of the document. So eight
+/// filters fit, each with its own pair of parentheses.
 const FILTER_NESTING: usize = 15;
 
 impl<'p> Path<'p> {

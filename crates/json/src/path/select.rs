@@ -20,8 +20,8 @@ const MATCH_BYTES: usize = 64;
 /// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
 /// limit is that of Redis.
 const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
-/// A search can be at each position of a pattern at once. For this many positions, a byte of the text costs one more unit.
-const POSITIONS_PER_WORK: usize = 64;
+/// A search can be at each position of a pattern at once. Each 16 positions add one unit for each byte of the text.
+const POSITIONS_PER_WORK: usize = 16;
 const CACHED_PATTERNS_MAX: usize = 8;
 /// Limit for the recursion of a search. It needs less than half of a stack of 2 MB.
 const NESTING_MAX: usize = 1024;
@@ -117,7 +117,8 @@ struct Search<'d> {
 
 struct Pattern {
     regex: Regex,
-    work_per_byte: usize,
+    /// 0 for a pattern that is too short to matter.
+    positions: usize,
 }
 
 impl Pattern {
@@ -125,21 +126,26 @@ impl Pattern {
         let text = regex.as_str();
         let can_be_long = text.len() >= POSITIONS_PER_WORK || text.contains('{');
         let tree = can_be_long.then(|| ParserBuilder::new().utf8(false).build().parse(text).ok()).flatten();
-        Pattern { work_per_byte: 1 + tree.as_ref().map_or(0, position_count) / POSITIONS_PER_WORK, regex }
+        Pattern { positions: tree.as_ref().map_or(0, position_count), regex }
+    }
+
+    /// A short text reaches only the first positions.
+    fn work(&self, text: &[u8]) -> usize {
+        text.len().saturating_mul(1 + self.positions.min(text.len()) / POSITIONS_PER_WORK)
     }
 }
 
-/// Counts the characters and classes of the longest alternative, with all counted repetitions.
+/// Counts the characters and classes, with all counted repetitions. Of a list of words, only the longest one counts.
 fn position_count(tree: &Hir) -> usize {
     let inner = tree.kind().subs().iter().map(position_count);
     match tree.kind() {
         HirKind::Literal(literal) => literal.0.len(),
         HirKind::Class(_) => 1,
-        HirKind::Alternation(_) => inner.max().unwrap_or(0),
+        HirKind::Alternation(_) if tree.properties().is_alternation_literal() => inner.max().unwrap_or(0),
         HirKind::Repetition(repeat) => {
             inner.fold(repeat.max.unwrap_or(repeat.min).max(1) as usize, usize::saturating_mul)
         }
-        HirKind::Empty | HirKind::Look(_) | HirKind::Capture(_) | HirKind::Concat(_) => {
+        HirKind::Empty | HirKind::Look(_) | HirKind::Alternation(_) | HirKind::Capture(_) | HirKind::Concat(_) => {
             inner.fold(0, usize::saturating_add)
         }
     }
@@ -342,7 +348,7 @@ impl<'d> Search<'d> {
             self.patterns.insert(0, (pattern.to_vec(), compiled));
         }
         let at = cached.unwrap_or(0);
-        self.spend(self.patterns[at].1.as_ref().map_or(0, |pattern| pattern.work_per_byte.saturating_mul(text.len())))?;
+        self.spend(self.patterns[at].1.as_ref().map_or(0, |pattern| pattern.work(text)))?;
         Ok(self.patterns[at].1.as_ref().is_some_and(|pattern| pattern.regex.is_match(text)))
     }
 
