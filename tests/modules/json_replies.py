@@ -38,6 +38,8 @@ def is_known_difference(command, replies, documents):
         or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
         # Redis finds no element of an array of numbers equal to the value of another path.
         or re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments))
+        # An integer beyond 64 bits becomes a float. Redis does not always take the nearest one.
+        or (found == expected and any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(arguments))))
         # If a call has two faults, the servers can report different ones.
         or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
         # Redis counts a cleared value twice, and replies for another one of several arrays.
