@@ -173,7 +173,9 @@ fn are_equivalent_replies(command: &[Vec<u8>], tested: &Reply, oracle: &Reply) -
         // These replies have names, versions, times and counters.
         (b"HELLO", _, _) => shape(&without_field(tested, "modules")) == shape(&without_field(oracle, "modules")),
         // The oracle has vector sets, and Cairn has JSON.
-        (b"MODULE", Reply::Array(ours), Reply::Array(theirs)) => ours.len() == theirs.len(),
+        (b"MODULE", Reply::Array(ours), Reply::Array(_)) => {
+            matches!(&ours[..], [module] if *module.field("name") == Reply::bulk("ReJSON"))
+        }
         (b"INFO" | b"LASTSAVE" | b"SLOWLOG", _, _) if !tested.is_error() && !oracle.is_error() => true,
         (b"LATENCY" | b"MEMORY", _, _) if [&b"HISTOGRAM"[..], b"STATS", b"DOCTOR"].contains(&subcommand.as_slice()) => {
             !tested.is_error() && !oracle.is_error()
