@@ -70,7 +70,7 @@ impl ValueKind for JsonKind {
         digest.add(&text::of(root_of(entry)));
     }
 
-    /// Redis gives all documents one digest. Here the content counts, so that no tool takes two documents for equal.
+    /// Redis gives all documents one digest. Here the content counts, so different documents get different digests.
     fn redis_digest(entry: EntryRef<'_>, digest: &mut RedisDigest) {
         digest.add_type(5);
         digest.add(&text::of(root_of(entry)));

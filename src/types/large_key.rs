@@ -41,7 +41,7 @@ impl LargeKey {
         })
     }
 
-    /// Returns `None` if the value has another type of head.
+    /// Returns the head, which is everything about the value besides its items. Returns `None` if its type is not `H`.
     pub(super) fn head_as<H: Any>(&self) -> Option<&H> {
         self.head.downcast_ref()
     }

@@ -27,7 +27,7 @@ pub(super) struct Rebuild<'a> {
     name: &'static [u8],
     /// Its arguments after the key, one after the other.
     arguments: Vec<u8>,
-    /// The end of each argument in `arguments`.
+    /// For each argument, the offset in `arguments` at which it ends.
     ends: Vec<usize>,
     /// The commands that follow the unfinished command.
     later: Vec<Vec<Vec<u8>>>,

@@ -27,7 +27,7 @@ impl Limits {
 /// What is wrong with a JSON text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SyntaxError {
-    /// The text ends inside the named thing.
+    /// The text ends too early. The field names what is incomplete.
     End(&'static str),
     Expected(&'static str),
     NameIsNoString,
@@ -60,7 +60,7 @@ pub enum Error {
     TooMuchWork,
     TooDeep,
     TooLarge,
-    /// A path that must create a member can select more than one value.
+    /// Only a path of names and single indexes can create a member. This path has other steps.
     PathIsNotStatic,
     NoSuchElement,
     IndexOutOfBounds,

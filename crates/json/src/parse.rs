@@ -85,7 +85,7 @@ struct OpenContainer {
     /// The position after the header.
     items: Position,
     count: usize,
-    /// Has all complete items, as soon as the container cannot be packed.
+    /// Holds the complete items if the container is too large to be packed.
     tree: Option<Box<Tree>>,
 }
 
@@ -434,7 +434,7 @@ fn long_integer(text: &str) -> Option<Number> {
     signed.or_else(|| text.parse().ok().map(Number::Unsigned))
 }
 
-/// Returns a word from 0 to 7 and a bit for a packed name.
+/// Hashes a packed name to one bit of a bitmap. Returns the index of its word (0 to 7), and the bit.
 #[inline(always)]
 fn name_bit(name: &[u8]) -> (usize, u64) {
     let last = name.len() - 1;

@@ -123,7 +123,7 @@ pub(crate) fn write_escaped(out: &mut Vec<u8>, mut string: &[u8]) {
     }
 }
 
-/// The options INDENT, NEWLINE and SPACE.
+/// The white space that the options INDENT, NEWLINE and SPACE of JSON.GET add to a text.
 #[derive(Clone, Copy, Default)]
 pub struct Layout<'a> {
     pub indent: &'a [u8],

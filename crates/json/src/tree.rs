@@ -67,7 +67,7 @@ impl Large {
         }
     }
 
-    /// Returns the allocated bytes. This visits no items.
+    /// Returns the allocated bytes, in constant time.
     pub fn memory_bytes(&self) -> usize {
         ARC_BYTES
             + match &self.0 {

@@ -69,7 +69,7 @@ impl<'a> Value<'a> {
         if let View::Number(number) = self.view() { Some(number) } else { None }
     }
 
-    /// Returns the memory of the value in bytes. This visits no items.
+    /// Returns the memory of the value in bytes, in constant time.
     #[inline]
     pub fn memory_bytes(self) -> usize {
         match self {

@@ -30,7 +30,7 @@ impl Format {
         }
     }
 
-    /// Fails if the client cannot use the option. Redis sends it to its replicas, which ignore all replies.
+    /// Fails if a client uses the option FORMAT with RESP2. A replay may use it, because a Redis primary sends it on.
     pub fn require_resp3(cx: &Cx<'_>) -> Result<(), ReplyError> {
         let is_allowed = cx.reply.protocol == Protocol::Resp3 || cx.keyspace.is_replay();
         if is_allowed { Ok(()) } else { Err(ReplyError::new("ERR FORMAT argument is not supported on RESP2")) }

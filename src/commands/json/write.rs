@@ -198,7 +198,7 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ if has_format => Format::require_resp3(cx)?,
         _ => {}
     }
-    // Redis takes an invalid index for the default.
+    // If the index is invalid, Redis uses the default.
     let (path, index) =
         (parse_path(cx, rest.first())?, rest.get(1).and_then(|text| parse_index(text).ok()).unwrap_or(-1));
     if path.is_legacy() && format != Format::Strings {

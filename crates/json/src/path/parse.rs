@@ -153,7 +153,7 @@ impl<'p> Parser<'p> {
         str::from_utf8(&self.text[start..self.at]).ok()
     }
 
-    /// An integer outside of 64 bits counts as the nearest one inside.
+    /// An integer that does not fit into 64 bits becomes the largest or the smallest one that fits.
     fn integer(&mut self) -> Option<i64> {
         self.integer_text().map(|text| text.parse().unwrap_or(if text.starts_with('-') { i64::MIN } else { i64::MAX }))
     }

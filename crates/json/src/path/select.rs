@@ -135,7 +135,7 @@ impl Pattern {
     }
 }
 
-/// Counts the characters and classes, with all counted repetitions. Of a list of words, only the longest one counts.
+/// Counts the characters and classes, with all counted repetitions. Among plain words, only the longest one counts.
 fn position_count(tree: &Hir) -> usize {
     let inner = tree.kind().subs().iter().map(position_count);
     match tree.kind() {
