@@ -285,6 +285,9 @@ impl<R: Read> RdbReader<R> {
         };
         let value = match read {
             Err(RdbError { fault: RdbFault::Empty, .. }) => return Ok(RdbEvent::EmptyKey(&self.name)),
+            Err(RdbError { fault: RdbFault::Damaged(what), offset }) => {
+                return Err(RdbError { offset, fault: RdbFault::DamagedValue { what, key: self.name.clone() } });
+            }
             read => read?,
         };
         let KeyAttributes { expiry_ms, idle_seconds, frequency } = attributes;

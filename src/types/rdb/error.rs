@@ -46,6 +46,10 @@ pub enum RdbFault {
         bytes_max: u64,
     },
     Damaged(&'static str),
+    DamagedValue {
+        what: &'static str,
+        key: Vec<u8>,
+    },
     /// An empty list, set, sorted set or hash. Old versions of Redis wrote such values. The reader has consumed the
     /// whole value, so it can continue with the next key.
     Empty,
@@ -101,6 +105,7 @@ impl fmt::Display for RdbError {
                 write!(out, "a string of {bytes} bytes at offset {offset} exceeds the limit of {bytes_max} bytes")
             }
             RdbFault::Damaged(what) => write!(out, "{what} at offset {offset}"),
+            RdbFault::DamagedValue { what, key } => write!(out, "{what} at offset {offset}, in key {}", ShownKey(key)),
             RdbFault::Empty => write!(out, "an empty collection at offset {offset}"),
             RdbFault::Checksum { stored, computed } => {
                 write!(out, "wrong checksum at offset {offset}: {stored:016x} in the file, {computed:016x} computed")
