@@ -275,11 +275,14 @@ impl<'a> DbMut<'a, '_> {
     #[inline(always)]
     pub fn update<R>(&mut self, at: EntryPosition, edit: impl FnOnce(&mut Entry) -> R) -> R {
         let change = ChangeGuard;
-        let ((before, was_expiring_hash), (after, is_expiring_hash), result) = self.keys().word(at).update(|entry| {
-            let before = (entry.view().expiry_ms(), is_expiring_hash(entry.view()));
-            let result = edit(entry);
-            (before, (entry.view().expiry_ms(), is_expiring_hash(entry.view())), result)
-        });
+        let ((before, was_expiring_hash), (after, is_expiring_hash), result) = self.keys().word(at).update(
+            #[inline(always)]
+            |entry| {
+                let before = (entry.view().expiry_ms(), is_expiring_hash(entry.view()));
+                let result = edit(entry);
+                (before, (entry.view().expiry_ms(), is_expiring_hash(entry.view())), result)
+            },
+        );
         if before != after {
             self.on_expiry_change(at, before, after);
         }
