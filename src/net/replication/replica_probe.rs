@@ -63,12 +63,20 @@ async fn find_missing(engine: &Engine, replica: &Replica, has_tls: bool) -> io::
     Ok(missing)
 }
 
+/// Returns true for an error that Redis gives only after it has found the command.
+fn is_later_error(reply: &[u8]) -> bool {
+    ["-NOAUTH ", "-NOPERM ", "-READONLY ", "-MASTERDOWN ", "-LOADING "]
+        .iter()
+        .any(|code| reply.starts_with(code.as_bytes()))
+}
+
 async fn has_command(socket: &mut (impl AsyncBufRead + AsyncWrite + Unpin), command: &str) -> io::Result<bool> {
     let (mut request, mut reply) = (Vec::new(), Vec::new());
     write_command(&mut request, &[command.as_bytes()]);
     socket.write_all(&request).await?;
     socket.take(REPLY_BYTES_MAX).read_until(b'\n', &mut reply).await?;
-    let exists = reply.starts_with(b"-ERR wrong number");
+    // RedisJSON 2 checks its arguments itself. So Redis first checks the login, the role and its state.
+    let exists = reply.starts_with(b"-ERR wrong number") || command != VALKEY_COMMAND && is_later_error(&reply);
     if exists || reply.starts_with(b"-ERR unknown command") {
         return Ok(exists);
     }
