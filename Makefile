@@ -20,7 +20,7 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
-# A folder with the modules of Redis 8.8, such as rejson.so. They have no package.
+# A folder with modules, which have no package: rejson.so of Redis 8.8, rejson-2.so (RedisJSON 2.8) and valkey-json.so.
 MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
@@ -132,10 +132,12 @@ json-clients: test-build ## Run the JSON functions of four client libraries, on 
 	$(STAGE) 'Real clients with JSON'
 	tests/clients/documents $(TEST_SERVER)
 
-json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis and back (MODULES=...)
-	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so))
+json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis, Redis Stack and Valkey and back (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so, rejson-2.so and valkey-json.so))
+	@tests/setup.sh modules
 	$(STAGE) 'JSON beside RedisJSON'
 	tests/modules/json_replies.py $(TEST_SERVER) $(MODULES)
+	tests/modules/json_streams.py $(TEST_SERVER) $(MODULES)
 	tests/modules/json_moves.py $(TEST_SERVER) $(MODULES)
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes

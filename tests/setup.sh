@@ -5,8 +5,9 @@
 # For tests and benchmarks, installs Valkey 9.1 and Redis 8.8 in a directory that git ignores: few distributions have them.
 # Without micromamba, mamba or conda, tests go on without them, unless CI is true.
 # `peers` builds the server of an old release from the git history, unless CAIRN_OLD_SERVER names one.
+# `modules` installs Redis 7.4, which loads the modules of Redis Stack.
 set -euo pipefail
-purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|bench}
+purpose=${1:?usage: setup.sh build|dist|test|tls|web|packages|peers|modules|bench}
 cd "$(dirname "$0")/.."
 
 packages=()
@@ -125,6 +126,9 @@ install_program() {
 if [[ $purpose =~ ^(test|peers|bench)$ ]]; then
     install_program Valkey valkey valkey-server 9.1
     install_program Redis redis8 redis-server 8.8
+fi
+if [[ $purpose == modules ]]; then
+    install_program Redis redis7 redis-server 7.4
 fi
 if [[ $purpose == test ]]; then
     install_program cargo-deny cargo-deny cargo-deny 0.19

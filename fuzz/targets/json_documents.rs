@@ -20,9 +20,11 @@ fn check_text(value: Value<'_>) -> Vec<u8> {
 
 fn change(document: &mut OwnedDocument, path: &Path<'_>, new: &Parsed, kind: usize) -> Result<(), Error> {
     match kind {
-        0 | 1 => Assignment::find(document.root(), path, new, Condition::Always, LIMITS)?
-            .into_iter()
-            .for_each(|found| if kind == 0 { found.set(document) } else { found.merge(document) }),
+        0 | 1 => match Assignment::find(document.root(), path, new, Condition::Always, LIMITS)? {
+            Some(found) if kind == 0 => found.set(document),
+            Some(found) => found.merge(document, LIMITS)?,
+            None => {}
+        },
         2 => drop(update::insert(document, path, Some(-1), new, LIMITS)?),
         3 => drop(update::append_text::<Error>(document, path, || Ok(vec![b'\n'; 9000]), LIMITS)?),
         4 => drop(update::calculate::<Error>(document, path, Operator::Power, || Ok(Number::Integer(3)), LIMITS)?),

@@ -10,8 +10,8 @@ use std::fs;
 use std::io;
 use std::sync::OnceLock;
 
-use rustix::process::Pid;
-use rustix::thread::{CpuSet, sched_setaffinity};
+use rustix::process::{Pid, getpid};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 /// Returns the size of a memory page. It is 4 KiB on x86-64, and up to 64 KiB on ARM and POWER.
 pub fn page_bytes() -> usize {
@@ -31,6 +31,13 @@ pub fn pin_to_cpu(cpu: usize) -> io::Result<()> {
     let mut set = CpuSet::new();
     set.set(cpu);
     Ok(sched_setaffinity(None, &set)?)
+}
+
+/// Lets the calling thread use the CPUs of the main thread. Otherwise it would inherit the CPU of a pinned worker.
+pub fn unpin() {
+    if let Err(error) = sched_getaffinity(Some(getpid())).and_then(|cpus| sched_setaffinity(None, &cpus)) {
+        tracing::warn!("A new thread cannot use all CPUs of the process: {error}");
+    }
 }
 
 /// In a statically linked program, restricts lookups of names to the files in /etc and to DNS. Other sources would load

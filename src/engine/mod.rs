@@ -9,6 +9,7 @@ pub mod locks;
 pub mod memory;
 pub mod messages;
 pub mod persistence_state;
+pub mod pool;
 pub mod propagation;
 pub mod replication;
 pub mod script;

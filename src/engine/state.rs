@@ -20,6 +20,7 @@ use super::memory::eviction::{self, OverLimitTimer, SharedSlotWeights};
 use super::messages::pubsub::PubSub;
 use super::messages::tracking::Tracking;
 use super::persistence_state::PersistenceState;
+use super::pool::Pool;
 use super::propagation::feeds::Feeds;
 use super::replication::Replicas;
 use super::replication::failover::Failover;
@@ -71,6 +72,7 @@ pub struct Engine {
     /// Lets one background thread at a time use [`Engine::background_lane`], in the log and in the global lock.
     pub background_lock: OrderedMutex<()>,
     pub idle: Idle,
+    pub pool: Pool,
     /// Asks the workers for help when the expiry cycle has run out of time.
     pub expiry_overdue: tokio::sync::Notify,
     pub pause: Pause,
@@ -174,6 +176,7 @@ impl Engine {
             global_lock: GlobalLock::new(workers + 1),
             background_lock: OrderedMutex::new(LockRank::Background, ()),
             idle: Idle::default(),
+            pool: Pool::new(workers),
             expiry_overdue: tokio::sync::Notify::new(),
             pause: Pause::default(),
             slot_reservations: SlotReservations::default(),

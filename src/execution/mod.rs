@@ -23,6 +23,7 @@ pub mod keys;
 pub mod lookup;
 mod name_index;
 pub mod panic_guard;
+mod pool_replies;
 pub mod prefetch;
 mod queue;
 pub mod rebuild_commands;

@@ -6,6 +6,7 @@
 //! | in a transaction | when EXEC runs it | when EXEC runs it |
 //! | in a script | as a part of the script, see [`record_script_call`] | when it runs |
 //! | that blocks on keys | at both ends of the wait | at the end of the wait, see [`record_unblocked`] |
+//! | that the pool answers | at both ends of the wait | at the end of the wait, see [`record_pool_call`] |
 
 use smallvec::SmallVec;
 
@@ -14,10 +15,12 @@ use super::redirect;
 use super::registry::{self, Command, CommandId};
 use super::spec::{ADMIN, FAST, RUNS_QUEUE, RUNS_SCRIPT, SKIP_MONITOR, SKIP_SLOWLOG};
 use crate::base::clock;
+use crate::base::key_slot::SlotId;
 use crate::base::quoting::{escape, push_quoted};
 use crate::config::Config;
 use crate::engine::clients::blocking::BlockedClient;
 use crate::engine::clients::session::{BlockedOn, ReplyMode};
+use crate::engine::pool::PoolCall;
 use crate::engine::statistics::hot_keys::Usage;
 use crate::engine::{Engine, Session, Worker};
 use crate::metrics::slow_log::LogKind;
@@ -60,6 +63,7 @@ pub fn record_call(
     }
     match &session.blocked_on {
         Some(BlockedOn::Keys(blocked)) => _ = blocked.add_run_time(nanos),
+        Some(BlockedOn::Pool(_)) => {}
         // MIGRATE adds itself to the slow log when it has ended.
         Some(BlockedOn::Migrate { .. }) => count_call(worker, session, command, nanos, config),
         _ => {
@@ -85,20 +89,40 @@ fn count_call(worker: &Worker, session: &Session, command: &Command, nanos: u64,
 /// Records the end of a command that was blocked on keys. `nanos` is the time of its last run, or 0 after a timeout.
 /// The request was counted when the wait began.
 pub fn record_unblocked(worker: &Worker, session: &Session, blocked: &BlockedClient, nanos: u64, reply_bytes: usize) {
-    let (call, config) = (&blocked.call, worker.config());
-    let (command, total_ns) = (registry::by_id(CommandId(call.command)), blocked.add_run_time(nanos));
+    let (call, total_ns) = (&blocked.call, blocked.add_run_time(nanos));
+    let usage = Usage { nanos, bytes: if call.no_reply { 0 } else { reply_bytes as u64 } };
+    record_late_reply(worker, session, (call.command, &call.arguments), Some(call.slots[0]), total_ns, usage);
+}
+
+/// Records the end of a command whose reply the pool has written.
+pub fn record_pool_call(worker: &Worker, session: &Session, call: &PoolCall, nanos: u64, reply_bytes: usize) {
     let args: SmallVec<[&[u8]; 8]> = call.arguments.iter().map(Vec::as_slice).collect();
-    let reply_bytes = if call.no_reply { 0 } else { reply_bytes };
+    let slot = redirect::slot_of(&worker.engine, session, registry::by_id(CommandId(call.command)), &args);
+    let usage = Usage { nanos, bytes: reply_bytes as u64 };
+    record_late_reply(worker, session, (call.command, &call.arguments), slot, nanos, usage);
+}
+
+/// `usage` is what the command has used since its wait began.
+fn record_late_reply(
+    worker: &Worker,
+    session: &Session,
+    (command, arguments): (u16, &[Vec<u8>]),
+    slot: Option<SlotId>,
+    total_ns: u64,
+    usage: Usage,
+) {
+    let (command, config) = (registry::by_id(CommandId(command)), worker.config());
+    let args: SmallVec<[&[u8]; 8]> = arguments.iter().map(Vec::as_slice).collect();
     count_call(worker, session, command, total_ns, config);
     record_if_slow(worker, session, command, &args, total_ns, config);
-    record_if_large_reply(worker, session, &args, reply_bytes);
-    if worker.engine.statistics.hot_keys.is_active() {
-        record_key_usage(worker, command, &args, &[], Usage { nanos, bytes: reply_bytes as u64 });
+    record_if_large_reply(worker, session, &args, usage.bytes as usize);
+    if let Some(slot) = slot.filter(|_| config.cluster_slot_stats_enabled.counts_requests()) {
+        let slot_usage = worker.engine.statistics.slots.of(slot);
+        slot_usage.run_time_ns.add(usage.nanos);
+        slot_usage.output_bytes.add(usage.bytes);
     }
-    if config.cluster_slot_stats_enabled.counts_requests() {
-        let usage = worker.engine.statistics.slots.of(call.slots[0]);
-        usage.run_time_ns.add(nanos);
-        usage.output_bytes.add(reply_bytes as u64);
+    if worker.engine.statistics.hot_keys.is_active() {
+        record_key_usage(worker, command, &args, &[], usage);
     }
 }
 
@@ -167,7 +191,7 @@ pub fn record_traffic(
     if request_bytes as u64 >= config.commandlog_request_larger_than as u64 {
         add_to_log(worker, session, args, LogKind::LargeRequest, request_bytes as u64, config);
     }
-    if !matches!(session.blocked_on, Some(BlockedOn::Keys(_))) {
+    if !matches!(session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Pool(_))) {
         record_if_large_reply(worker, session, args, reply_bytes);
     }
     if worker.engine.statistics.hot_keys.is_active() {

@@ -13,7 +13,7 @@ mod document;
 
 use std::io::{self, Read, Write};
 
-use cairn_json::{Large, Limits, Parsed, Parts, Value, text, text_of_cbor};
+use cairn_json::{Dialect, Large, Limits, Parsed, Parts, Value, text, text_of_cbor};
 
 pub use self::document::{EntryDocument, new_document, root_of};
 use super::features::Feature;
@@ -39,6 +39,15 @@ const SINGLE_COMMAND_BYTES_MAX: usize = 128 << 10;
 
 const fn type_id(version: u8) -> u64 {
     module_data::id(b"ReJSON-RL", version)
+}
+
+/// Returns the dialect of the server that has written an RDB file, if this auxiliary field has its version.
+pub fn dialect_of_version(name: &[u8], version: &[u8]) -> Option<Dialect> {
+    match (name, version) {
+        (b"valkey-ver", _) => Some(Dialect::Valkey),
+        (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Redis7),
+        _ => None,
+    }
 }
 
 pub(super) struct JsonKind;

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Moves JSON documents from a running Redis 8.8 with RedisJSON to Cairn and back, under load and as files.
+"""Moves JSON documents from Redis 8.8, Redis Stack 7 and valkey-json to Cairn and back, under load and as files.
 
-    tests/modules/json_moves.py SERVER MODULES      MODULES is a folder with rejson.so
+    tests/modules/json_moves.py SERVER MODULES      MODULES is a folder with rejson.so, rejson-2.so and valkey-json.so
 
 The documents are the records of Debian's package iso-codes, each of its files as a whole, and some special values.
 """
@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from random import Random
 
-from servers import Client, Server, redis_with_json, wait_until
+from servers import OLDER_PEERS, Client, Server, redis_with_json, wait_until
 
 FILES = sorted(Path("/usr/share/iso-codes/json").glob("iso_*.json"))
 SPECIAL = {
@@ -24,6 +24,7 @@ SPECIAL = {
     "names": {name: ["x" * 100] * 400 for name in ("", 'a"b', "a\\b", "a\nb", "é", "a.b")},
     "padded": {name: ["x" * 100] * 800 for name in (" a", "b ")},
     "long": {"text": "aé€\n" * 100_000, "null": None},
+    "single": {"only": 1},
     "load": {"count": 0, "list": [], "map": {}, "flag": True, "text": ""},
 }
 
@@ -45,17 +46,21 @@ def fill(client):
 @contextmanager
 def load(server):
     """Changes small and large documents until the block ends."""
+    has_merge = b"json.merge" in server.client.raw("COMMAND", "INFO", "JSON.MERGE").lower()
     stop, counts = threading.Event(), []
 
     def write():
         client, random, count = Client(server.port), Random(1), 0
         while not stop.is_set() or count < 2000:
             count, at = count + 1, random.randrange(7000)
+            member, text = f"m{at % 900}", random.choice([None, "x" * 40])
+            merge = ["JSON.MERGE", "load", "$.map", json.dumps({member: text})]
             client(*random.choice([
                 ["JSON.NUMINCRBY", "load", "$.count", 1],
                 ["JSON.ARRAPPEND", "load", "$.list", json.dumps({"at": at})],
                 ["JSON.ARRPOP", "load", "$.list", at],
-                ["JSON.MERGE", "load", "$.map", json.dumps({f"m{at % 900}": random.choice([None, "x" * 40])})],
+                merge if has_merge else ["JSON.SET", "load", f"$.map.{member}", json.dumps(text)],
+                random.choice([["JSON.DEL", "single", "$.only"], ["JSON.SET", "single", "$", '{"only":1}']]),
                 ["JSON.TOGGLE", "load", "$.flag"],
                 ["JSON.STRAPPEND", "load", "$.text", '"é"'],
                 ["JSON.SET", "iso_639-3.json", f'$["639-3"][{at}].seen', count],
@@ -64,6 +69,8 @@ def load(server):
             ]))
             if count % 1000 == 1:
                 client("COPY", random.choice(["names", "padded", "long", "iso_639-3.json"]), "typed", "REPLACE")
+        client("JSON.SET", "single", "$", '{"only":1}')
+        client("JSON.DEL", "single", "$.only")
         counts.append(count)
 
     thread = threading.Thread(target=write)
@@ -77,12 +84,16 @@ def load(server):
 
 
 def contents(server, keys):
-    return {key: (server.client("JSON.GET", key), server.client("PEXPIRETIME", key)) for key in keys}
+    """Returns the text and the expiry of each key that exists."""
+    found = {key: (server.client("JSON.GET", key), server.client("PEXPIRETIME", key)) for key in keys}
+    return {key: (text, expiry_ms) for key, (text, expiry_ms) in found.items() if text}
 
 
 def assert_same(what, expected, server):
-    found = contents(server, expected)
-    different = [key for key in expected if found[key] != expected[key]]
+    """Valkey has another text for floats, and another order of members after a removal."""
+    found, read = contents(server, expected), json.loads if "valkey" in what else bytes
+    values = [{key: (read(text), expiry_ms) for key, (text, expiry_ms) in one.items()} for one in (expected, found)]
+    different = [key for key in expected if values[0][key] != values[1].get(key)]
     assert not different and int(server.client("DBSIZE")) == len(expected), (what, different[:5])
     assert "CRITICAL" not in server.log(), server.log()
     print(f"ok  {what}: {len(expected)} documents", flush=True)
@@ -112,36 +123,44 @@ def move_files(what, source, start, keys):
         assert_same(f"snapshot of {what}", expected, target)
 
 
-def main():
-    binary, modules = sys.argv[1:]
+def move_in_and_back(binary, modules, name, start_peer):
     no_delay = ("--repl-diskless-sync-delay", 0)
 
     def new_cairn(**options):
         return Server(binary, *no_delay, **options)
 
-    def new_redis(**options):
-        return redis_with_json(modules, *no_delay, **options)
+    def new_peer(**options):
+        return start_peer(modules, *no_delay, **options)
 
-    with redis_with_json(modules, *no_delay, "--appendonly", "yes") as redis, new_cairn() as cairn, new_redis() as back:
-        keys = fill(redis.client)
-        move_files("Redis", redis, new_cairn, keys)
-        move_under_load("Redis to Cairn", redis, cairn, keys)
-        files = redis.folder / "appendonlydir"
+    with start_peer(modules, *no_delay, "--appendonly", "yes") as peer, new_cairn() as cairn, new_peer() as back:
+        keys = fill(peer.client)
+        move_files(name, peer, new_cairn, keys)
+        move_under_load(f"{name} to Cairn", peer, cairn, keys)
+        files = peer.folder / "appendonlydir"
         with new_cairn(prepare=lambda folder: shutil.copytree(files, folder / files.name)) as loaded:
-            assert_same("append-only files of Redis", contents(redis, keys), loaded)
-        move_under_load("Cairn to Redis", cairn, back, keys)
-        move_files("Cairn", cairn, new_redis, keys)
+            assert_same(f"append-only files of {name}", contents(peer, keys), loaded)
+        # Cairn refuses JSON writes while Valkey is its replica.
+        if name != "valkey-json":
+            move_under_load(f"Cairn to {name}", cairn, back, keys)
+        move_files(f"Cairn for {name}", cairn, new_peer, keys)
         expected = contents(cairn, keys)
         cairn.process.terminate()
         cairn.process.wait()
 
         def export(folder):
             tool = Path(binary).with_name("cairn")
-            subprocess.run([tool, "export", cairn.folder, "--rdb", folder / "dump.rdb"], check=True)
+            subprocess.run([tool, "export", cairn.folder, "--rdb", folder / "dump.rdb", "--for", name], check=True)
 
-        with new_redis(prepare=export) as exported:
-            assert_same("cairn export", expected, exported)
-    print("8 passed, 0 failed")
+        with new_peer(prepare=export) as exported:
+            assert_same(f"cairn export for {name}", expected, exported)
+
+
+def main():
+    binary, modules = sys.argv[1:]
+    peers = {"redis8": redis_with_json, **OLDER_PEERS}
+    for name, start_peer in peers.items():
+        move_in_and_back(binary, modules, name, start_peer)
+    print(f"{len(peers)} passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -17,6 +17,7 @@ from servers import Client, Server, redis_with_json
 
 DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
+ARRAY_OF_NUMBERS = re.compile(rb"\[-?\d[\d.,e+-]*\]")
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
 
@@ -25,21 +26,27 @@ def comparable(reply):
     return b"-Error occurred at position\r\n" if reply.startswith(b"-Error occurred") else reply
 
 
+def with_short_floats(reply):
+    """Returns the text of a document, with 15 digits in each large float."""
+    return re.sub(rb"\d[\d.]*e\+?\d\d", lambda number: b"%.15g" % float(number[0]), reply.partition(b"\n")[2])
+
+
 def is_known_difference(command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
     name, key, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
+    has_huge_integer = any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(arguments)))
     return (
         # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
         (expected.startswith(b"-") and of_redis != before)
         # Redis cannot clear an element of an array of numbers, or merge into it.
         or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
         # Redis finds no element of an array of numbers equal to the value of another path.
-        or re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments))
+        or (re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments)) and ARRAY_OF_NUMBERS.search(before))
         # An integer beyond 64 bits becomes a float. Redis does not always take the nearest one.
-        or (found == expected and any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(arguments))))
+        or (found == expected and has_huge_integer and with_short_floats(of_redis) == with_short_floats(of_cairn))
         # If a call has two faults, the servers can report different ones.
         or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
         # Redis counts a cleared value twice, and replies for another one of several arrays.

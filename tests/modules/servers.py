@@ -6,7 +6,8 @@ import tempfile
 import time
 from pathlib import Path
 
-REDIS = Path(__file__).resolve().parents[1] / "clients" / ".work" / "redis8" / "bin" / "redis-server"
+PEERS = Path(__file__).resolve().parents[1] / "clients" / ".work"
+REDIS = PEERS / "redis8" / "bin" / "redis-server"
 TIMEOUT_S = 120
 
 
@@ -89,3 +90,17 @@ class Server:
 
 def redis_with_json(modules, *options, prepare=None):
     return Server(REDIS, "--loadmodule", Path(modules).resolve() / "rejson.so", *options, prepare=prepare)
+
+
+def redis_stack(modules, *options, prepare=None):
+    module = Path(modules).resolve() / "rejson-2.so"
+    return Server(PEERS / "redis7" / "bin" / "redis-server", "--loadmodule", module, *options, prepare=prepare)
+
+
+def valkey_with_json(modules, *options, prepare=None):
+    module = Path(modules).resolve() / "valkey-json.so"
+    return Server(PEERS / "valkey" / "bin" / "valkey-server", "--loadmodule", module, *options, prepare=prepare)
+
+
+# By their names in `cairn export --for`.
+OLDER_PEERS = {"redis-stack": redis_stack, "valkey-json": valkey_with_json}

@@ -81,6 +81,78 @@ fn a_rewrite_leaves_no_record_of_a_removed_document() {
 }
 
 #[test]
+fn a_damaged_document_in_a_snapshot_is_named() {
+    let (directory, mut file) = (DataDirectory::new(), fs::read(fixture("json-redis-8.8.rdb")).unwrap());
+    // The key, the id of the type in 9 bytes, and the tag of a string.
+    let tag_at = file.windows(8).position(|bytes| bytes == b"\x07counter").unwrap() + 8 + 9;
+    file[tag_at] = 2;
+    fs::write(directory.path("dump.rdb"), file).unwrap();
+    let socket = directory.path("socket");
+    let exit = run_to_exit(
+        &["--dir", directory.path("").to_str().unwrap(), "--port", "0", "--unixsocket", socket.to_str().unwrap()],
+        "",
+    );
+    assert!(
+        exit.output.contains("an invalid JSON document") && exit.output.contains("in key \"counter\""),
+        "{}",
+        exit.output
+    );
+}
+
+fn set_large_document(client: &mut Client) {
+    let list: Vec<String> = (0..30_000).map(|id| format!(r#"{{"id":{id},"name":"item {id}"}}"#)).collect();
+    let document = format!(r#"{{"n":1,"list":[{}]}}"#, list.join(","));
+    assert_eq!(client.command(&["JSON.SET", "large", "$", &document]), Reply::ok());
+}
+
+/// In a transaction, the worker writes each reply itself.
+#[test]
+fn long_reads_have_the_same_replies_from_the_pool() {
+    let server = Server::start();
+    let mut client = server.client();
+    set_large_document(&mut client);
+    check(&mut client, "JSON.SET small $ [1]\nSET text x");
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        client.hello(protocol);
+        for line in [
+            "JSON.GET large",
+            "JSON.GET large $.n $.list",
+            "JSON.GET large ..missing",
+            "JSON.MGET small missing large text large small $",
+            "JSON.RESP large .list",
+            "JSON.TYPE large $..id",
+            "JSON.OBJKEYS large $",
+            "JSON.ARRINDEX large $.list 7",
+            "JSON.DEBUG MEMORY large $.*",
+        ] {
+            let words: Vec<&str> = line.split(' ').collect();
+            let from_pool = client.command_bytes(&words);
+            client.run("MULTI");
+            client.command(&words);
+            assert!(client.command_bytes(&["EXEC"]) == [b"*1\r\n", &from_pool[..]].concat(), "{line}");
+        }
+    }
+    let statistics = client.info("commandstats", "cmdstat_json.get");
+    assert!(statistics.starts_with("calls=12,") && statistics.contains("failed_calls=4"), "{statistics}");
+    client.send(b"CLIENT REPLY SKIP\r\nJSON.GET large\r\nJSON.GET large $..n\r\nJSON.SET large $.n 2\r\n");
+    assert_eq!((client.reply().text(), client.reply()), ("[1]", Reply::ok()));
+}
+
+#[test]
+fn the_worker_serves_other_clients_during_a_long_read() {
+    // One worker has both clients.
+    let server = Server::start_with(&["--io-threads", "1"]);
+    let (mut reader, mut other) = (server.client(), server.client());
+    set_large_document(&mut reader);
+    wait_until("the other client sees the read", || {
+        reader.send_line("JSON.GET large $..missing $..id");
+        let is_reading = other.info("clients", "blocked_clients") == "1";
+        assert!(reader.reply().text().ends_with(",29999]}"));
+        is_reading
+    });
+}
+
+#[test]
 fn a_replica_without_json_is_protected() {
     let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
     let follow = ["--replicaof", &format!("127.0.0.1 {}", primary.port())];

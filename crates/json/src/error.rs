@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use crate::FloatWidth;
+use crate::{Dialect, FloatWidth, Value};
+
+/// Work that a command can do in each document, however small it is.
+const FREE_WORK: usize = 1 << 20;
 
 /// The limits of one command.
 #[derive(Clone, Copy, Debug)]
@@ -14,14 +17,27 @@ pub struct Limits {
     pub path_bytes: usize,
     /// Values that a path can visit for each byte of the document.
     pub work_per_byte: usize,
+    /// Only paths that have the same meaning in this dialect are allowed.
+    pub dialect: Dialect,
 }
 
 impl Limits {
     /// The limits for clients. The depth is that of Redis 8.8, so that such a replica accepts each write.
-    pub const CLIENT: Limits = Limits { depth: 127, bytes: 1 << 30, path_bytes: 2 << 20, work_per_byte: 16 };
+    pub const CLIENT: Limits =
+        Limits { depth: 127, bytes: 1 << 30, path_bytes: 2 << 20, work_per_byte: 16, dialect: Dialect::Redis8 };
     /// The limits for data and writes that a server has already accepted. The depth protects the stack.
-    pub const ACCEPTED: Limits =
-        Limits { depth: 512, bytes: usize::MAX, path_bytes: usize::MAX, work_per_byte: usize::MAX };
+    pub const ACCEPTED: Limits = Limits {
+        depth: 512,
+        bytes: usize::MAX,
+        path_bytes: usize::MAX,
+        work_per_byte: usize::MAX,
+        dialect: Dialect::Redis8,
+    };
+
+    /// Returns the work that a path or a merge can do in this document.
+    pub(crate) fn work(&self, root: Value<'_>) -> usize {
+        root.memory_bytes().saturating_mul(self.work_per_byte).saturating_add(FREE_WORK)
+    }
 }
 
 /// What is wrong with a JSON text.
@@ -66,6 +82,8 @@ pub enum Error {
     IndexOutOfBounds,
     Overflow,
     NotFinite,
+    /// See [`Dialect`].
+    OtherMeaning,
 }
 
 impl fmt::Display for SyntaxError {
@@ -105,6 +123,7 @@ impl fmt::Display for Error {
             Error::NoSuchElement => "ERR array index out of range",
             Error::IndexOutOfBounds => "ERR index out of bounds",
             Error::Overflow => "ERR numeric overflow",
+            Error::OtherMeaning => "ERR this write can have another meaning on the server that has first run it",
             Error::NotFinite => "ERR result is not a number",
         })
     }

@@ -10,6 +10,7 @@
 //! The form of a value never changes a result.
 
 mod cbor;
+mod dialect;
 mod edit;
 mod error;
 mod number;
@@ -24,6 +25,7 @@ mod value;
 mod values;
 
 pub use cbor::text_of_cbor;
+pub use dialect::Dialect;
 pub use edit::{Document, OwnedDocument};
 pub use error::{Error, Limits, SyntaxError};
 pub use number::{FloatWidth, Number, Operator};

@@ -12,7 +12,9 @@ use crate::edit::{Edit, edit_document};
 use crate::packed::{self, FALSE, TRUE};
 use crate::path::from_end;
 use crate::values::Values;
-use crate::{Container, Document, Error, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path, Value, View};
+use crate::{
+    Container, Dialect, Document, Error, Limits, Location, Number, Operator, OwnedDocument, Parsed, Path, Value, View,
+};
 
 /// One result for each selected value. It is `None` if the value has the wrong type.
 pub type Results<T> = SmallVec<[Option<T>; 1]>;
@@ -49,9 +51,19 @@ impl<F> Targets<F> {
             targets.selected_count += 1;
         })?;
         if targets.found.len() > 1 {
+            if limits.dialect != Dialect::Redis8 && targets.overlap() {
+                return Err(Error::OtherMeaning);
+            }
             targets.found.sort_by_key(|(_, location, _)| Reverse(location.len()));
         }
         Ok(targets)
+    }
+
+    /// Returns true if a target is selected twice, or is inside another one.
+    fn overlap(&self) -> bool {
+        let mut locations: Vec<&Location> = self.found.iter().map(|(_, location, _)| location).collect();
+        locations.sort_unstable();
+        locations.windows(2).any(|pair| pair[1].starts_with(pair[0]))
     }
 
     /// Fails if the document cannot take `bytes` and `depth` more at each target.
@@ -148,10 +160,15 @@ impl<'a> Assignment<'a> {
         limits: &Limits,
     ) -> Result<Option<Self>, Error> {
         let (mut targets, mut new_name) = (Targets::find(root, path, limits, |_| Some(()))?, None);
+        // Valkey adds the member to each object that lacks it.
+        if limits.dialect == Dialect::Valkey && !path.is_static() && path.misses_member(root)? {
+            return Err(Error::OtherMeaning);
+        }
         let exists = !targets.found.is_empty();
         match condition {
             Condition::IfPresent if !exists => return Ok(None),
             Condition::Always | Condition::IfPresent if exists => {}
+            _ if !path.is_static() && limits.dialect != Dialect::Redis8 => return Ok(None),
             _ if !path.is_static() => return Err(Error::PathIsNotStatic),
             _ if exists => return Ok(None),
             _ => {
@@ -182,12 +199,16 @@ impl<'a> Assignment<'a> {
     /// Applies the value as a merge patch (RFC 7396). A new member gets the patch as it is.
     ///
     /// As in Redis, outer targets change first. This can move the inner targets. So they are found again by their names,
-    /// and skipped if they are gone.
-    pub fn merge(&self, document: &mut dyn Document) {
+    /// and skipped if they are gone. Fails if there are too many targets for a patch with this number of members.
+    pub fn merge(&self, document: &mut dyn Document, limits: &Limits) -> Result<(), Error> {
         match &self.targets.found[..] {
             _ if self.new_name.is_some() => self.set(document),
             [(_, location, ())] => merge(document, &mut location.clone(), self.value),
             found => {
+                let work = (member_count(self.value) * WORK_PER_MEMBER).saturating_mul(found.len() - 1);
+                if work > limits.work(document.root()) {
+                    return Err(Error::TooMuchWork);
+                }
                 let old = OwnedDocument::new(document.root());
                 for (_, location, ()) in found.iter().rev() {
                     if let Some(mut location) = find_again(old.root(), location, document.root()) {
@@ -196,7 +217,16 @@ impl<'a> Assignment<'a> {
                 }
             }
         }
+        Ok(())
     }
+}
+
+/// Work to merge one member of a patch, in the units of a path.
+const WORK_PER_MEMBER: usize = 4;
+
+/// Counts the members that a merge visits.
+fn member_count(patch: Value<'_>) -> usize {
+    patch.as_object().map_or(0, |object| object.values().map(|value| 1 + member_count(value)).sum())
 }
 
 /// Returns the location in `new` with the same names and array indexes as `location` in `old`.
@@ -292,6 +322,11 @@ fn replace_number(document: &mut dyn Document, location: &[u32], number: Number)
 
 /// Empties containers and sets numbers to 0. Returns the number of values that were not empty or 0.
 pub fn clear(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
+    // Valkey also clears strings and booleans.
+    let is_scalar = |value: &Value<'_>| matches!(value.view(), View::String(_) | View::Bool(_));
+    if limits.dialect == Dialect::Valkey && path.select(document.root(), limits)?.iter().any(is_scalar) {
+        return Err(Error::OtherMeaning);
+    }
     let has_content = |value: Value<'_>| match value.view() {
         View::Array(container) | View::Object(container) => !container.is_empty(),
         View::Number(number) => number.to_f64() != 0.0,
@@ -415,6 +450,9 @@ pub fn trim(
     last: i64,
     limits: &Limits,
 ) -> Result<Results<usize>, Error> {
+    if limits.dialect == Dialect::Valkey && first.min(last) < 0 {
+        return Err(Error::OtherMeaning);
+    }
     Ok(Targets::arrays(document.root(), path, limits)?.change_arrays(document, |document, location, len| {
         let end = (from_end(last, len) + 1).min(len);
         let start = from_end(first, len).min(end);

@@ -152,7 +152,8 @@ fn change(random: &mut Random, document: &mut OwnedDocument, model: &mut Model) 
     match kind {
         0..=3 => {
             let assignment = Assignment::find(document.root(), &path, &parsed, Condition::IfPresent, LIMITS).unwrap();
-            assignment.inspect(|found| if kind < 2 { found.set(document) } else { found.merge(document) });
+            assignment
+                .inspect(|found| if kind < 2 { found.set(document) } else { found.merge(document, LIMITS).unwrap() });
             if kind < 2 {
                 each(&|value| *value = new.clone());
             } else {
@@ -213,9 +214,11 @@ fn check_parts(root: Value<'_>) {
             "JSON.SET" => {
                 Assignment::find(copy.root(), &path, &new, Condition::Always, LIMITS).unwrap().unwrap().set(&mut copy)
             }
-            "JSON.MERGE" => {
-                Assignment::find(copy.root(), &path, &new, Condition::Always, LIMITS).unwrap().unwrap().merge(&mut copy)
-            }
+            "JSON.MERGE" => Assignment::find(copy.root(), &path, &new, Condition::Always, LIMITS)
+                .unwrap()
+                .unwrap()
+                .merge(&mut copy, LIMITS)
+                .unwrap(),
             "JSON.ARRAPPEND" => drop(update::insert(&mut copy, &path, None, &new, LIMITS).unwrap()),
             _ => drop(update::append_text::<Error>(
                 &mut copy,
@@ -252,7 +255,11 @@ fn a_large_object_finds_its_members_and_gives_its_memory_back() {
     let mut model = json!({});
     let mut patch = |document: &mut OwnedDocument, patch: Model| {
         let (root, new) = (Path::parse(b"$", LIMITS).unwrap(), parse(&patch));
-        Assignment::find(document.root(), &root, &new, Condition::Always, LIMITS).unwrap().unwrap().merge(document);
+        Assignment::find(document.root(), &root, &new, Condition::Always, LIMITS)
+            .unwrap()
+            .unwrap()
+            .merge(document, LIMITS)
+            .unwrap();
         merge(&mut model, &patch);
         assert!(to_model(document.root()) == model && document.root().equals(parse(&model).value()));
     };

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use cairn_json::text::{Layout, Writer, estimated_length};
-use cairn_json::{Error, Limits, Path, Value};
+use cairn_json::{Document, Error, OwnedDocument, Path, Value};
 use smallvec::SmallVec;
 
+use super::reading::{Extent, Reading, Stop, read};
 use super::replies::{Format, WRONG_FORMAT, write_each, write_with_brackets};
-use super::{DEFAULT_PATH, NO_PATH, limits, parse_path, read_root};
+use super::{DEFAULT_PATH, NO_PATH, read_root};
 use crate::execution::{CommandResult, Cx};
-use crate::resp::ReplyError;
+use crate::resp::{ReplyError, ReplyWriter};
 
 struct GetOptions<'a> {
     layout: Layout<'a>,
@@ -19,19 +20,19 @@ struct GetOptions<'a> {
 
 impl<'a> GetOptions<'a> {
     #[inline]
-    fn parse(cx: &Cx<'_>, args: &[&'a [u8]]) -> Result<GetOptions<'a>, ReplyError> {
+    fn parse(args: &[&'a [u8]], allows_format: bool) -> Result<GetOptions<'a>, ReplyError> {
         let mut options = GetOptions { layout: Layout::default(), format: Format::String, paths: SmallVec::new() };
         let mut args = args.iter().copied();
         while let Some(arg) = args.next() {
             let is = |word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
-            let mut value = || args.next().ok_or_else(|| ReplyError::wrong_arity(&cx.command.full_name));
+            let mut value = || args.next().ok_or_else(|| ReplyError::wrong_arity("json.get"));
             match () {
                 () if is("INDENT") => options.layout.indent = value()?,
                 () if is("NEWLINE") => options.layout.newline = value()?,
                 () if is("SPACE") => options.layout.space = value()?,
                 () if is("NOESCAPE") => {}
                 () if is("FORMAT") => {
-                    Format::require_resp3(cx)?;
+                    Format::check_allowed(allows_format)?;
                     options.format = Some(Format::parse(value()?)?)
                         .filter(|format| *format != Format::Strings)
                         .ok_or(WRONG_FORMAT)?;
@@ -58,67 +59,108 @@ fn write_values(writer: &mut Writer<'_>, values: &[Value<'_>], is_legacy: bool) 
 }
 
 #[inline]
-fn text_of_path(root: Value<'_>, path: &Path<'_>, layout: Layout<'_>, limits: &Limits) -> Result<Vec<u8>, ReplyError> {
-    let values = path.select(root, limits)?;
-    let mut writer = Writer::new(layout, values.first().map_or(2, |first| estimated_length(*first)), limits.bytes);
-    write_values(&mut writer, &values, path.is_legacy()).map(|()| writer.text)
+fn text_of_path(root: Value<'_>, path: &Path<'_>, layout: Layout<'_>, reading: &mut Reading) -> Result<Vec<u8>, Stop> {
+    let values = reading.select(root, path, Extent::Content)?;
+    let capacity = values.first().map_or(2, |first| estimated_length(*first));
+    let mut writer = Writer::new(layout, capacity, reading.limits.bytes);
+    write_values(&mut writer, &values, path.is_legacy())?;
+    Ok(writer.text)
 }
 
 /// Returns the values of each path. Fails if all values together are too large for a reply.
-fn select_all<'d>(root: Value<'d>, paths: &[&[u8]], limits: &Limits) -> Result<Vec<SmallVec<[Value<'d>; 4]>>, Error> {
+fn select_all<'d>(
+    root: Value<'d>,
+    paths: &[&[u8]],
+    reading: &mut Reading,
+) -> Result<Vec<SmallVec<[Value<'d>; 4]>>, Stop> {
     let mut bytes = 0;
     let select = |path: &&[u8]| {
-        let values = Path::parse(path, limits)?.select(root, limits)?;
+        let values = reading.select(root, &Path::parse(path, reading.limits)?, Extent::Content)?;
         bytes += values.iter().map(|value| size_of_val(value) + value.memory_bytes()).sum::<usize>();
-        if bytes > limits.bytes { Err(Error::TooLarge) } else { Ok(values) }
+        if bytes > reading.limits.bytes { Err(Error::TooLarge.into()) } else { Ok(values) }
     };
     paths.iter().map(select).collect()
 }
 
 /// JSON.GET key [INDENT text] [NEWLINE text] [SPACE text] [FORMAT STRING | EXPAND1 | EXPAND] [path ...]
 pub fn get(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (GetOptions { layout, format, mut paths }, limits) = (GetOptions::parse(cx, &args[2..])?, limits(cx));
-    let Some(root) = read_root(&mut cx.keyspace, args[1])? else {
-        cx.reply.null();
-        return Ok(());
-    };
-    if format != Format::String {
-        let all = select_all(root, &paths, limits)?;
-        cx.reply.array(all.len());
-        for values in all {
-            write_each(&mut cx.reply, values.into_iter().map(Some), |reply, value| format.write(reply, value));
+    let allows_format = Format::is_allowed(cx);
+    read(cx, args, args[1], move |reply, root, args, reading| {
+        let GetOptions { layout, format, mut paths } = GetOptions::parse(&args[2..], allows_format)?;
+        let Some(root) = root? else {
+            reply.null();
+            return Ok(());
+        };
+        if format != Format::String {
+            let all = select_all(root, &paths, reading)?;
+            reply.array(all.len());
+            for values in all {
+                write_each(reply, values.into_iter().map(Some), |reply, value| format.write(reply, value));
+            }
+        } else if let [path] = paths[..] {
+            reply.bulk(&text_of_path(root, &Path::parse(path, reading.limits)?, layout, reading)?);
+        } else {
+            let (mut writer, mut seen) = (Writer::new(layout, 0, reading.limits.bytes), BTreeSet::new());
+            paths.retain(|path| seen.insert(*path));
+            let is_legacy = paths.iter().all(|path| Path::is_legacy_text(path));
+            writer.open(b'{');
+            for (path, values) in paths.iter().zip(select_all(root, &paths, reading)?) {
+                writer.item(Some(path))?;
+                write_values(&mut writer, &values, is_legacy)?;
+            }
+            writer.close(b'}')?;
+            reply.bulk(&writer.text);
         }
-    } else if let [path] = paths[..] {
-        cx.reply.bulk(&text_of_path(root, &Path::parse(path, limits)?, layout, limits)?);
-    } else {
-        let (mut writer, mut seen) = (Writer::new(layout, 0, limits.bytes), BTreeSet::new());
-        paths.retain(|path| seen.insert(*path));
-        let is_legacy = paths.iter().all(|path| Path::is_legacy_text(path));
-        writer.open(b'{');
-        for (path, values) in paths.iter().zip(select_all(root, &paths, limits)?) {
-            writer.item(Some(path))?;
-            write_values(&mut writer, &values, is_legacy)?;
-        }
-        writer.close(b'}')?;
-        cx.reply.bulk(&writer.text);
+        Ok(())
+    })
+}
+
+/// Writes the element of JSON.MGET for one key.
+fn write_element(
+    reply: &mut ReplyWriter<'_>,
+    root: Option<Value<'_>>,
+    path: &Path<'_>,
+    reading: &mut Reading,
+) -> Result<(), Stop> {
+    match root.map(|root| text_of_path(root, path, Layout::default(), reading)) {
+        Some(Ok(text)) => reply.bulk(&text),
+        Some(Err(Stop::Failed(error))) if error == NO_PATH => reply.null(),
+        Some(Err(stop)) => return Err(stop),
+        None => reply.null(),
     }
     Ok(())
 }
 
 /// JSON.MGET key [key ...] path
 pub fn mget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (keys, path, limits) = (&args[1..args.len() - 1], parse_path(cx, args.last())?, limits(cx));
-    let reply_bytes_max = cx.reply.len().saturating_add(cx.reply_bytes_max());
+    let (keys, mut reading) = (&args[1..args.len() - 1], Reading::on_worker(cx));
+    let (path, start, bytes_max) = (reading.parse_path(args.last())?, cx.reply.len(), cx.reply_bytes_max());
     cx.reply.array(keys.len());
-    for key in keys {
+    for (index, key) in keys.iter().enumerate() {
         let root = read_root(&mut cx.keyspace, key).ok().flatten();
-        match root.map(|root| text_of_path(root, &path, Layout::default(), limits)) {
-            Some(Ok(text)) => cx.reply.bulk(&text),
-            Some(Err(error)) if error != NO_PATH => return Err(error),
-            Some(Err(_)) | None => cx.reply.null(),
-        }
-        if cx.reply.must_stop(reply_bytes_max) {
-            break;
+        match write_element(&mut cx.reply, root, &path, &mut reading) {
+            Ok(()) if cx.reply.must_stop(start.saturating_add(bytes_max)) => break,
+            Ok(()) => {}
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::TooLongForWorker) => {
+                let mut documents = vec![root.map(OwnedDocument::new)];
+                let copy = |key: &&[u8]| read_root(&mut cx.keyspace, key).ok().flatten().map(OwnedDocument::new);
+                documents.extend(keys[index + 1..].iter().map(copy));
+                let written = cx.reply.split_off(start);
+                cx.reply_from_pool(args, move |reply, args| {
+                    let (path, mut reading) = (reading.parse_path(args.last())?, reading.in_pool());
+                    reply.raw(&written);
+                    for document in &documents {
+                        let root = document.as_ref().map(Document::root);
+                        write_element(reply, root, &path, &mut reading).map_err(Stop::into_error)?;
+                        if reply.must_stop(bytes_max) {
+                            break;
+                        }
+                    }
+                    Ok(())
+                });
+                break;
+            }
         }
     }
     Ok(())
@@ -126,11 +168,13 @@ pub fn mget(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// JSON.RESP key [path]
 pub fn resp(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (path, limits) = (parse_path(cx, args.get(2))?, limits(cx));
-    match read_root(&mut cx.keyspace, args[1])?.map(|root| path.select(root, limits)).transpose()? {
-        None => cx.reply.null(),
-        Some(values) if path.is_legacy() => write_with_brackets(&mut cx.reply, *values.first().ok_or(NO_PATH)?),
-        Some(values) => write_each(&mut cx.reply, values.into_iter().map(Some), write_with_brackets),
-    }
-    Ok(())
+    read(cx, args, args[1], |reply, root, args, reading| {
+        let path = reading.parse_path(args.get(2))?;
+        match root?.map(|root| reading.select(root, &path, Extent::Content)).transpose()? {
+            None => reply.null(),
+            Some(values) if path.is_legacy() => write_with_brackets(reply, *values.first().ok_or(NO_PATH)?),
+            Some(values) => write_each(reply, values.into_iter().map(Some), write_with_brackets),
+        }
+        Ok(())
+    })
 }

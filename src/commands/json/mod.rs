@@ -1,17 +1,19 @@
-//! Handlers of the JSON commands. Each write is its own effect, except in a few cases of JSON.MSET and JSON.ARRPOP.
+//! Handlers of the JSON commands. Each write is its own effect, except in a few cases of JSON.DEL, JSON.MSET and
+//! JSON.ARRPOP.
 //!
 //! With a JSONPath, a reply has one element for each selected value. With a dot path, a read replies for the first
 //! value, and a write for the last one of the right type.
 
 mod get;
 mod inspect;
+mod reading;
 mod replies;
 mod set;
 #[cfg(test)]
 mod tests;
 mod write;
 
-use cairn_json::{Error, Limits, Path, Value};
+use cairn_json::{Dialect, Error, Limits, Path, Value};
 pub use get::{get, mget, resp};
 pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
 pub use set::{merge, mset, set};
@@ -43,8 +45,18 @@ impl From<Error> for ReplyError {
 }
 
 /// A write that has run once must run again, whatever the limits of this server are.
+#[inline]
 fn limits(cx: &Cx<'_>) -> &'static Limits {
-    if cx.keyspace.is_replay() { &Limits::ACCEPTED } else { &Limits::CLIENT }
+    if !cx.keyspace.is_replay() {
+        return &Limits::CLIENT;
+    }
+    let is_from_primary = cx.session.relay_buffer.is_some();
+    let dialect = if is_from_primary { cx.engine().json_dialect_of_primary() } else { cx.session.json_dialect };
+    match dialect {
+        Dialect::Redis8 => &Limits::ACCEPTED,
+        Dialect::Redis7 => &Limits { dialect: Dialect::Redis7, ..Limits::ACCEPTED },
+        Dialect::Valkey => &Limits { dialect: Dialect::Valkey, ..Limits::ACCEPTED },
+    }
 }
 
 #[inline]
@@ -86,5 +98,8 @@ fn edit<R>(
 #[inline]
 fn after_change(cx: &mut Cx<'_>, key: &[u8], event: &'static str) {
     cx.engine().on_newer_write(Feature::Json);
+    if cx.session.relay_buffer.is_some() {
+        cx.engine().note_documents_of_primary();
+    }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
 }

@@ -30,9 +30,13 @@ impl Format {
         }
     }
 
-    /// Fails if a client uses the option FORMAT with RESP2. A replay may use it, because a Redis primary sends it on.
-    pub fn require_resp3(cx: &Cx<'_>) -> Result<(), ReplyError> {
-        let is_allowed = cx.reply.protocol == Protocol::Resp3 || cx.keyspace.is_replay();
+    /// Returns true if the command can have the option FORMAT. A replay can, because a Redis primary sends it on.
+    #[inline]
+    pub fn is_allowed(cx: &Cx<'_>) -> bool {
+        cx.reply.protocol == Protocol::Resp3 || cx.keyspace.is_replay()
+    }
+
+    pub fn check_allowed(is_allowed: bool) -> Result<(), ReplyError> {
         if is_allowed { Ok(()) } else { Err(ReplyError::new("ERR FORMAT argument is not supported on RESP2")) }
     }
 

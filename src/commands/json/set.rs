@@ -63,13 +63,19 @@ fn assign(
     key: &[u8],
     (path, new, condition): (&Path<'_>, &Parsed, Condition),
     event: &'static str,
-    apply: impl FnOnce(&Assignment<'_>, &mut dyn Document),
+    apply: impl FnOnce(&Assignment<'_>, &mut dyn Document, &Limits) -> Result<(), Error>,
 ) -> Result<Option<bool>, ReplyError> {
     edit(cx, key, event, |document, limits| {
         let assignment = Assignment::find(document.root(), path, new, condition, limits)?;
-        let has_changed = assignment.map(|assignment| apply(&assignment, document)).is_some();
+        let has_changed = assignment.map(|assignment| apply(&assignment, document, limits)).transpose()?.is_some();
         Ok((has_changed, has_changed))
     })
+}
+
+#[inline]
+fn set_value(assignment: &Assignment<'_>, document: &mut dyn Document, _: &Limits) -> Result<(), Error> {
+    assignment.set(document);
+    Ok(())
 }
 
 fn reply_ok_or_null(cx: &mut Cx<'_>, has_changed: bool) -> CommandResult {
@@ -86,7 +92,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, width)) = (args[1], limits(cx), parse_options(cx, &args[4..], true)?);
     let (new, path) = (Parsed::with_width(args[3], width, limits)?, Path::parse(args[2], limits)?);
     let has_changed = if !path.is_root() {
-        match assign(cx, key, (&path, &new, condition), "json.set", |found, document| found.set(document))? {
+        match assign(cx, key, (&path, &new, condition), "json.set", set_value)? {
             Some(has_changed) => has_changed,
             None if condition == Condition::IfPresent => false,
             None => return Err(NOT_AT_ROOT),
@@ -104,12 +110,13 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, _)) = (args[1], limits(cx), parse_options(cx, &args[4..], false)?);
     let (patch, path) = (Parsed::new(args[3], limits)?, Path::parse(args[2], limits)?);
-    let has_changed =
-        match assign(cx, key, (&path, &patch, condition), "json.merge", |found, document| found.merge(document))? {
-            Some(has_changed) => has_changed,
-            None if path.is_root() => set_root(cx, key, &patch, "json.merge").map(|()| true)?,
-            None => return Err(NOT_AT_ROOT),
-        };
+    let has_changed = match assign(cx, key, (&path, &patch, condition), "json.merge", |found, document, limits| {
+        found.merge(document, limits)
+    })? {
+        Some(has_changed) => has_changed,
+        None if path.is_root() => set_root(cx, key, &patch, "json.merge").map(|()| true)?,
+        None => return Err(NOT_AT_ROOT),
+    };
     reply_ok_or_null(cx, has_changed)
 }
 
@@ -130,10 +137,7 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     check_repeated_keys(cx, &checked)?;
     checked.retain(|([key, ..], path, new)| match path.is_root() {
         true => set_root(cx, key, new, "json.mset").is_ok(),
-        false => {
-            assign(cx, key, (path, new, Condition::Always), "json.mset", |found, document| found.set(document))
-                == Ok(Some(true))
-        }
+        false => assign(cx, key, (path, new, Condition::Always), "json.mset", set_value) == Ok(Some(true)),
     });
     // Propagate only the applied triples. The log gets each triple separately, so a replay could apply a skipped one.
     if checked.len() < triples.len() {

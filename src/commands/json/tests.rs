@@ -1,5 +1,7 @@
 //! Tests of what differs from Redis, and of effects. `tests/server/json.rs` compares the usual replies.
 
+use cairn_json::Dialect;
+
 use crate::execution::testing::TestServer;
 
 /// Runs a command whose arguments are separated by spaces, and returns its reply with spaces for line ends.
@@ -52,6 +54,17 @@ fn a_failing_write_changes_nothing() {
 }
 
 #[test]
+fn a_large_patch_for_many_targets_is_refused() {
+    let (mut server, before) = (TestServer::new(), format!("[{}]", ["{}"; 2000].join(",")));
+    run(&mut server, &format!("JSON.SET k $ {before}"));
+    let patch = |count| (0..count).map(|number| format!(r#""m{number}":null"#)).collect::<Vec<_>>().join(",");
+    let refused = run(&mut server, &format!(r#"JSON.MERGE k $[*] {{"new":1,{}}}"#, patch(2000)));
+    assert_eq!(refused, "-ERR the path needs too much work for this document");
+    assert_eq!(document(&mut server, "k"), before);
+    assert_eq!(run(&mut server, &format!("JSON.MERGE k $[*] {{{}}}", patch(100))), "+OK");
+}
+
+#[test]
 fn effects_have_only_the_change() {
     let mut server = TestServer::new();
     run(&mut server, &format!(r#"JSON.SET k $ {{"list":[1,2],"text":"{}"}}"#, "x".repeat(100_000)));
@@ -62,12 +75,31 @@ fn effects_have_only_the_change() {
         ("JSON.NUMINCRBY k $.text 1", &[]),
         ("JSON.MSET k $.n 1 other $ 2", &["begin", "JSON.MSET k $.n 1", "JSON.MSET other $ 2", "end"]),
         ("JSON.MSET k $.new {} k $.new.inner 2", &["JSON.MSET k $.new {}"]),
+        ("JSON.SET one $ [1]", &["JSON.SET one $ [1]"]),
+        ("JSON.DEL one $[0]", &["JSON.DEL one $"]),
         ("JSON.SET k format [1]", &["JSON.SET k format [1]"]),
         ("JSON.ARRPOP k FORMAT STRINGS format 0", &["JSON.ARRPOP k .format 0"]),
         ("JSON.ARRPOP k FORMAT EXPAND $.list 0", &["JSON.ARRPOP k $.list 0"]),
     ] {
         run(&mut server, line);
         assert_eq!(server.effects(), expected, "{line}");
+    }
+}
+
+#[test]
+fn writes_of_other_servers_keep_their_meaning_or_fail() {
+    for dialect in [Dialect::Redis7, Dialect::Valkey] {
+        let mut server = TestServer::new();
+        (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, dialect);
+        run(&mut server, r#"JSON.SET k $ {"list":[{"n":1},{"n":2},{}],"map":{"a":{"n":1}}}"#);
+        assert_eq!(run(&mut server, "JSON.NUMINCRBY k $.list[?(@.n>1)].n 1"), "$3 [3]");
+        assert!(run(&mut server, "JSON.DEL k $.map[?(@.n==1)]").contains("another meaning"));
+        for line in ["JSON.SET k $.list[*].n 0", "JSON.DEL k $.list[-7]", "JSON.ARRTRIM k $.list -1 -1"] {
+            assert_eq!(run(&mut server, line).contains("another meaning"), dialect == Dialect::Valkey, "{line}");
+        }
+        server.captured_effects();
+        run(&mut server, "JSON.DEL k $.*");
+        assert_eq!((document(&mut server, "k"), server.effects()), ("{}".into(), vec!["JSON.CLEAR k $".into()]));
     }
 }
 

@@ -49,7 +49,7 @@ fn parse_operand(text: &[u8], limits: &Limits) -> Result<Parsed, ReplyError> {
     Parsed::new(text, limits).map_err(|error| ReplyError::Text(format!("ERR {error}").into()))
 }
 
-/// JSON.DEL key [path], JSON.FORGET key [path]. As in Redis, the key is removed with the last item of its root.
+/// JSON.DEL key [path], JSON.FORGET key [path]. As in Redis 8, the key is removed with the last item of its root.
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, path) = (args[1], parse_path(cx, args.get(2))?);
     let (count, removes_key) = if path.is_root() {
@@ -64,7 +64,13 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             let count = update::delete(document, &path, limits)?;
             Ok((count > 0, (count, count > 0 && document.root().as_container().is_some_and(|root| root.is_empty()))))
         });
-        outcome?.unwrap_or_default()
+        let (count, is_empty) = outcome?.unwrap_or_default();
+        let removes_key = is_empty && limits(cx).dialect.removes_empty_root();
+        // These effects have the same result in each dialect.
+        if is_empty {
+            cx.keyspace.effect.set(cx.keyspace.db, &[if removes_key { b"JSON.DEL" } else { b"JSON.CLEAR" }, key, b"$"]);
+        }
+        (count, removes_key)
     };
     if removes_key {
         lazyfree::free_entry(cx.keyspace.remove(key));
@@ -195,7 +201,7 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let has_format = rest.len() + 2 < args.len();
     match format {
         Format::String => return Err(WRONG_FORMAT),
-        _ if has_format => Format::require_resp3(cx)?,
+        _ if has_format => Format::check_allowed(Format::is_allowed(cx))?,
         _ => {}
     }
     // If the index is invalid, Redis uses the default.

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cairn_json::Dialect;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::attachments::Attachments;
@@ -21,6 +22,7 @@ use crate::engine::locks::slot_reservations::SlotReservation;
 use crate::engine::messages::pubsub::Subscriptions;
 use crate::engine::messages::tracking::ClientTracking;
 use crate::engine::persistence_state::PendingJobResult;
+use crate::engine::pool::PoolCall;
 use crate::engine::replication::Replica;
 use crate::engine::shutdown::FailureFlag;
 use crate::engine::state::Engine;
@@ -78,6 +80,8 @@ pub enum BlockedOn {
     Migrate { no_reply: bool },
     /// CLUSTER SETSLOT: the replicas must know the change.
     SlotChange(SlotChangeWait),
+    /// A long read: the pool must write the reply.
+    Pool(Arc<PoolCall>),
 }
 
 /// A step of `replication::ack_socket` on a primary.
@@ -184,6 +188,8 @@ pub struct Session {
     /// The commands come from a file that is being loaded. They are allowed while the server is loading, and when
     /// memory is full.
     pub is_loading_file: bool,
+    /// The server that has written the file that is being loaded.
+    pub json_dialect: Dialect,
     /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
     /// transaction is complete. `Some` only if the client is the primary.
     pub relay_buffer: Option<Vec<u8>>,
@@ -255,6 +261,7 @@ impl Session {
             tracking: None,
             push_messages: Vec::new(),
             is_loading_file: false,
+            json_dialect: Dialect::default(),
             relay_buffer: None,
             slot_import: None,
             failures: Vec::new(),

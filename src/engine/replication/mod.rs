@@ -6,6 +6,7 @@ pub mod backlog_commands;
 pub(super) mod durable_offset;
 pub mod failover;
 pub mod full_sync;
+mod json_dialect;
 pub(super) mod link_attempt;
 pub mod live_links;
 pub mod local_sender;

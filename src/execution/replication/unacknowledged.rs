@@ -42,7 +42,7 @@ pub(in crate::execution) fn note_dependency(cx: &mut Cx<'_>, term: u64) {
         stream.acks.last_change(&slots.touched_slots())
     };
     let dependency = Some(Dependency { term, offset });
-    if matches!(cx.session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. })) {
+    if matches!(cx.session.blocked_on, Some(BlockedOn::Keys(_) | BlockedOn::Migrate { .. } | BlockedOn::Pool(_))) {
         cx.session.unacknowledged.of_blocked = dependency;
     } else if !stream.acks.is_acknowledged(offset) {
         cx.session.unacknowledged.of_request = dependency;

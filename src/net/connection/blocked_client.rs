@@ -1,5 +1,5 @@
-//! Connections of blocked clients. The last command of such a client waits for keys, replicas, the disk or a background
-//! job. When the wait ends, the client gets the reply, and its next request can run.
+//! Connections of blocked clients. The last command of such a client waits for keys, replicas, the disk, the pool or a
+//! background job. When the wait ends, the client gets the reply, and its next request can run.
 
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
@@ -12,6 +12,7 @@ use crate::engine::clients::blocking::UnblockReason;
 use crate::engine::clients::flag;
 use crate::engine::clients::session::{BlockedOn, CloseMode, DependentReply, ReplyMode, SAVE_STARTED};
 use crate::engine::cluster::slot_change::SlotChangeWait;
+use crate::engine::pool::PoolCall;
 use crate::execution::{redirect, statistics};
 use crate::net::worker::WorkerShared;
 use crate::replication::acks::Dependency;
@@ -35,6 +36,10 @@ impl Connection {
                 self.run_ack_socket_step(&shared.executor.worker.engine);
                 return false;
             }
+            Some(BlockedOn::Pool(call)) => {
+                let call = call.clone();
+                return self.waits_for_pool(cx, shared, &call);
+            }
             Some(waiting) => waiting,
         };
         shared.executor.worker.refresh();
@@ -54,7 +59,7 @@ impl Connection {
             }
             BlockedOn::Migrate { .. } => return true,
             // Handled above.
-            BlockedOn::Psync(_) | BlockedOn::AckSocket(_) => return false,
+            BlockedOn::Psync(_) | BlockedOn::AckSocket(_) | BlockedOn::Pool(_) => return false,
             BlockedOn::Replicas { replica_count, offset, deadline_ms } => {
                 let replicas = &worker.engine.replication.replicas;
                 replicas.wake_on_next_ack(&self.handle);
@@ -152,6 +157,27 @@ impl Connection {
         false
     }
 
+    /// Like [`Connection::is_blocked`], for a command that the pool answers.
+    fn waits_for_pool(&mut self, cx: &mut Context<'_>, shared: &mut WorkerShared, call: &PoolCall) -> bool {
+        let Some(outcome) = call.outcome.lock().take() else { return true };
+        shared.executor.worker.refresh();
+        let worker = &shared.executor.worker;
+        let mut reply = outcome.reply.unwrap_or_else(|error| {
+            let mut text = Vec::new();
+            reply_unblock_error(worker, call.command, error, &mut ReplyWriter::new(&mut text, self.session.protocol));
+            text
+        });
+        if call.no_reply {
+            reply.clear();
+        }
+        statistics::record_pool_call(worker, &self.session, call, outcome.nanos, reply.len());
+        self.close_if_over_limit(&mut reply, worker);
+        self.end_wait(worker, reply.len(), false);
+        self.queue_owned_output(reply, worker);
+        cx.waker().wake_by_ref();
+        false
+    }
+
     /// Ends the wait of the client with a reply from another thread.
     pub(super) fn receive_reply(&mut self, shared: &WorkerShared, reply: &[u8]) {
         let no_reply = match &self.session.blocked_on {
@@ -183,17 +209,22 @@ impl Connection {
 
     /// Ends the wait of the client and adds the reply to the output. Then the next request can run.
     fn unblock(&mut self, worker: &Worker, reply: &[u8], has_changed: bool) {
+        self.end_wait(worker, reply.len(), has_changed);
+        self.queue_output(reply, worker);
+    }
+
+    /// The caller must then add a reply of this length to the output.
+    fn end_wait(&mut self, worker: &Worker, reply_bytes: usize, has_changed: bool) {
         self.session.blocked_on = None;
         self.handle.wait_state.end();
         self.wait_timer = None;
         self.reset_idle_time();
         self.handle.set_flag(flag::BLOCKED, false);
         let unacknowledged = &mut self.session.unacknowledged;
-        if let Some(dependency) = unacknowledged.of_blocked.take().filter(|_| !reply.is_empty()) {
-            unacknowledged.replies.push(DependentReply { bytes: 0..reply.len(), dependency });
+        if let Some(dependency) = unacknowledged.of_blocked.take().filter(|_| reply_bytes > 0) {
+            unacknowledged.replies.push(DependentReply { bytes: 0..reply_bytes, dependency });
         }
         self.hold_if_needed(worker, has_changed);
-        self.queue_output(reply, worker);
     }
 
     /// Reads input into `input` during a long wait, to notice when the client disconnects.

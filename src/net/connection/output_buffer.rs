@@ -75,6 +75,13 @@ impl OutputBuffer {
         }
     }
 
+    /// Adds a buffer as one chunk. It must not be empty.
+    pub fn push_owned(&mut self, bytes: Vec<u8>) {
+        self.len += bytes.len();
+        self.capacity += bytes.capacity();
+        self.chunks.push_back(Chunk::Copied(bytes));
+    }
+
     /// Adds bytes without a copy. They must not be empty.
     pub fn push_shared(&mut self, string: Bytes) {
         if let Some(Chunk::Copied(last)) = self.chunks.back_mut() {

@@ -161,6 +161,18 @@ impl Connection {
         }
     }
 
+    /// Like [`Connection::queue_output`], without a copy of a large output.
+    pub(super) fn queue_owned_output(&mut self, mut output: Vec<u8>, worker: &Worker) {
+        match &mut self.held {
+            Some(held) => held.take_output(&mut output, Attachments::default()),
+            None if output.is_empty() => {}
+            None => {
+                self.count_output(output.len(), worker);
+                self.unsent.push_owned(output);
+            }
+        }
+    }
+
     /// Returns the number of bytes in `unsent` and `held`.
     pub(super) fn pending_bytes(&self) -> usize {
         self.unsent.len() + self.held.as_ref().map_or(0, HeldReplies::len)

@@ -11,10 +11,8 @@ use regex_syntax::hir::{Hir, HirKind};
 use smallvec::SmallVec;
 
 use super::{Filter, Location, Operand, Path, Relation, Step, is_static};
-use crate::{Error, Limits, Value, View};
+use crate::{Dialect, Error, Limits, Value, View};
 
-/// Work that a path can do in each document, however small it is.
-const FREE_WORK: usize = 1 << 20;
 /// Memory for the result of a selected value, without its location.
 const MATCH_BYTES: usize = 64;
 /// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
@@ -39,13 +37,11 @@ impl Path<'_> {
         limits: &Limits,
         visit: &mut Visit<'_, 'd>,
     ) -> Result<(), Error> {
-        if self.is_static() {
+        if self.is_static() && limits.dialect != Dialect::Valkey {
             locate(&self.steps, root).inspect(|(value, location)| visit(*value, location));
             return Ok(());
         }
-        let work_left = root.memory_bytes().saturating_mul(limits.work_per_byte).saturating_add(FREE_WORK);
-        let mut search = Search { root, work_left, bytes_left: limits.bytes, nesting: 0, patterns: Vec::new() };
-        search.walk(&self.steps, root, &mut Location::new(), visit)
+        Search::new(root, limits).walk(&self.steps, root, &mut Location::new(), visit)
     }
 
     /// Returns the selected values. Fails if they are too large for a reply.
@@ -57,6 +53,19 @@ impl Path<'_> {
             values.push(value);
         })?;
         if values.len() > 1 && bytes > limits.bytes { Err(Error::TooLarge) } else { Ok(values) }
+    }
+
+    /// Returns true if the last step is a name, and the other steps select an object without such a member.
+    pub(crate) fn misses_member(&self, root: Value<'_>) -> Result<bool, Error> {
+        let Some((Step::Name(name), steps)) = self.steps.split_last() else { return Ok(false) };
+        if let Some(Step::Descendants) = steps.last() {
+            return Ok(false);
+        }
+        let mut is_missing = false;
+        Search::new(root, &Limits::ACCEPTED).walk(steps, root, &mut Location::new(), &mut |value, _| {
+            is_missing |= value.as_object().is_some_and(|object| object.find(name).is_none());
+        })?;
+        Ok(is_missing)
     }
 
     /// Returns the value before the last step of a static path, with its location.
@@ -105,12 +114,50 @@ fn work_to_find(value: Value<'_>) -> usize {
     }
 }
 
+/// Returns true if the first step selects the same items of the value in this dialect as in Redis 8.
+#[cold]
+fn has_same_meaning(steps: &[Step<'_>], value: Value<'_>, dialect: Dialect) -> bool {
+    let array = value.as_array();
+    match &steps[0] {
+        // Older releases test an object or a scalar itself, not its items.
+        Step::Filter(_) if array.is_none() => false,
+        Step::Descendants if matches!(steps.get(1), Some(Step::Filter(_))) => false,
+        _ if dialect != Dialect::Valkey => true,
+        Step::Filter(filter) => array.is_some_and(|array| array.values().all(|element| is_plain(filter, element))),
+        Step::Index(index) => array.is_none_or(|array| *index >= -(array.len() as i64)),
+        Step::Union(choices) => choices.chunks(1).all(|choice| has_same_meaning(choice, value, dialect)),
+        Step::Name(_) | Step::Slice { .. } | Step::All | Step::Descendants => true,
+    }
+}
+
+/// Returns true if the filter only compares literals with values of the element that have the same type.
+fn is_plain(filter: &Filter<'_>, element: Value<'_>) -> bool {
+    let compares = |steps: &[Step<'_>], literal: &Operand<'_>, can_miss: bool| {
+        let has_names = steps.iter().all(|step| matches!(step, Step::Name(_)));
+        let has_same_type = |(value, _): (Value<'_>, _)| match (value.view(), literal) {
+            (View::Number(number), Operand::Number(_)) => number.to_f64().abs() < 2f64.powi(53),
+            (View::String(_), Operand::String(Cow::Borrowed(_))) | (View::Bool(_), Operand::Bool(_)) => true,
+            _ => false,
+        };
+        has_names && literal.literal().is_some() && locate(steps, element).map_or(can_miss, has_same_type)
+    };
+    match filter {
+        Filter::Or(parts) | Filter::And(parts) => parts.iter().all(|part| is_plain(part, element)),
+        Filter::Compare(Operand::Current(steps), relation, literal) => {
+            *relation != Relation::Matches && compares(steps, literal, true)
+        }
+        Filter::NotEqual(Operand::Current(steps), literal) => compares(steps, literal, false),
+        Filter::Exists(_) | Filter::Compare(..) | Filter::NotEqual(..) => false,
+    }
+}
+
 struct Search<'d> {
     root: Value<'d>,
     work_left: usize,
     /// Memory that further results can use.
     bytes_left: usize,
     nesting: usize,
+    dialect: Dialect,
     /// The latest regular expressions by their text. `None` is an invalid one.
     patterns: Vec<(Vec<u8>, Option<Pattern>)>,
 }
@@ -152,6 +199,11 @@ fn position_count(tree: &Hir) -> usize {
 }
 
 impl<'d> Search<'d> {
+    fn new(root: Value<'d>, limits: &Limits) -> Search<'d> {
+        let (work_left, dialect) = (limits.work(root), limits.dialect);
+        Search { root, work_left, bytes_left: limits.bytes, nesting: 0, dialect, patterns: Vec::new() }
+    }
+
     #[inline(always)]
     fn spend(&mut self, work: usize) -> Result<(), Error> {
         self.work_left = self.work_left.checked_sub(work).ok_or(Error::TooMuchWork)?;
@@ -192,6 +244,9 @@ impl<'d> Search<'d> {
             visit(value, location);
             return self.spend(bytes / 16);
         };
+        if self.dialect != Dialect::Redis8 && !has_same_meaning(steps, value, self.dialect) {
+            return Err(Error::OtherMeaning);
+        }
         let Some(container) = value.as_container() else { return Ok(()) };
         let mut items = container.values().enumerate();
         match step {

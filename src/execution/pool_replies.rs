@@ -1,0 +1,50 @@
+//! Lets the pool (`engine/pool.rs`) write the reply to a long read, while the worker serves its other clients.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use super::context::{CommandResult, Cx};
+use crate::base::clock;
+use crate::engine::clients::session::{BlockedOn, ReplyMode};
+use crate::engine::pool::{PoolCall, PoolOutcome};
+use crate::resp::{ReplyError, ReplyWriter};
+
+const PANICKED: ReplyError = ReplyError::new("ERR the command has failed with an internal error. See the server log");
+
+impl Cx<'_> {
+    /// Returns false if the reply must be complete when the handler returns. This includes clients that track keys:
+    /// the invalidation of a later write must not arrive before the older value.
+    #[inline]
+    pub fn can_use_pool(&self) -> bool {
+        let session = &self.session;
+        session.accepts_attachments && !self.denies_blocking() && !session.must_obey() && session.tracking.is_none()
+    }
+
+    /// Blocks the client until the pool has run `write` with a copy of `args`. The handler must write no reply itself.
+    pub fn reply_from_pool(
+        &mut self,
+        args: &[&[u8]],
+        write: impl FnOnce(&mut ReplyWriter<'_>, &[&[u8]]) -> CommandResult + Send + 'static,
+    ) {
+        assert!(self.can_use_pool(), "the client can wait");
+        let call = Arc::new(PoolCall {
+            command: self.command.id.0,
+            arguments: args.iter().map(|argument| argument.to_vec()).collect(),
+            no_reply: matches!(self.session.reply_mode, ReplyMode::Off | ReplyMode::Skip),
+            outcome: None.into(),
+        });
+        let (weak_call, client, protocol) = (Arc::downgrade(&call), self.session.handle.clone(), self.reply.protocol);
+        self.session.blocked_on = Some(BlockedOn::Pool(call));
+        self.engine().pool.run(move || {
+            // If the connection has ended, nobody needs the reply.
+            let Some(call) = weak_call.upgrade() else { return };
+            let (started, mut bytes) = (clock::raw_ticks(), Vec::new());
+            let args: Vec<&[u8]> = call.arguments.iter().map(Vec::as_slice).collect();
+            let result = catch_unwind(AssertUnwindSafe(|| write(&mut ReplyWriter::new(&mut bytes, protocol), &args)));
+            bytes.shrink_to_fit();
+            let reply = result.unwrap_or(Err(PANICKED)).map(|()| bytes);
+            *call.outcome.lock() = Some(PoolOutcome { reply, nanos: clock::raw_ticks().nanos_since(started) });
+            client.wake();
+        });
+    }
+}

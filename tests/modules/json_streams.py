@@ -1,0 +1,110 @@
+#!/usr/bin/env python3
+"""Sends random JSON writes to Redis Stack 7 and to valkey-json, while Cairn is their replica.
+
+    tests/modules/json_streams.py SERVER MODULES        MODULES is a folder with rejson-2.so and valkey-json.so
+
+Each write must give an equal document, or fail on the replica. A write with a plain path must not fail.
+"""
+
+import argparse
+import json
+import re
+import sys
+from random import Random, randrange
+
+import json_commands
+from servers import OLDER_PEERS, Server, wait_until
+
+KEY = "{k}1"
+READS = {f"JSON.{name}" for name in ("GET", "MGET", "TYPE", "STRLEN", "OBJLEN", "OBJKEYS", "ARRLEN", "RESP", "ARRINDEX")}
+PLAIN_PATH = re.compile(r'\$?(\.?[a-f-]+|\["[a-f-]+"\]|\[\d\])*')
+DIFFERENCES_MAX = 12
+
+
+def document(server):
+    """Valkey calculates with floats, and keeps the order of members after a removal. So neither is compared."""
+    text = server.client("JSON.GET", KEY)
+    return text and [json.loads(text, parse_int=float)]
+
+
+def can_fail(command, before):
+    """Returns true for a special path, for text that is no JSON, and for arguments that differ between the servers."""
+    name, _, path, *arguments = command
+    if name == "JSON.SET" and path == "$":
+        try:
+            json.loads(arguments[0])
+        except ValueError:
+            return True
+    is_large = re.search(rb"\d{10}", before) or name == "JSON.NUMPOWBY"
+    return (
+        not PLAIN_PATH.fullmatch(path)
+        or (name.startswith("JSON.NUM") and is_large)
+        or (name == "JSON.ARRTRIM" and min(map(int, arguments)) < 0)
+        or (name == "JSON.ARRINSERT" and int(arguments[0]) < 0)
+        or (name == "JSON.CLEAR" and path not in ("$", "."))
+    )
+
+
+def compare(peer, cairn, commands, counts):
+    """Yields each difference. Ends early if the peer crashes."""
+    cairn.client("REPLICAOF", "127.0.0.1", peer.port)
+    wait_until("the link is up", lambda: cairn.client.info("master_link_status") == "up")
+    failures = "0"
+    for start, command in commands:
+        try:
+            peer.client("DEL", KEY)
+            peer.client("JSON.SET", KEY, "$", start)
+            offset = peer.client.info("master_repl_offset")
+            # After some writes that fail in part, RedisJSON 2 sends nothing to its replicas.
+            if peer.client.raw(*command).startswith(b"-") or peer.client.info("master_repl_offset") == offset:
+                continue
+            peer.client("WAIT", 1, 0)
+            expected = document(peer)
+        except ConnectionError:
+            print(f"The peer has crashed at {str(command)[:200]}")
+            return
+        before, failures = failures, cairn.client.info("unexpected_error_replies")
+        has_failed = failures != before
+        counts[has_failed] += 1
+        if not can_fail(command, start.encode()) if has_failed else document(cairn) != expected:
+            cells = (command, start, expected, "fails" if has_failed else document(cairn))
+            yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
+
+
+def random_writes(arguments, name):
+    """Leaves out the paths that can select a value inside another one for Valkey. They damage its memory."""
+    random = Random(arguments.seed)
+    for _ in range(arguments.count):
+        command = json_commands.command(random, 2, False)
+        if command[1] == KEY and command[0] not in READS and not (name == "valkey-json" and ".." in command[2]):
+            names = random.sample(json_commands.NAMES, random.randrange(1, 6))
+            yield json.dumps({name: json_commands.value(random) for name in names}), command
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("server")
+    parser.add_argument("modules")
+    parser.add_argument("--count", type=int, default=40_000)
+    parser.add_argument("--seed", type=int, default=randrange(1 << 32))
+    arguments = parser.parse_args()
+    print(f"seed {arguments.seed}")
+    differences = []
+    for name, start_peer in OLDER_PEERS.items():
+        commands, counts, found = random_writes(arguments, name), [0, 0], []
+        while commands.gi_frame and len(found) < DIFFERENCES_MAX:
+            with (
+                start_peer(arguments.modules, "--repl-diskless-sync-delay", 0) as peer,
+                Server(arguments.server, "--propagation-error-behavior", "ignore") as cairn,
+            ):
+                found += compare(peer, cairn, commands, counts)
+        print(f"{name}: {counts[False]} writes have run, {counts[True]} have failed")
+        assert counts[False] > 2 * counts[True]
+        differences += [f"{name}: {text}" for text in found[:DIFFERENCES_MAX]]
+    if differences:
+        sys.exit("\n".join([*differences, f"0 passed, {len(differences)} failed"]))
+    print(f"{len(OLDER_PEERS)} passed, 0 failed")
+
+
+if __name__ == "__main__":
+    main()
