@@ -16,7 +16,7 @@ import json_commands
 from servers import OLDER_PEERS, Server, wait_until
 
 KEY = "{k}1"
-READS = {f"JSON.{name}" for name in ("GET", "MGET", "TYPE", "STRLEN", "OBJLEN", "OBJKEYS", "ARRLEN", "RESP", "ARRINDEX")}
+READS = re.compile(r"JSON\.(M?GET|TYPE|...LEN|OBJKEYS|RESP|ARRINDEX)")
 PLAIN_PATH = re.compile(r'\$?(\.?[a-f-]+|\["[a-f-]+"\]|\[\d\])*')
 DIFFERENCES_MAX = 12
 
@@ -76,7 +76,7 @@ def random_writes(arguments, name):
     random = Random(arguments.seed)
     for _ in range(arguments.count):
         command = json_commands.command(random, 2, False)
-        if command[1] == KEY and command[0] not in READS and not (name == "valkey-json" and ".." in command[2]):
+        if command[1] == KEY and not READS.match(command[0]) and not (name == "valkey-json" and ".." in command[2]):
             names = random.sample(json_commands.NAMES, random.randrange(1, 6))
             yield json.dumps({name: json_commands.value(random) for name in names}), command
 
