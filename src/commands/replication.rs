@@ -17,6 +17,7 @@ use crate::replication::ack_socket::{OFFER_OPTION, SWITCH_OPTION, UNKNOWN_LINK_E
 use crate::replication::failover::{AtDeadline, FailoverError, FailoverRequest};
 use crate::replication::link_to_primary::{LinkState, PrimaryAddress};
 use crate::replication::psync::{PsyncError, PsyncRequest};
+use crate::replication::replica_options::JSON_CAPABILITY;
 use crate::replication::replica_options::parse_unsigned;
 use crate::replication::replicaof::{ReplicaofError, ReplicaofState, RoleChange};
 use crate::replication::takeover::{Obstacle, Takeover};
@@ -73,6 +74,7 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
 }
 
 /// REPLCONF option value [option value ...]. ACK and GETACK have no reply. HISTORY returns the replication ids.
+/// After the capability for JSON, the reply also names the dialect of the stream.
 pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len().is_multiple_of(2) {
         return Err(ReplyError::Syntax);
@@ -102,7 +104,11 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             option => set_replica_option(cx, option, value)?,
         }
     }
-    cx.reply.ok();
+    if args.contains(&JSON_CAPABILITY.as_bytes()) {
+        cx.reply.simple(&format!("OK {}", cx.engine().json_dialect_of_stream().name()));
+    } else {
+        cx.reply.ok();
+    }
     Ok(())
 }
 

@@ -45,8 +45,8 @@ use crate::rdb::{
     CLUSTER_ASM_TASK, CLUSTER_SLOT_STATES, REPL_STREAM_DB, RdbEvent, RdbReadOptions, RdbReader, SavedKey,
 };
 use crate::replication::command_failure::{CommandFailure, FailureCause};
+use crate::store::DbIndex;
 use crate::store::encoding_limits::EncodingLimits;
-use crate::store::{DbIndex, ValueType};
 use crate::types::json::dialect_of_version;
 use crate::types::rebuild::emit_rebuild_commands;
 
@@ -390,7 +390,6 @@ struct Importer<'e> {
     open_slots: Vec<u8>,
     /// What the files say about atomic imports of slots, in their order.
     imports: Vec<ImportNotice>,
-    has_documents: bool,
     now_ms: u64,
     /// True if expired keys are loaded, too. Another server or a later command then removes these keys.
     keep_expired: bool,
@@ -454,8 +453,6 @@ pub struct SyncHeader {
     /// The value of [`CLUSTER_SLOT_STATES`]. Only Valkey sends it.
     pub open_slots: Vec<u8>,
     pub imports: Vec<ImportNotice>,
-    pub json_dialect: Dialect,
-    pub has_documents: bool,
 }
 
 /// Loads the keys in the snapshot of a primary into an empty engine that nobody else uses. Returns the rest.
@@ -463,9 +460,8 @@ pub fn load_snapshot(snapshot: impl Read, engine: &Arc<Engine>) -> Result<SyncHe
     let mut importer = Importer::new(engine);
     (importer.keep_expired, importer.library_codes) = (true, Some(Vec::new()));
     importer.read_snapshot(snapshot)?;
-    let Importer { selected_db, library_codes, open_slots, imports, session, has_documents, .. } = importer;
-    let (library_codes, json_dialect) = (library_codes.unwrap_or_default(), session.json_dialect);
-    Ok(SyncHeader { selected_db, library_codes, open_slots, imports, json_dialect, has_documents })
+    let Importer { selected_db, library_codes, open_slots, imports, .. } = importer;
+    Ok(SyncHeader { selected_db, library_codes: library_codes.unwrap_or_default(), open_slots, imports })
 }
 
 impl<'e> Importer<'e> {
@@ -475,7 +471,7 @@ impl<'e> Importer<'e> {
         let mut worker = Worker::detached(engine.clone(), (*config).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(handle));
-        session.is_loading_file = true;
+        (session.is_loading_file, session.json_dialect) = (true, Dialect::Unknown);
         Importer {
             engine,
             executor: Executor::new(worker, Arc::new(CommandLookup::for_stream(&config))),
@@ -485,7 +481,6 @@ impl<'e> Importer<'e> {
             selected_db: 0,
             open_slots: Vec::new(),
             imports: Vec::new(),
-            has_documents: false,
             now_ms: clock::unix_ms(),
             keep_expired: engine.config.load().import_mode || engine.is_replica(),
             library_codes: None,
@@ -661,7 +656,6 @@ impl<'e> Importer<'e> {
         let (keyspace, id) = (&self.engine.keyspace, SlotId::of_key(saved.key));
         let access = keyspace.access_clock(used_ms).for_new_key();
         let entry = from_rdb_value(saved.key, saved.value, saved.expiry_ms, access);
-        self.has_documents |= entry.view().has_type(ValueType::Json);
         let expiries_ms = [saved.expiry_ms, entry.view().earliest_part_expiry_ms()];
         let hash = keyspace.hasher().hash(saved.key);
         let sink = self.executor.worker.effect_sink();

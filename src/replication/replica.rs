@@ -6,6 +6,7 @@
 //!          REPLCONF listening-port, ip-address, capa, version, set-cluster-node-id
 //!          CLUSTER MYID, in a cluster
 //!          REPLCONF history own-history, if this server has a stream
+//! replica: REPLCONF rdb-channel 0, if the primary does not know REPLCONF version
 //! replica: INFO replication, if the primary does not know REPLCONF history
 //! replica: PSYNC id offset [FAILOVER]
 //! primary: +CONTINUE or +FULLRESYNC: see `psync.rs`
@@ -13,9 +14,14 @@
 //! For a rewind, PSYNC has the branch point instead of the end of the stream. The second connection of a rewind adds
 //! `REPLCONF copy-slots bitmap`, and gets a slot copy as its full sync.
 //!
+//! The replies also show the [`Dialect`] of JSON writes. A Cairn names it in its reply to `capa`. Of the other servers,
+//! only Valkey knows `version`. Of the rest, only Redis 8 knows `rdb-channel`, which changes nothing with the value 0.
+//!
 //! Each reply is one line, except the reply to INFO. Empty lines only show that the primary is alive.
 
 use std::collections::VecDeque;
+
+use cairn_json::Dialect;
 
 use super::history::{History, StreamPoint};
 use super::link_error::{LinkError, ReplyFault};
@@ -80,6 +86,9 @@ enum HandshakeStep {
     Auth,
     /// Errors are ignored, because some primaries do not know all options.
     Replconf,
+    Capabilities,
+    Version,
+    RdbChannel,
     CopySlots,
     /// After an error, the replica tries INFO.
     History,
@@ -129,6 +138,7 @@ pub struct Handshake {
     rewind_plan: Option<Box<RewindPlan>>,
     /// True if the primary has sent the expected node id, or if none is expected.
     is_primary_identified: bool,
+    json_dialect: Option<Dialect>,
 }
 
 fn to_text(line: &[u8]) -> String {
@@ -151,6 +161,7 @@ impl Handshake {
                 primary_history: None,
                 rewind_plan: None,
                 is_primary_identified,
+                json_dialect: None,
             },
             ping,
         )
@@ -160,6 +171,11 @@ impl Handshake {
     /// server is no node of a cluster. The caller must then check the id on the cluster bus before a full sync.
     pub fn is_primary_identified(&self) -> bool {
         self.is_primary_identified
+    }
+
+    /// Returns the dialect of the JSON writes in the stream.
+    pub fn json_dialect(&self) -> Dialect {
+        self.json_dialect.unwrap_or(Dialect::Unknown)
     }
 
     /// Returns the history that the primary had before PSYNC, or `None` if the primary has not sent it.
@@ -197,6 +213,20 @@ impl Handshake {
             HandshakeStep::NodeId => self.is_primary_identified = true,
             HandshakeStep::CopySlots if is_error => return Err(ReplyFault::NoSlotCopies(to_text(line))),
             HandshakeStep::Auth | HandshakeStep::Replconf | HandshakeStep::NodeIdLength | HandshakeStep::CopySlots => {}
+            HandshakeStep::Capabilities => {
+                let name = line.strip_prefix(b"+OK ");
+                self.json_dialect = Dialect::ALL.into_iter().find(|dialect| name == Some(dialect.name().as_bytes()));
+            }
+            HandshakeStep::Version if is_error => {
+                let mut command = Vec::new();
+                write_command(&mut command, &["REPLCONF", "rdb-channel", "0"]);
+                self.pending_steps.push_back(HandshakeStep::RdbChannel);
+                return Ok(HandshakeAction::Send(command));
+            }
+            HandshakeStep::Version => _ = self.json_dialect.get_or_insert(Dialect::Valkey),
+            HandshakeStep::RdbChannel => {
+                self.json_dialect = Some(if is_error { Dialect::Redis7 } else { Dialect::Redis8 });
+            }
             HandshakeStep::History if is_error && self.info.copy_slots.is_none() => {
                 let mut command = Vec::new();
                 write_command(&mut command, &["INFO", "replication"]);
@@ -300,10 +330,10 @@ impl Handshake {
             add(HandshakeStep::Replconf, &["REPLCONF", "ip-address", address]);
         }
         add(
-            HandshakeStep::Replconf,
+            HandshakeStep::Capabilities,
             &["REPLCONF", "capa", "eof", "capa", "psync2", "capa", slot_copy::CAPABILITY, "capa", JSON_CAPABILITY],
         );
-        add(HandshakeStep::Replconf, &["REPLCONF", "version", VALKEY_VERSION]);
+        add(HandshakeStep::Version, &["REPLCONF", "version", VALKEY_VERSION]);
         if let Some(node_id) = node_id {
             add(HandshakeStep::Replconf, &["REPLCONF", "set-cluster-node-id", node_id]);
         }
@@ -382,8 +412,8 @@ mod tests {
         let psync = format!("PSYNC {ID} 1");
         let full = format!("+FULLRESYNC {ID} 7");
         assert_eq!(
-            run_handshake(replica_info(), &["+PONG", "+OK", "+OK", "-ERR what", "", &full]),
-            ["PING", info_commands, "", "", &psync, "", &format!("full sync {ID} 7")]
+            run_handshake(replica_info(), &["+PONG", "+OK", "+OK", "-ERR what", "-ERR what", "", &full]),
+            ["PING", info_commands, "", "", "REPLCONF rdb-channel 0", &psync, "", &format!("full sync {ID} 7")]
         );
         let with_password = ReplicaInfo {
             user: "u".into(),
@@ -401,6 +431,23 @@ mod tests {
         assert_eq!(&sent[2..], ["", "", "", "", "", &psync, "continue None"]);
         let sent = run_handshake(replica_info(), &["+PONG", "+OK", "+OK", "+OK", &format!("+CONTINUE {ID}")]);
         assert_eq!(sent[5], format!("continue {:?}", Some(ID)));
+    }
+
+    #[test]
+    fn the_replies_show_the_dialect_of_json_writes() {
+        for (replies, expected) in [
+            (&["+OK redis8", "+OK"][..], Dialect::Redis8),
+            (&["+OK redis7", "+OK"], Dialect::Redis7),
+            (&["+OK", "+OK"], Dialect::Valkey),
+            (&["+OK", "-ERR what", "+OK"], Dialect::Redis8),
+            (&["+OK", "-ERR what", "-ERR what"], Dialect::Redis7),
+        ] {
+            let (mut handshake, _) = Handshake::start(replica_info());
+            for line in [&["+PONG", "+OK"], replies, &["+CONTINUE"]].concat() {
+                handshake.handle_line(line.as_bytes()).unwrap();
+            }
+            assert_eq!(handshake.json_dialect(), expected, "{replies:?}");
+        }
     }
 
     #[test]

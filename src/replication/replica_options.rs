@@ -16,7 +16,7 @@ const VALKEY_WITH_FIELD_EXPIRIES: i64 = 9;
 const VERSION_OF_OLDER_TOOL: &[u8] = b"9.0.0";
 
 /// A Cairn that has JSON documents announces this capability.
-pub(super) const JSON_CAPABILITY: &str = "cairn-json";
+pub const JSON_CAPABILITY: &str = "cairn-json";
 
 /// Content and format of a full sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

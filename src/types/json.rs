@@ -46,6 +46,7 @@ pub fn dialect_of_version(name: &[u8], version: &[u8]) -> Option<Dialect> {
     match (name, version) {
         (b"valkey-ver", _) => Some(Dialect::Valkey),
         (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Redis7),
+        (b"redis-ver", _) => Some(Dialect::Redis8),
         _ => None,
     }
 }

@@ -3,7 +3,8 @@
 
     tests/modules/json_streams.py SERVER MODULES        MODULES is a folder with rejson-2.so and valkey-json.so
 
-Each write must give an equal document, or fail on the replica. A write with a plain path must not fail.
+Cairn also has a replica of its own. Each write must give an equal document on both, or fail.
+A write with a plain path must not fail.
 """
 
 import argparse
@@ -45,10 +46,19 @@ def can_fail(command, before):
     )
 
 
-def compare(peer, cairn, commands, counts):
+def follow(replica, primary):
+    replica.client("REPLICAOF", "127.0.0.1", primary.port)
+    wait_until("the link is up", lambda: replica.client.info("master_link_status") == "up")
+
+
+def wait_for_offset(replica, offset):
+    wait_until("the replica has the write", lambda: int(replica.client.info("slave_repl_offset")) >= offset, 0.0002)
+
+
+def compare(peer, middle, cairn, commands, counts):
     """Yields each difference. Ends early if the peer crashes."""
-    cairn.client("REPLICAOF", "127.0.0.1", peer.port)
-    wait_until("the link is up", lambda: cairn.client.info("master_link_status") == "up")
+    follow(middle, peer)
+    follow(cairn, middle)
     failures = "0"
     for start, command in commands:
         try:
@@ -58,7 +68,7 @@ def compare(peer, cairn, commands, counts):
             # After some writes that fail in part, RedisJSON 2 sends nothing to its replicas.
             if peer.client.raw(*command).startswith(b"-") or peer.client.info("master_repl_offset") == offset:
                 continue
-            peer.client("WAIT", 1, 0)
+            wait_for_offset(cairn, int(peer.client.info("master_repl_offset")))
             expected = document(peer)
         except ConnectionError:
             print(f"The peer has crashed at {str(command)[:200]}")
@@ -66,7 +76,7 @@ def compare(peer, cairn, commands, counts):
         before, failures = failures, cairn.client.info("unexpected_error_replies")
         has_failed = failures != before
         counts[has_failed] += 1
-        if not can_fail(command, start.encode()) if has_failed else document(cairn) != expected:
+        if not can_fail(command, start.encode()) if has_failed else not document(middle) == document(cairn) == expected:
             cells = (command, start, expected, "fails" if has_failed else document(cairn))
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
@@ -89,15 +99,16 @@ def main():
     parser.add_argument("--seed", type=int, default=randrange(1 << 32))
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
-    differences = []
+    differences, options = [], ("--propagation-error-behavior", "ignore", "--repl-diskless-sync-delay", 0)
     for name, start_peer in OLDER_PEERS.items():
         commands, counts, found = random_writes(arguments, name), [0, 0], []
         while commands.gi_frame and len(found) < DIFFERENCES_MAX:
             with (
                 start_peer(arguments.modules, "--repl-diskless-sync-delay", 0) as peer,
-                Server(arguments.server, "--propagation-error-behavior", "ignore") as cairn,
+                Server(arguments.server, *options) as middle,
+                Server(arguments.server, *options) as cairn,
             ):
-                found += compare(peer, cairn, commands, counts)
+                found += compare(peer, middle, cairn, commands, counts)
         print(f"{name}: {counts[False]} writes have run, {counts[True]} have failed")
         assert counts[False] > 2 * counts[True]
         differences += [f"{name}: {text}" for text in found[:DIFFERENCES_MAX]]

@@ -11,11 +11,11 @@ REDIS = PEERS / "redis8" / "bin" / "redis-server"
 TIMEOUT_S = 120
 
 
-def wait_until(what, condition):
+def wait_until(what, condition, pause_s=0.02):
     deadline = time.monotonic() + TIMEOUT_S
     while not condition():
         assert time.monotonic() < deadline, f"timeout: {what}"
-        time.sleep(0.02)
+        time.sleep(pause_s)
 
 
 class Client:

@@ -139,6 +139,16 @@ fn long_reads_have_the_same_replies_from_the_pool() {
 }
 
 #[test]
+fn no_request_runs_after_a_long_reply_over_the_output_limit() {
+    let server = Server::start_with(&["--client-output-buffer-limit", "normal 100kb 0 0"]);
+    let mut client = server.client();
+    set_large_document(&mut client);
+    client.send(b"JSON.GET large\r\nSET late 1\r\n");
+    assert_eq!(client.read_until_closed(), b"");
+    check(&mut server.client(), "EXISTS late => :0");
+}
+
+#[test]
 fn the_worker_serves_other_clients_during_a_long_read() {
     // One worker has both clients.
     let server = Server::start_with(&["--io-threads", "1"]);

@@ -1,9 +1,9 @@
 //! The servers whose JSON writes can arrive in a replication stream or in an append-only file.
 //!
 //! Other servers give some paths another meaning than Redis 8 does, and it can depend on the release of their module.
-//! Such a write fails here, because a wrong guess would change the wrong values in silence.
+//! Such a write fails here, because a wrong guess would change the wrong values without an error.
 
-/// The server that has first run a write.
+/// The server that ran a write first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis 8, and Cairn.
@@ -13,11 +13,23 @@ pub enum Dialect {
     Redis7,
     /// valkey-json.
     Valkey,
+    /// Any of the three. An append-only file without a snapshot does not name its server.
+    Unknown,
 }
 
 impl Dialect {
-    /// Returns true if JSON.DEL removes the key together with the last item of the root.
-    pub fn removes_empty_root(self) -> bool {
-        self == Dialect::Redis8
+    pub const ALL: [Dialect; 4] = [Dialect::Redis8, Dialect::Redis7, Dialect::Valkey, Dialect::Unknown];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Dialect::Redis8 => "redis8",
+            Dialect::Redis7 => "redis7",
+            Dialect::Valkey => "valkey",
+            Dialect::Unknown => "unknown",
+        }
+    }
+
+    pub(crate) fn can_be_valkey(self) -> bool {
+        matches!(self, Dialect::Valkey | Dialect::Unknown)
     }
 }

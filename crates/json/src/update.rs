@@ -161,7 +161,7 @@ impl<'a> Assignment<'a> {
     ) -> Result<Option<Self>, Error> {
         let (mut targets, mut new_name) = (Targets::find(root, path, limits, |_| Some(()))?, None);
         // Valkey adds the member to each object that lacks it.
-        if limits.dialect == Dialect::Valkey && !path.is_static() && path.misses_member(root)? {
+        if limits.dialect.can_be_valkey() && !path.is_static() && path.misses_member(root)? {
             return Err(Error::OtherMeaning);
         }
         let exists = !targets.found.is_empty();
@@ -281,6 +281,13 @@ fn outermost<F>(targets: Targets<F>) -> Vec<Location> {
 pub fn delete(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
     assert!(!path.is_root(), "the owner of a document removes it");
     let mut locations = outermost(Targets::find(document.root(), path, limits, |_| Some(()))?);
+    let count_in_root = || locations.iter().filter(|location| location.len() == 1).count();
+    // Only Redis 8 removes the key together with the last item of its root.
+    if limits.dialect == Dialect::Unknown
+        && document.root().as_container().is_some_and(|root| !root.is_empty() && root.len() == count_in_root())
+    {
+        return Err(Error::OtherMeaning);
+    }
     locations.sort_by_key(|location| Reverse(location.len()));
     let parent_of = |location: &Location| Location::from_slice(&location[..location.len() - 1]);
     for siblings in locations.chunk_by(|one, other| parent_of(one) == parent_of(other)) {
@@ -324,7 +331,7 @@ fn replace_number(document: &mut dyn Document, location: &[u32], number: Number)
 pub fn clear(document: &mut dyn Document, path: &Path<'_>, limits: &Limits) -> Result<usize, Error> {
     // Valkey also clears strings and booleans.
     let is_scalar = |value: &Value<'_>| matches!(value.view(), View::String(_) | View::Bool(_));
-    if limits.dialect == Dialect::Valkey && path.select(document.root(), limits)?.iter().any(is_scalar) {
+    if limits.dialect.can_be_valkey() && path.select(document.root(), limits)?.iter().any(is_scalar) {
         return Err(Error::OtherMeaning);
     }
     let has_content = |value: Value<'_>| match value.view() {
@@ -450,7 +457,7 @@ pub fn trim(
     last: i64,
     limits: &Limits,
 ) -> Result<Results<usize>, Error> {
-    if limits.dialect == Dialect::Valkey && first.min(last) < 0 {
+    if limits.dialect.can_be_valkey() && first.min(last) < 0 {
         return Err(Error::OtherMeaning);
     }
     Ok(Targets::arrays(document.root(), path, limits)?.change_arrays(document, |document, location, len| {

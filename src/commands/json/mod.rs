@@ -1,5 +1,5 @@
-//! Handlers of the JSON commands. Each write is its own effect, except in a few cases of JSON.DEL, JSON.MSET and
-//! JSON.ARRPOP.
+//! Handlers of the JSON commands. Each write is its own effect, except in a few cases of JSON.SET, JSON.DEL,
+//! JSON.MSET and JSON.ARRPOP.
 //!
 //! With a JSONPath, a reply has one element for each selected value. With a dot path, a read replies for the first
 //! value, and a write for the last one of the right type.
@@ -51,11 +51,12 @@ fn limits(cx: &Cx<'_>) -> &'static Limits {
         return &Limits::CLIENT;
     }
     let is_from_primary = cx.session.relay_buffer.is_some();
-    let dialect = if is_from_primary { cx.engine().json_dialect_of_primary() } else { cx.session.json_dialect };
+    let dialect = if is_from_primary { cx.engine().json_dialect_of_stream() } else { cx.session.json_dialect };
     match dialect {
         Dialect::Redis8 => &Limits::ACCEPTED,
         Dialect::Redis7 => &Limits { dialect: Dialect::Redis7, ..Limits::ACCEPTED },
         Dialect::Valkey => &Limits { dialect: Dialect::Valkey, ..Limits::ACCEPTED },
+        Dialect::Unknown => &Limits { dialect: Dialect::Unknown, ..Limits::ACCEPTED },
     }
 }
 
@@ -99,7 +100,7 @@ fn edit<R>(
 fn after_change(cx: &mut Cx<'_>, key: &[u8], event: &'static str) {
     cx.engine().on_newer_write(Feature::Json);
     if cx.session.relay_buffer.is_some() {
-        cx.engine().note_documents_of_primary();
+        cx.engine().note_json_write_of_primary();
     }
     cx.keyspace.notify(KeyspaceEvents::MODULE, event, key);
 }

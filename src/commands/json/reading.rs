@@ -13,6 +13,9 @@ use crate::resp::{ReplyError, ReplyWriter};
 /// Memory of the large values that one command may read on its worker. This takes about a millisecond.
 const WORKER_BYTES_MAX: usize = 256 << 10;
 
+/// A regular expression can be this many times slower than other steps of a path.
+const PATTERN_FACTOR: usize = 16;
+
 /// The reason why a read has stopped.
 pub(super) enum Stop {
     Failed(ReplyError),
@@ -85,40 +88,40 @@ impl Reading {
             return Ok(path.select(root, self.limits)?);
         }
         if !path.is_static() {
-            self.count(root.memory_bytes())?;
+            self.spend(root.memory_bytes() * if path.has_pattern() { PATTERN_FACTOR } else { 1 })?;
         }
         let values = path.select(root, self.limits)?;
         if extent == Extent::Content {
-            self.count(values.iter().map(|value| value.memory_bytes()).sum())?;
+            self.spend(values.iter().map(|value| value.memory_bytes()).sum())?;
         }
         Ok(values)
     }
 
-    fn count(&mut self, bytes: usize) -> Result<(), Stop> {
+    fn spend(&mut self, bytes: usize) -> Result<(), Stop> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(Stop::TooLongForWorker)?;
         Ok(())
     }
 }
 
-/// Replies with `write`, which gets the document of `key` and `args`. It may run twice.
+/// Replies with `write_reply`, which gets the document of `key` and `args`. It may run twice.
 #[inline(always)]
 pub(super) fn read(
     cx: &mut Cx<'_>,
     args: &[&[u8]],
     key: &[u8],
-    write: impl Fn(&mut ReplyWriter<'_>, Root<'_>, &[&[u8]], &mut Reading) -> Result<(), Stop> + Send + 'static,
+    write_reply: impl Fn(&mut ReplyWriter<'_>, Root<'_>, &[&[u8]], &mut Reading) -> Result<(), Stop> + Send + 'static,
 ) -> CommandResult {
     let (mut reading, start) = (Reading::on_worker(cx), cx.reply.len());
     let root = read_root(&mut cx.keyspace, key);
-    let large_root = root.as_ref().ok().copied().flatten();
-    match write(&mut cx.reply, root, args, &mut reading) {
+    let found = root.as_ref().ok().copied().flatten();
+    match write_reply(&mut cx.reply, root, args, &mut reading) {
         Ok(()) => Ok(()),
         Err(Stop::Failed(error)) => Err(error),
         Err(Stop::TooLongForWorker) => {
-            let document = OwnedDocument::new(large_root.expect("only a document is long"));
+            let document = OwnedDocument::new(found.expect("only a document is long"));
             cx.reply.truncate(start);
             cx.reply_from_pool(args, move |reply, args| {
-                write(reply, Ok(Some(document.root())), args, &mut reading.in_pool()).map_err(Stop::into_error)
+                write_reply(reply, Ok(Some(document.root())), args, &mut reading.in_pool()).map_err(Stop::into_error)
             });
             Ok(())
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_json::update::{Assignment, Condition};
-use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path};
+use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path, text};
 
 use super::{OTHER_TYPE, after_change, edit, limits};
 use crate::engine::propagation::effect::EffectCommand;
@@ -103,6 +103,10 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     } else {
         false
     };
+    // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.
+    if has_changed && width.is_some() {
+        cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.SET", key, args[2], &text::of(new.value())]);
+    }
     reply_ok_or_null(cx, has_changed)
 }
 

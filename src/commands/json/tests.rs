@@ -75,7 +75,7 @@ fn effects_have_only_the_change() {
         ("JSON.NUMINCRBY k $.text 1", &[]),
         ("JSON.MSET k $.n 1 other $ 2", &["begin", "JSON.MSET k $.n 1", "JSON.MSET other $ 2", "end"]),
         ("JSON.MSET k $.new {} k $.new.inner 2", &["JSON.MSET k $.new {}"]),
-        ("JSON.SET one $ [1]", &["JSON.SET one $ [1]"]),
+        ("JSON.SET one $ [3.14159265] NX FPHA FP16", &["JSON.SET one $ [3.14]"]),
         ("JSON.DEL one $[0]", &["JSON.DEL one $"]),
         ("JSON.SET k format [1]", &["JSON.SET k format [1]"]),
         ("JSON.ARRPOP k FORMAT STRINGS format 0", &["JSON.ARRPOP k .format 0"]),
@@ -100,6 +100,25 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
         server.captured_effects();
         run(&mut server, "JSON.DEL k $.*");
         assert_eq!((document(&mut server, "k"), server.effects()), ("{}".into(), vec!["JSON.CLEAR k $".into()]));
+    }
+}
+
+#[test]
+fn a_file_of_an_unknown_server_cannot_empty_the_root() {
+    let mut server = TestServer::new();
+    (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, Dialect::Unknown);
+    run(&mut server, "JSON.SET k $ [1,2]");
+    assert_eq!(run(&mut server, "JSON.DEL k $[0]"), ":1");
+    assert!(run(&mut server, "JSON.DEL k $[0]").contains("another meaning"));
+}
+
+#[test]
+fn patterns_that_are_fast_can_test_a_whole_document() {
+    let mut server = TestServer::new();
+    run(&mut server, &format!("JSON.SET k $ [{}]", vec![format!("\"{}\"", "lorem".repeat(120)); 300].join(",")));
+    let words: Vec<String> = (0..60).map(|number| format!("word{number}")).collect();
+    for pattern in ["^x{500}", "^[a-z]{1,500}$", "^.{0,500}$", &format!("(?i){}", words.join("|"))] {
+        assert_eq!(run(&mut server, &format!("JSON.STRLEN k $[?(@=~'{pattern}')]")), "*0", "{pattern}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Handlers that change or remove values of an existing document.
 
 use cairn_json::update::{self, Results};
-use cairn_json::{Document, Limits, Operator, Parsed, Path, text};
+use cairn_json::{Dialect, Document, Limits, Operator, Parsed, Path, text};
 
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{
@@ -65,7 +65,7 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             Ok((count > 0, (count, count > 0 && document.root().as_container().is_some_and(|root| root.is_empty()))))
         });
         let (count, is_empty) = outcome?.unwrap_or_default();
-        let removes_key = is_empty && limits(cx).dialect.removes_empty_root();
+        let removes_key = is_empty && limits(cx).dialect == Dialect::Redis8;
         // These effects have the same result in each dialect.
         if is_empty {
             cx.keyspace.effect.set(cx.keyspace.db, &[if removes_key { b"JSON.DEL" } else { b"JSON.CLEAR" }, key, b"$"]);

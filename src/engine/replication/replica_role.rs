@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::json_dialect::PrimaryDialect;
+use super::json_dialect::StreamDialect;
 use crate::base::clock;
 use crate::cluster::ClusterState;
 use crate::engine::clients::blocking::UnblockReason;
@@ -64,7 +64,7 @@ pub struct ReplicaRole {
     /// The database that the primary's stream has selected. Changes together with the stream, while the global lock is
     /// held shared.
     pub selected_db: AtomicU16,
-    pub(super) json_dialect: PrimaryDialect,
+    pub(super) json_dialect: StreamDialect,
     pub local_expiries: LocalExpiries,
     /// Offset up to which the stream is known to be on the disk. 0 if there is no log.
     pub(super) durable_offset: AtomicU64,
@@ -346,7 +346,7 @@ impl Engine {
         }
         let start = StreamMark { offset, database: self.replication.role.selected_db.load(Ordering::Relaxed) };
         self.feeds.replication_stream.begin_relay(Some(start), self.config.load().repl_backlog_size);
-        *self.replication.rewind.lock() = RewindState::after_full_sync(self.exactness_of_documents(exactness));
+        *self.replication.rewind.lock() = RewindState::after_full_sync(exactness);
         self.store_position();
         drop(exclusive_guard);
         self.forget_reported_loss();
@@ -368,7 +368,6 @@ impl Engine {
         self.replication.rewind.lock().on_partial_sync();
         if let Some(id) = id.filter(|_| is_new_id) {
             tracing::info!("The primary has the new replication id {id} from offset {end}");
-            self.on_new_primary_without_sync();
             self.disconnect_replicas();
         }
         true

@@ -171,11 +171,12 @@ impl Connection {
             reply.clear();
         }
         statistics::record_pool_call(worker, &self.session, call, outcome.nanos, reply.len());
-        self.close_if_over_limit(&mut reply, worker);
+        let is_closing = self.close_if_over_limit(&mut reply, worker);
         self.end_wait(worker, reply.len(), false);
         self.queue_owned_output(reply, worker);
         cx.waker().wake_by_ref();
-        false
+        // Without its reply, no further request may run. The next poll closes the connection.
+        is_closing
     }
 
     /// Ends the wait of the client with a reply from another thread.

@@ -64,7 +64,7 @@ async fn find_missing(engine: &Engine, replica: &Replica, has_tls: bool) -> io::
 }
 
 /// Returns true for an error that Redis gives only after it has found the command.
-fn is_later_error(reply: &[u8]) -> bool {
+fn shows_known_command(reply: &[u8]) -> bool {
     ["-NOAUTH ", "-NOPERM ", "-READONLY ", "-MASTERDOWN ", "-LOADING "]
         .iter()
         .any(|code| reply.starts_with(code.as_bytes()))
@@ -76,7 +76,7 @@ async fn has_command(socket: &mut (impl AsyncBufRead + AsyncWrite + Unpin), comm
     socket.write_all(&request).await?;
     socket.take(REPLY_BYTES_MAX).read_until(b'\n', &mut reply).await?;
     // RedisJSON 2 checks its arguments itself. So Redis first checks the login, the role and its state.
-    let exists = reply.starts_with(b"-ERR wrong number") || command != VALKEY_COMMAND && is_later_error(&reply);
+    let exists = reply.starts_with(b"-ERR wrong number") || command != VALKEY_COMMAND && shows_known_command(&reply);
     if exists || reply.starts_with(b"-ERR unknown command") {
         return Ok(exists);
     }

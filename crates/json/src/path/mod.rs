@@ -1,6 +1,8 @@
 //! Paths: the JSONPath of Redis 8.8, and the older dot paths. `parse.rs` has the grammar.
 
+mod other_dialects;
 mod parse;
+mod pattern;
 mod select;
 
 use std::borrow::Cow;
@@ -103,6 +105,18 @@ impl Path<'_> {
 
     pub fn is_static(&self) -> bool {
         is_static(&self.steps)
+    }
+
+    /// Returns true if a filter of the path itself has a regular expression.
+    pub fn has_pattern(&self) -> bool {
+        fn is_in(filter: &Filter<'_>) -> bool {
+            match filter {
+                Filter::Or(parts) | Filter::And(parts) => parts.iter().any(is_in),
+                Filter::Compare(_, relation, _) => *relation == Relation::Matches,
+                Filter::Exists(_) | Filter::NotEqual(..) => false,
+            }
+        }
+        self.steps.iter().any(|step| matches!(step, Step::Filter(filter) if is_in(filter)))
     }
 
     /// Returns the name of the member that the last step selects.

@@ -5,21 +5,15 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use regex::bytes::{Regex, RegexBuilder};
-use regex_syntax::ParserBuilder;
-use regex_syntax::hir::{Hir, HirKind};
 use smallvec::SmallVec;
 
+use super::other_dialects::has_same_meaning;
+use super::pattern::Pattern;
 use super::{Filter, Location, Operand, Path, Relation, Step, is_static};
 use crate::{Dialect, Error, Limits, Value, View};
 
 /// Memory for the result of a selected value, without its location.
 const MATCH_BYTES: usize = 64;
-/// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
-/// limit is that of Redis.
-const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
-/// A search can be at each position of a pattern at once. Each 16 positions add one unit for each byte of the text.
-const POSITIONS_PER_WORK: usize = 16;
 const CACHED_PATTERNS_MAX: usize = 8;
 /// Limit for the recursion of a search. It needs less than half of a stack of 2 MB.
 const NESTING_MAX: usize = 1024;
@@ -37,7 +31,7 @@ impl Path<'_> {
         limits: &Limits,
         visit: &mut Visit<'_, 'd>,
     ) -> Result<(), Error> {
-        if self.is_static() && limits.dialect != Dialect::Valkey {
+        if self.is_static() && !limits.dialect.can_be_valkey() {
             locate(&self.steps, root).inspect(|(value, location)| visit(*value, location));
             return Ok(());
         }
@@ -75,7 +69,7 @@ impl Path<'_> {
 }
 
 #[inline]
-fn locate<'d>(static_steps: &[Step<'_>], mut value: Value<'d>) -> Option<(Value<'d>, Location)> {
+pub(super) fn locate<'d>(static_steps: &[Step<'_>], mut value: Value<'d>) -> Option<(Value<'d>, Location)> {
     let mut location = Location::new();
     for step in static_steps {
         let index;
@@ -114,41 +108,10 @@ fn work_to_find(value: Value<'_>) -> usize {
     }
 }
 
-/// Returns true if the first step selects the same items of the value in this dialect as in Redis 8.
-#[cold]
-fn has_same_meaning(steps: &[Step<'_>], value: Value<'_>, dialect: Dialect) -> bool {
-    let array = value.as_array();
-    match &steps[0] {
-        // Older releases test an object or a scalar itself, not its items.
-        Step::Filter(_) if array.is_none() => false,
-        Step::Descendants if matches!(steps.get(1), Some(Step::Filter(_))) => false,
-        _ if dialect != Dialect::Valkey => true,
-        Step::Filter(filter) => array.is_some_and(|array| array.values().all(|element| is_plain(filter, element))),
-        Step::Index(index) => array.is_none_or(|array| *index >= -(array.len() as i64)),
-        Step::Union(choices) => choices.chunks(1).all(|choice| has_same_meaning(choice, value, dialect)),
-        Step::Name(_) | Step::Slice { .. } | Step::All | Step::Descendants => true,
-    }
-}
-
-/// Returns true if the filter only compares literals with values of the element that have the same type.
-fn is_plain(filter: &Filter<'_>, element: Value<'_>) -> bool {
-    let compares = |steps: &[Step<'_>], literal: &Operand<'_>, can_miss: bool| {
-        let has_names = steps.iter().all(|step| matches!(step, Step::Name(_)));
-        let has_same_type = |(value, _): (Value<'_>, _)| match (value.view(), literal) {
-            (View::Number(number), Operand::Number(_)) => number.to_f64().abs() < 2f64.powi(53),
-            (View::String(_), Operand::String(Cow::Borrowed(_))) | (View::Bool(_), Operand::Bool(_)) => true,
-            _ => false,
-        };
-        has_names && literal.literal().is_some() && locate(steps, element).map_or(can_miss, has_same_type)
-    };
-    match filter {
-        Filter::Or(parts) | Filter::And(parts) => parts.iter().all(|part| is_plain(part, element)),
-        Filter::Compare(Operand::Current(steps), relation, literal) => {
-            *relation != Relation::Matches && compares(steps, literal, true)
-        }
-        Filter::NotEqual(Operand::Current(steps), literal) => compares(steps, literal, false),
-        Filter::Exists(_) | Filter::Compare(..) | Filter::NotEqual(..) => false,
-    }
+#[inline(always)]
+pub(super) fn spend(work_left: &mut usize, work: usize) -> Result<(), Error> {
+    *work_left = work_left.checked_sub(work).ok_or(Error::TooMuchWork)?;
+    Ok(())
 }
 
 struct Search<'d> {
@@ -162,42 +125,6 @@ struct Search<'d> {
     patterns: Vec<(Vec<u8>, Option<Pattern>)>,
 }
 
-struct Pattern {
-    regex: Regex,
-    /// 0 for a pattern that is too short to matter.
-    positions: usize,
-}
-
-impl Pattern {
-    fn new(regex: Regex) -> Pattern {
-        let text = regex.as_str();
-        let can_be_long = text.len() >= POSITIONS_PER_WORK || text.contains('{');
-        let tree = can_be_long.then(|| ParserBuilder::new().utf8(false).build().parse(text).ok()).flatten();
-        Pattern { positions: tree.as_ref().map_or(0, position_count), regex }
-    }
-
-    /// A short text reaches only the first positions.
-    fn work(&self, text: &[u8]) -> usize {
-        text.len().saturating_mul(1 + self.positions.min(text.len()) / POSITIONS_PER_WORK)
-    }
-}
-
-/// Counts the characters and classes, with all counted repetitions. Among plain words, only the longest one counts.
-fn position_count(tree: &Hir) -> usize {
-    let inner = tree.kind().subs().iter().map(position_count);
-    match tree.kind() {
-        HirKind::Literal(literal) => literal.0.len(),
-        HirKind::Class(_) => 1,
-        HirKind::Alternation(_) if tree.properties().is_alternation_literal() => inner.max().unwrap_or(0),
-        HirKind::Repetition(repeat) => {
-            inner.fold(repeat.max.unwrap_or(repeat.min).max(1) as usize, usize::saturating_mul)
-        }
-        HirKind::Empty | HirKind::Look(_) | HirKind::Alternation(_) | HirKind::Capture(_) | HirKind::Concat(_) => {
-            inner.fold(0, usize::saturating_add)
-        }
-    }
-}
-
 impl<'d> Search<'d> {
     fn new(root: Value<'d>, limits: &Limits) -> Search<'d> {
         let (work_left, dialect) = (limits.work(root), limits.dialect);
@@ -206,8 +133,7 @@ impl<'d> Search<'d> {
 
     #[inline(always)]
     fn spend(&mut self, work: usize) -> Result<(), Error> {
-        self.work_left = self.work_left.checked_sub(work).ok_or(Error::TooMuchWork)?;
-        Ok(())
+        spend(&mut self.work_left, work)
     }
 
     /// Walks the `steps` from an item of the value at `location`.
@@ -398,24 +324,13 @@ impl<'d> Search<'d> {
         self.spend(pattern.len() / 64)?;
         let cached = self.patterns.iter().position(|(known, _)| known == pattern);
         if cached.is_none() {
-            let compiled = self.compile(pattern)?.map(Pattern::new);
+            let compiled = Pattern::compile(pattern, &mut self.work_left)?;
             self.patterns.truncate(CACHED_PATTERNS_MAX - 1);
             self.patterns.insert(0, (pattern.to_vec(), compiled));
         }
-        let at = cached.unwrap_or(0);
-        self.spend(self.patterns[at].1.as_ref().map_or(0, |pattern| pattern.work(text)))?;
-        Ok(self.patterns[at].1.as_ref().is_some_and(|pattern| pattern.regex.is_match(text)))
-    }
-
-    fn compile(&mut self, pattern: &[u8]) -> Result<Option<Regex>, Error> {
-        let Ok(pattern) = str::from_utf8(pattern) else { return Ok(None) };
-        for (bytes_max, work) in COMPILATIONS {
-            self.spend(work + 64 * pattern.len())?;
-            match RegexBuilder::new(pattern).size_limit(bytes_max).build() {
-                Err(regex::Error::CompiledTooBig(_)) => {}
-                outcome => return Ok(outcome.ok()),
-            }
+        match &mut self.patterns[cached.unwrap_or(0)].1 {
+            Some(pattern) => pattern.is_match(text, &mut self.work_left),
+            None => Ok(false),
         }
-        Ok(None)
     }
 }

@@ -72,8 +72,7 @@ impl PersistenceService {
             LoadPlan::Beside(access) => self.load_beside(offer, access, format, &mut source),
         };
         engine.end_sync_load();
-        let SyncHeader { selected_db, open_slots, imports, json_dialect, has_documents, .. } = loaded?;
-        engine.set_json_dialect_of_primary(json_dialect, has_documents);
+        let SyncHeader { selected_db, open_slots, imports, .. } = loaded?;
         if engine.replication.role.is_current(offer.generation) {
             engine.administer_cluster(|state| {
                 state.read_open_slots_of_full_sync(&open_slots);

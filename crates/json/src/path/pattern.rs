@@ -1,0 +1,98 @@
+//! The regular expressions of filters, and their work.
+//!
+//! A search can be at each position of a pattern at once, which makes a long pattern slow. But most patterns reach only
+//! few sets of positions. So a long pattern first runs as an automaton that remembers these sets. It costs one unit of
+//! work for each byte of the text and of its new states. If its memory is full, the work is that of the worst case.
+
+use regex::bytes::{Regex, RegexBuilder};
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::nfa::thompson;
+use regex_automata::util::syntax;
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
+
+use super::select::spend;
+use crate::Error;
+
+/// The size limits with which a regular expression is compiled, in this order, and the work of each attempt. The last
+/// limit is that of Redis.
+const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
+/// In the worst case, each 16 positions add one unit for each byte of the text.
+const POSITIONS_PER_WORK: usize = 16;
+const AUTOMATON_BYTES_MAX: usize = 512 << 10;
+
+pub(super) struct Pattern {
+    regex: Regex,
+    /// 0 for a pattern that is too short to matter.
+    positions: usize,
+    automaton: Option<Box<(DFA, Cache)>>,
+}
+
+impl Pattern {
+    /// Returns `None` for an invalid pattern.
+    pub fn compile(pattern: &[u8], work_left: &mut usize) -> Result<Option<Pattern>, Error> {
+        let Ok(pattern) = str::from_utf8(pattern) else { return Ok(None) };
+        for (bytes_max, work) in COMPILATIONS {
+            spend(work_left, work + 64 * pattern.len())?;
+            match RegexBuilder::new(pattern).size_limit(bytes_max).build() {
+                Err(regex::Error::CompiledTooBig(_)) => {}
+                outcome => return Ok(outcome.ok().map(Pattern::new)),
+            }
+        }
+        Ok(None)
+    }
+
+    fn new(regex: Regex) -> Pattern {
+        let text = regex.as_str();
+        let can_be_long = text.len() >= POSITIONS_PER_WORK || text.contains('{');
+        let tree = can_be_long.then(|| ParserBuilder::new().utf8(false).build().parse(text).ok()).flatten();
+        let positions = tree.as_ref().map_or(0, position_count);
+        Pattern { positions, automaton: (positions >= POSITIONS_PER_WORK).then(|| automaton(text)).flatten(), regex }
+    }
+
+    pub fn is_match(&mut self, text: &[u8], work_left: &mut usize) -> Result<bool, Error> {
+        spend(work_left, text.len())?;
+        if let Some((automaton, cache)) = self.automaton.as_deref_mut() {
+            let before = cache.memory_usage();
+            let found = automaton.try_search_fwd(cache, &Input::new(text).earliest(true));
+            spend(work_left, cache.memory_usage().saturating_sub(before))?;
+            match found {
+                Ok(found) => return Ok(found.is_some()),
+                Err(_) => self.automaton = None,
+            }
+        }
+        // A short text reaches only the first positions.
+        spend(work_left, text.len().saturating_mul(self.positions.min(text.len()) / POSITIONS_PER_WORK))?;
+        Ok(self.regex.is_match(text))
+    }
+}
+
+/// Returns an automaton whose searches fail when its memory is full. Returns `None` if the pattern is too large.
+fn automaton(pattern: &str) -> Option<Box<(DFA, Cache)>> {
+    let config = DFA::config().cache_capacity(AUTOMATON_BYTES_MAX).minimum_cache_clear_count(Some(0));
+    let automaton = DFA::builder()
+        .configure(config.unicode_word_boundary(true))
+        .syntax(syntax::Config::new().utf8(false))
+        .thompson(thompson::Config::new().utf8(false))
+        .build(pattern)
+        .ok()?;
+    let cache = automaton.create_cache();
+    Some(Box::new((automaton, cache)))
+}
+
+/// Counts the characters and classes, with all counted repetitions. Among plain words, only the longest one counts.
+fn position_count(tree: &Hir) -> usize {
+    let inner = tree.kind().subs().iter().map(position_count);
+    match tree.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(_) => 1,
+        HirKind::Alternation(_) if tree.properties().is_alternation_literal() => inner.max().unwrap_or(0),
+        HirKind::Repetition(repeat) => {
+            inner.fold(repeat.max.unwrap_or(repeat.min).max(1) as usize, usize::saturating_mul)
+        }
+        HirKind::Empty | HirKind::Look(_) | HirKind::Alternation(_) | HirKind::Capture(_) | HirKind::Concat(_) => {
+            inner.fold(0, usize::saturating_add)
+        }
+    }
+}
