@@ -68,6 +68,10 @@ fn request_stream(cx: &mut Cx<'_>, request: PsyncRequest) -> CommandResult {
     if cx.session.is_connected_replica() {
         return Ok(());
     }
+    let announced = cx.session.replica.as_ref().and_then(|replica| replica.options.lock().announced_dialect);
+    if announced.is_some_and(|dialect| dialect != cx.engine().json_dialect_of_stream()) {
+        return Err(PsyncError::NewPrimary.into());
+    }
     cx.engine().check_replica_data(cx.session, &request)?;
     cx.session.blocked_on = Some(BlockedOn::Psync(request));
     Ok(())
@@ -104,10 +108,13 @@ pub fn replconf(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             option => set_replica_option(cx, option, value)?,
         }
     }
-    if args.contains(&JSON_CAPABILITY.as_bytes()) {
-        cx.reply.simple(&format!("OK {}", cx.engine().json_dialect_of_stream().name()));
-    } else {
-        cx.reply.ok();
+    match cx.session.replica.as_ref().filter(|_| args.contains(&JSON_CAPABILITY.as_bytes())) {
+        Some(replica) => {
+            let dialect = cx.worker.engine.json_dialect_of_stream();
+            replica.options.lock().announced_dialect = Some(dialect);
+            cx.reply.simple(&format!("OK {}", dialect.name()));
+        }
+        None => cx.reply.ok(),
     }
     Ok(())
 }

@@ -106,6 +106,8 @@ impl PsyncRequest {
 pub enum PsyncError {
     InTransaction,
     PrimaryDown,
+    /// The dialect of JSON writes has changed during the handshake.
+    NewPrimary,
     MayLackWrites,
     OlderThanReplica,
     FailoverInCluster,
@@ -119,6 +121,7 @@ impl From<PsyncError> for ReplyError {
         ReplyError::new(match error {
             PsyncError::InTransaction => "ERR Replication cannot begin inside a transaction",
             PsyncError::PrimaryDown => "NOMASTERLINK Can't SYNC while not connected with my master",
+            PsyncError::NewPrimary => "NOMASTERLINK Can't SYNC: the source of my stream has changed. Try again",
             PsyncError::MayLackWrites => "NOMASTERLINK Can't SYNC while an in-sync replica may have newer data",
             PsyncError::OlderThanReplica => {
                 "NOMASTERLINK Can't SYNC: the primary has started with older data than a replica has. Promote that \

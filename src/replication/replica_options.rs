@@ -1,5 +1,7 @@
 //! The options that a replica announces to its primary with REPLCONF, before it sends SYNC or PSYNC.
 
+use cairn_json::Dialect;
+
 use super::primary_start::ReplicaHistory;
 use super::slot_copy;
 use crate::base::number::parse_i64;
@@ -62,6 +64,8 @@ pub struct ReplicaOptions {
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
     pub supports_json: bool,
+    /// The dialect that this server has named in its reply to that capability.
+    pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
     pub is_redis_8: bool,
     /// Valkey 8 and later, and Cairn, announce their version.

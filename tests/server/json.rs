@@ -204,6 +204,17 @@ fn an_older_cairn_replica_is_protected() {
 }
 
 #[test]
+fn a_sync_is_refused_if_the_dialect_changes_during_the_handshake() {
+    let (primary, middle) = (Server::start_redis(&["--repl-diskless-sync-delay", "0"]), Server::start());
+    let mut replica = middle.client();
+    assert_eq!(replica.run("REPLCONF capa cairn-json").text(), "OK redis8");
+    middle.client().run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
+    wait_for_link(&mut middle.client());
+    check(&mut replica, "PSYNC ? -1 => contains \"Try again\"");
+    assert_eq!(replica.run("REPLCONF capa cairn-json").text(), "OK redis7");
+}
+
+#[test]
 fn clients_find_the_module() {
     let server = Server::start_with(&["--loadmodule", "/opt/redis/rejson.so"]);
     let conversation = r#"

@@ -123,7 +123,9 @@ impl fmt::Display for Error {
             Error::NoSuchElement => "ERR array index out of range",
             Error::IndexOutOfBounds => "ERR index out of bounds",
             Error::Overflow => "ERR numeric overflow",
-            Error::OtherMeaning => "ERR this write can have another meaning on the server that ran it first",
+            Error::OtherMeaning => {
+                "ERR this write can have another meaning on the server that ran it first. Move the data with a snapshot"
+            }
             Error::NotFinite => "ERR result is not a number",
         })
     }

@@ -5,10 +5,10 @@
 //! work for each byte of the text and of its new states. If its memory is full, the work is that of the worst case.
 
 use regex::bytes::{Regex, RegexBuilder};
-use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
 use regex_automata::util::syntax;
+use regex_automata::{Input, MatchErrorKind};
 use regex_syntax::ParserBuilder;
 use regex_syntax::hir::{Hir, HirKind};
 
@@ -59,6 +59,8 @@ impl Pattern {
             spend(work_left, cache.memory_usage().saturating_sub(before))?;
             match found {
                 Ok(found) => return Ok(found.is_some()),
+                // A word boundary beside a letter outside of ASCII affects only this text.
+                Err(error) if matches!(error.kind(), MatchErrorKind::Quit { .. }) => {}
                 Err(_) => self.automaton = None,
             }
         }
