@@ -282,6 +282,7 @@ const PAYLOAD_VALUES: &[&[u8]] = &[
 /// Only commands for `sorting` sequences can be SORT. In such a sequence, the SORT of the oracle has side effects and
 /// faults that Cairn does not have. To avoid them:
 /// - No argument has a zero byte, because the oracle ignores the rest of the text.
+/// - No member or number is empty or begins with a space. The oracle refuses such a weight, unlike Redis 7 and Cairn.
 /// - No number is out of range. It would set `errno`, and a later SORT would fail.
 /// - All sorted sets are in the encoding for large ones, because SORT converts them.
 /// - The size of list nodes is the default, because STORE ignores the directive.
@@ -363,6 +364,9 @@ pub fn fill_template(template: &'static str, random: &mut Random, sorting: bool)
     }
     if sorting || template.contains("<border>") {
         command.iter_mut().flatten().filter(|byte| **byte == 0).for_each(|byte| *byte = b'0');
+    }
+    if sorting && (template.contains("<member>") || template.contains("<float>")) {
+        command.iter_mut().filter(|word| matches!(word[..], [] | [b' ', ..])).for_each(|word| word.insert(0, b'x'));
     }
     // Makes numbers smaller that are out of range. Blocking commands are left out: the number could be a timeout, and
     // the client would wait for a very long time.
