@@ -17,6 +17,7 @@ from servers import Client, Server, redis_with_json
 
 DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
+DELETES = ("JSON.DEL", "JSON.FORGET")
 ARRAY_OF_NUMBERS = re.compile(rb"\[-?\d[\d.,e+-]*\]")
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
@@ -29,6 +30,10 @@ def comparable(reply):
 def with_short_floats(reply):
     """Returns the text of a document, with 15 digits in each large float."""
     return re.sub(rb"\d[\d.]*e\+?\d\d", lambda number: b"%.15g" % float(number[0]), reply.partition(b"\n")[2])
+
+
+def integer(reply):
+    return int(reply[1:]) if reply.startswith(b":") else 0
 
 
 def is_known_difference(command, replies, documents):
@@ -52,6 +57,8 @@ def is_known_difference(command, replies, documents):
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
+        # Two descents can select an element twice. Then Redis also deletes the next one.
+        or (name in DELETES and "".join(arguments).count("..") > 1 and 0 < integer(found) < integer(expected))
         # In an array of integers, Redis goes past the largest signed integer.
         or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
         or (name == "JSON.GET" and any(mark in arguments[-1] for mark in ('" ', "' ", ' "', " '")))

@@ -388,7 +388,12 @@ fn limits_and_errors_leave_the_document_unchanged() {
         [found("$[?(@=~'a[ab]{200}b')]"), found("$[?(@=~'a([ab]{99}){99}c')]")],
         [Ok(1), Err(Error::TooMuchWork)]
     );
-    assert_eq!(found("$[?(@=~'a[ab]{200}c|b[ab]{200}d')]"), Err(Error::TooMuchWork));
+    // This pattern reaches few states in a text that repeats itself, and very many in a random one.
+    let (varied, mut random) = ("$[?(@=~'a[ab]{200}c|b[ab]{200}d')]", Random(1));
+    let mixed = parse(&json!([(0..200_000).map(|_| ['a', 'b'][random.below(2)]).collect::<String>()]));
+    assert_eq!(found(varied), Ok(0));
+    assert_eq!(path(varied).select(mixed.value(), LIMITS).err(), Some(Error::TooMuchWork));
+    assert_eq!([found("$[?(@=~@)]"), found("$[?(@=~'bab')]"), found("$[?(@=~'bb')]")], [Ok(1), Ok(1), Ok(0)]);
     let short = parse(&json!(vec!["x".repeat(95); 10_000]));
     assert_eq!(path("$[?(@=~'^x{1,2000}$')]").select(short.value(), LIMITS).map(|values| values.len()), Ok(10_000));
     let filters = |count| format!("${}{}", "[?(@".repeat(count), ")]".repeat(count));

@@ -4,6 +4,7 @@
 //! few sets of positions. So a long pattern first runs as an automaton that remembers these sets. It costs one unit of
 //! work for each byte of the text and of its new states. If its memory is full, the work is that of the worst case.
 
+use memchr::memmem::Finder;
 use regex::bytes::{Regex, RegexBuilder};
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson;
@@ -22,7 +23,13 @@ const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 <
 const POSITIONS_PER_WORK: usize = 16;
 const AUTOMATON_BYTES_MAX: usize = 512 << 10;
 
-pub(super) struct Pattern {
+pub(super) enum Pattern {
+    /// A pattern without special characters needs no compilation, and its search is linear at any length.
+    Plain(Box<Finder<'static>>),
+    Compiled(Compiled),
+}
+
+pub(super) struct Compiled {
     regex: Regex,
     /// 0 for a pattern that is too short to matter.
     positions: usize,
@@ -33,26 +40,39 @@ impl Pattern {
     /// Returns `None` for an invalid pattern.
     pub fn compile(pattern: &[u8], work_left: &mut usize) -> Result<Option<Pattern>, Error> {
         let Ok(pattern) = str::from_utf8(pattern) else { return Ok(None) };
+        if !pattern.contains(regex_syntax::is_meta_character) {
+            spend(work_left, pattern.len())?;
+            return Ok(Some(Pattern::Plain(Box::new(Finder::new(pattern).into_owned()))));
+        }
         for (bytes_max, work) in COMPILATIONS {
             spend(work_left, work + 64 * pattern.len())?;
             match RegexBuilder::new(pattern).size_limit(bytes_max).build() {
                 Err(regex::Error::CompiledTooBig(_)) => {}
-                outcome => return Ok(outcome.ok().map(Pattern::new)),
+                outcome => return Ok(outcome.ok().map(Compiled::new).map(Pattern::Compiled)),
             }
         }
         Ok(None)
     }
 
-    fn new(regex: Regex) -> Pattern {
+    pub fn is_match(&mut self, text: &[u8], work_left: &mut usize) -> Result<bool, Error> {
+        spend(work_left, text.len())?;
+        match self {
+            Pattern::Plain(finder) => Ok(finder.find(text).is_some()),
+            Pattern::Compiled(compiled) => compiled.is_match(text, work_left),
+        }
+    }
+}
+
+impl Compiled {
+    fn new(regex: Regex) -> Compiled {
         let text = regex.as_str();
         let can_be_long = text.len() >= POSITIONS_PER_WORK || text.contains('{');
         let tree = can_be_long.then(|| ParserBuilder::new().utf8(false).build().parse(text).ok()).flatten();
         let positions = tree.as_ref().map_or(0, position_count);
-        Pattern { positions, automaton: (positions >= POSITIONS_PER_WORK).then(|| automaton(text)).flatten(), regex }
+        Compiled { positions, automaton: (positions >= POSITIONS_PER_WORK).then(|| automaton(text)).flatten(), regex }
     }
 
-    pub fn is_match(&mut self, text: &[u8], work_left: &mut usize) -> Result<bool, Error> {
-        spend(work_left, text.len())?;
+    fn is_match(&mut self, text: &[u8], work_left: &mut usize) -> Result<bool, Error> {
         if let Some((automaton, cache)) = self.automaton.as_deref_mut() {
             let before = cache.memory_usage();
             let found = automaton.try_search_fwd(cache, &Input::new(text).earliest(true));
