@@ -20,7 +20,8 @@ CLUSTER_MOVES ?= 736
 CLUSTER_NODES ?= 100 500 1000
 # A server of the release 3a857c1. If this is empty, tests/setup.sh builds one.
 OLD_SERVER ?=
-# A folder with modules, which have no package: rejson.so of Redis 8.8, rejson-2.so (RedisJSON 2.8) and valkey-json.so.
+# A folder with modules, which have no package: rejson.so and redisearch.so of Redis 8.8, rejson-2.so (RedisJSON 2.8)
+# and valkey-json.so.
 MODULES ?=
 FUZZ_TARGETS := $(basename $(notdir $(wildcard fuzz/targets/*.rs)))
 # The long targets, in parts. Keep each part under an hour. PARTS selects some parts.
@@ -43,7 +44,7 @@ STARTED := $(shell date +%s)
 .NOTPARALLEL:
 .PHONY: help build quick run cluster check test lint rust-tests compat cluster-suite tls-suite clients cluster-clients cluster-acks json-oracle json-clients \
     tls-clients cluster-moves replication-suite replication-peers fuzz sim bench bench-quick bench-details clean setup-build setup-test \
-    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build
+    dist deb web-tests package-tests soak test-long sim-clusters sim-large sim-servers slow-tests test-build search-oracle
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1|\2/p' $(MAKEFILE_LIST) | awk -F'|' '{ printf "  make %-17s %s\n", $$1, $$2 }'
@@ -139,6 +140,13 @@ json-oracle: test-build ## Compare with RedisJSON, and move documents from Redis
 	tests/modules/json_replies.py $(TEST_SERVER) $(MODULES)
 	tests/modules/json_streams.py $(TEST_SERVER) $(MODULES)
 	tests/modules/json_moves.py $(TEST_SERVER) $(MODULES)
+
+search-oracle: setup-test ## Compare the hits and scores of the search engine with those of Redis (MODULES=...)
+	$(if $(MODULES),,$(error Set MODULES to a folder with rejson.so and redisearch.so))
+	$(STAGE) 'Search beside Redis'
+	mkdir -p target
+	tests/modules/search_hits.py $(MODULES) >target/search-hits.jsonl
+	CAIRN_SEARCH_HITS=$(CURDIR)/target/search-hits.jsonl cargo test --locked --test recorded
 
 web-tests: test-build ## Test the metrics with Prometheus, and the page with Chromium, which takes about 2 minutes
 	@tests/setup.sh web

@@ -1,0 +1,135 @@
+//! The definition of an index: which keys it covers, and its fields. Its stored form is its arguments of FT.CREATE.
+
+mod filter;
+mod parse;
+
+use std::collections::BTreeSet;
+
+use crate::expression::Expression;
+use crate::text::Language;
+
+/// A set of text fields, with the [`TextOptions::bit`] of each.
+pub(crate) type FieldSet = u128;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyType {
+    #[default]
+    Hash,
+    Json,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Definition {
+    /// The arguments of FT.CREATE after the name of the index.
+    pub arguments: Vec<Vec<u8>>,
+    pub key_type: KeyType,
+    /// A key must begin with one of them. There is at least one.
+    pub prefixes: Vec<Vec<u8>>,
+    pub filter: Option<Expression>,
+    /// The language and the score of a document that has none of its own.
+    pub language: Language,
+    pub score: f32,
+    /// Names of hash fields, or JSON paths.
+    pub language_field: Option<Vec<u8>>,
+    pub score_field: Option<Vec<u8>>,
+    pub payload_field: Option<Vec<u8>>,
+    /// In lower case. `None` stands for the default list.
+    pub stop_words: Option<BTreeSet<Vec<u8>>>,
+    /// False with NOOFFSETS. Then the words of a phrase can be anywhere.
+    pub has_positions: bool,
+    /// False with NOFIELDS. Then a word counts for all text fields.
+    pub tells_fields_apart: bool,
+    /// False with SKIPINITIALSCAN.
+    pub covers_old_keys: bool,
+    /// TEMPORARY: the time without use after which the index and its keys are removed.
+    pub idle_seconds_max: Option<usize>,
+    pub fields: Vec<Field>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Field {
+    /// The name of a hash field, or a JSON path.
+    pub identifier: Vec<u8>,
+    /// The name in queries.
+    pub name: Vec<u8>,
+    pub kind: FieldKind,
+    pub sorting: Sorting,
+    /// False with NOINDEX.
+    pub is_indexed: bool,
+    pub indexes_empty: bool,
+    pub indexes_missing: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum FieldKind {
+    Text(TextOptions),
+    Tag(TagOptions),
+    Numeric,
+    Geo,
+}
+
+impl FieldKind {
+    pub fn name(&self) -> &'static str {
+        match self {
+            FieldKind::Text(_) => "TEXT",
+            FieldKind::Tag(_) => "TAG",
+            FieldKind::Numeric => "NUMERIC",
+            FieldKind::Geo => "GEO",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sorting {
+    /// Without SORTABLE. The index can still sort by a numeric field.
+    None,
+    /// By the value in lower case.
+    Normalized,
+    Unchanged,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct TextOptions {
+    pub weight: f64,
+    pub stems: bool,
+    /// The number of text fields before this one.
+    pub(crate) bit: u8,
+}
+
+impl TextOptions {
+    /// Returns how often one occurrence of a word counts. As in Redis, this is a whole number.
+    pub(crate) fn word_frequency(&self) -> u16 {
+        (self.weight as u16).max(1)
+    }
+
+    pub(crate) fn stem_frequency(&self) -> u16 {
+        ((self.weight / 5.0) as u16).max(1)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TagOptions {
+    /// `None` makes each value one tag.
+    pub separator: Option<u8>,
+    pub is_case_sensitive: bool,
+}
+
+impl Definition {
+    /// Returns the index of a field in `fields`.
+    pub fn find_field(&self, name: &[u8]) -> Option<usize> {
+        self.fields.iter().position(|field| field.name == name)
+    }
+
+    /// The word must be in lower case.
+    pub(crate) fn is_stop_word(&self, word: &[u8]) -> bool {
+        const DEFAULT: [&str; 33] = [
+            "a", "an", "and", "are", "as", "at", "be", "but", "by", "for", "if", "in", "into", "is", "it", "no", "not",
+            "of", "on", "or", "such", "that", "the", "their", "then", "there", "these", "they", "this", "to", "was",
+            "will", "with",
+        ];
+        match &self.stop_words {
+            Some(words) => words.contains(word),
+            None => word.len() <= 5 && DEFAULT.iter().any(|known| known.as_bytes() == word),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Parses the arguments of FT.CREATE. The options of a field can have any order.
+
+use cairn_json::{Limits, Path};
+
+use super::{Definition, Field, FieldKind, FieldSet, KeyType, Sorting, TagOptions, TextOptions};
+use crate::error::DefinitionError as Error;
+use crate::expression::Expression;
+use crate::number::{parse_count, parse_number};
+use crate::text::{Language, to_lower_case};
+
+const FIELDS_MAX: usize = 1024;
+const TEXT_FIELDS_MAX: usize = FieldSet::BITS as usize;
+const STOP_WORDS_MAX: usize = 1024;
+
+/// The arguments that are not parsed yet.
+struct Arguments<'a>(&'a [Vec<u8>]);
+
+impl<'a> Arguments<'a> {
+    fn next(&mut self) -> Option<&'a [u8]> {
+        self.0.split_off_first().map(Vec::as_slice)
+    }
+
+    /// Takes the next argument if it is this word.
+    fn skip(&mut self, word: &str) -> bool {
+        self.0.first().is_some_and(|first| first.eq_ignore_ascii_case(word.as_bytes())) && self.next().is_some()
+    }
+
+    /// If the next argument is `option`, takes it with its value. `parse` returns `None` for an invalid value.
+    fn option<T>(
+        &mut self,
+        option: &'static str,
+        parse: impl FnOnce(&'a [u8]) -> Option<T>,
+    ) -> Result<Option<T>, Error> {
+        if !self.skip(option) {
+            return Ok(None);
+        }
+        let value = self.next().ok_or(Error::MissingValue(option))?;
+        parse(value).map(Some).ok_or_else(|| Error::InvalidValue(option, value.into()))
+    }
+
+    /// Like [`Arguments::option`], for an option with a count and as many values.
+    fn list(&mut self, option: &'static str) -> Result<Option<&'a [Vec<u8>]>, Error> {
+        let count = self.option(option, parse_count)?;
+        count.map(|count| self.0.split_off(..count).ok_or(Error::MissingValue(option))).transpose()
+    }
+
+    fn refuse(&mut self, option: &'static str) -> Result<(), Error> {
+        if self.skip(option) { Err(Error::Unsupported(option)) } else { Ok(()) }
+    }
+}
+
+impl Definition {
+    /// `arguments` follow the name of the index.
+    pub fn parse(arguments: Vec<Vec<u8>>) -> Result<Definition, Error> {
+        let mut definition = Definition {
+            arguments: Vec::new(),
+            key_type: KeyType::default(),
+            prefixes: Vec::new(),
+            filter: None,
+            language: Language::default(),
+            score: 1.0,
+            language_field: None,
+            score_field: None,
+            payload_field: None,
+            stop_words: None,
+            has_positions: true,
+            tells_fields_apart: true,
+            covers_old_keys: true,
+            idle_seconds_max: None,
+            fields: Vec::new(),
+        };
+        let mut rest = Arguments(&arguments);
+        while !rest.skip("SCHEMA") {
+            definition.parse_option(&mut rest)?;
+        }
+        while let Some(identifier) = rest.next() {
+            definition.parse_field(identifier, &mut rest)?;
+        }
+        if definition.fields.is_empty() {
+            return Err(Error::NoFields);
+        }
+        if definition.prefixes.is_empty() {
+            definition.prefixes.push(Vec::new());
+        }
+        definition.check_paths()?;
+        Ok(Definition { arguments, ..definition })
+    }
+
+    /// Returns the definition after FT.ALTER. `fields` follow its word ADD.
+    pub fn with_fields(&self, fields: &[&[u8]]) -> Result<Definition, Error> {
+        // Parse the fields alone first. Otherwise a field with the name of an option would change the field before it.
+        let mut added = self.clone();
+        let arguments: Vec<Vec<u8>> = fields.iter().map(|argument| argument.to_vec()).collect();
+        let mut rest = Arguments(&arguments);
+        while let Some(identifier) = rest.next() {
+            added.parse_field(identifier, &mut rest)?;
+        }
+        let joined = Definition::parse([&self.arguments[..], &arguments].concat());
+        match (joined, fields.first()) {
+            (_, None) => Err(Error::NoFields),
+            (Ok(joined), _) if joined.fields == added.fields => Ok(joined),
+            (Err(error @ Error::InvalidPath(_)), _) => Err(error),
+            (_, Some(first)) => Err(Error::InvalidValue("the name of a field", (*first).into())),
+        }
+    }
+
+    fn parse_option(&mut self, rest: &mut Arguments<'_>) -> Result<(), Error> {
+        let key_type = |name: &[u8]| match &name.to_ascii_uppercase()[..] {
+            b"HASH" => Some(KeyType::Hash),
+            b"JSON" => Some(KeyType::Json),
+            _ => None,
+        };
+        let score = |text| parse_number(text).filter(|score| (0.0..=1.0).contains(score));
+        let name = |text: &[u8]| Some(text.to_vec());
+        if let Some(key_type) = rest.option("ON", key_type)? {
+            self.key_type = key_type;
+        } else if let Some(prefixes) = rest.list("PREFIX")? {
+            self.prefixes = prefixes.to_vec();
+        } else if let Some(text) = rest.option("FILTER", Some)? {
+            self.filter = Some(Expression::parse(text).map_err(Error::Filter)?);
+        } else if let Some(language) = rest.option("LANGUAGE", Language::parse)? {
+            self.language = language;
+        } else if let Some(score) = rest.option("SCORE", score)? {
+            self.score = score as f32;
+        } else if let field @ Some(_) = rest.option("LANGUAGE_FIELD", name)? {
+            self.language_field = field;
+        } else if let field @ Some(_) = rest.option("SCORE_FIELD", name)? {
+            self.score_field = field;
+        } else if let field @ Some(_) = rest.option("PAYLOAD_FIELD", name)? {
+            self.payload_field = field;
+        } else if let seconds @ Some(_) = rest.option("TEMPORARY", parse_count)? {
+            self.idle_seconds_max = seconds;
+        } else if let Some(words) = rest.list("STOPWORDS")? {
+            if words.len() > STOP_WORDS_MAX {
+                return Err(Error::TooMany(STOP_WORDS_MAX, "stop words"));
+            }
+            self.stop_words = Some(words.iter().map(|word| to_lower_case(word)).collect());
+        } else if rest.skip("NOOFFSETS") {
+            self.has_positions = false;
+        } else if rest.skip("NOFIELDS") {
+            self.tells_fields_apart = false;
+        } else if rest.skip("SKIPINITIALSCAN") {
+            self.covers_old_keys = false;
+        // These options choose data structures of Redis.
+        } else if !["MAXTEXTFIELDS", "NOHL", "NOFREQS", "ASYNC"].iter().any(|word| rest.skip(word))
+            && rest.option("INDEXALL", Some)?.is_none()
+        {
+            return Err(rest.next().map_or(Error::NoSchema, |word| Error::UnknownArgument(word.into())));
+        }
+        Ok(())
+    }
+
+    fn parse_kind(&self, name: &[u8], rest: &mut Arguments<'_>) -> Result<FieldKind, Error> {
+        ["GEOSHAPE", "VECTOR"].into_iter().try_for_each(|kind| rest.refuse(kind))?;
+        match &rest.next().ok_or_else(|| Error::NoType(name.into()))?.to_ascii_uppercase()[..] {
+            b"TEXT" => match self.fields.iter().filter(|field| matches!(field.kind, FieldKind::Text(_))).count() {
+                TEXT_FIELDS_MAX => Err(Error::TooMany(TEXT_FIELDS_MAX, "TEXT fields")),
+                count => Ok(FieldKind::Text(TextOptions { weight: 1.0, stems: true, bit: count as u8 })),
+            },
+            b"TAG" => {
+                let separator = (self.key_type == KeyType::Hash).then_some(b',');
+                Ok(FieldKind::Tag(TagOptions { separator, is_case_sensitive: false }))
+            }
+            b"NUMERIC" => Ok(FieldKind::Numeric),
+            b"GEO" => Ok(FieldKind::Geo),
+            _ => Err(Error::InvalidType(name.into())),
+        }
+    }
+
+    fn parse_field(&mut self, identifier: &[u8], rest: &mut Arguments<'_>) -> Result<(), Error> {
+        let name = rest.option("AS", Some)?.unwrap_or(identifier);
+        if self.fields.len() == FIELDS_MAX {
+            return Err(Error::TooMany(FIELDS_MAX, "fields"));
+        } else if self.find_field(name).is_some() {
+            return Err(Error::DuplicateField(name.into()));
+        }
+        let mut field = Field {
+            identifier: identifier.to_vec(),
+            name: name.to_vec(),
+            kind: self.parse_kind(name, rest)?,
+            sorting: Sorting::None,
+            is_indexed: true,
+            indexes_empty: false,
+            indexes_missing: false,
+        };
+        while field.parse_option(rest)? {}
+        if field.indexes_missing && !field.is_indexed {
+            return Err(Error::Conflict("NOINDEX", "INDEXMISSING"));
+        }
+        let is_case_sensitive = matches!(field.kind, FieldKind::Tag(TagOptions { is_case_sensitive: true, .. }));
+        if field.sorting != Sorting::None && (is_case_sensitive || self.key_type == KeyType::Json) {
+            field.sorting = Sorting::Unchanged;
+        }
+        self.fields.push(field);
+        Ok(())
+    }
+
+    fn check_paths(&self) -> Result<(), Error> {
+        let identifiers = self.fields.iter().map(|field| &field.identifier);
+        let mut paths =
+            identifiers.chain(&self.language_field).chain(&self.score_field).filter(|_| self.key_type == KeyType::Json);
+        paths
+            .find(|path| Path::parse(path, &Limits::CLIENT).is_err())
+            .map_or(Ok(()), |path| Err(Error::InvalidPath(path[..].into())))
+    }
+}
+
+impl Field {
+    /// Returns false if the next argument is no option of this field.
+    fn parse_option(&mut self, rest: &mut Arguments<'_>) -> Result<bool, Error> {
+        match &mut self.kind {
+            FieldKind::Text(options) => {
+                rest.refuse("PHONETIC")?;
+                if let Some(weight) = rest.option("WEIGHT", parse_number)? {
+                    options.weight = weight;
+                    return Ok(true);
+                } else if rest.skip("NOSTEM") {
+                    options.stems = false;
+                    return Ok(true);
+                }
+            }
+            FieldKind::Tag(options) => {
+                if let separator @ Some(_) =
+                    rest.option("SEPARATOR", |text| text.first().copied().filter(|_| text.len() == 1))?
+                {
+                    options.separator = separator;
+                    return Ok(true);
+                } else if rest.skip("CASESENSITIVE") {
+                    options.is_case_sensitive = true;
+                    return Ok(true);
+                }
+            }
+            FieldKind::Numeric | FieldKind::Geo => {}
+        }
+        let has_terms = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
+        if rest.skip("SORTABLE") {
+            self.sorting = if rest.skip("UNF") { Sorting::Unchanged } else { Sorting::Normalized };
+        } else if rest.skip("NOINDEX") {
+            self.is_indexed = false;
+        } else if rest.skip("INDEXMISSING") {
+            self.indexes_missing = true;
+        } else if has_terms && rest.skip("INDEXEMPTY") {
+            self.indexes_empty = true;
+        } else {
+            // Each dictionary can find suffixes.
+            return Ok(has_terms && rest.skip("WITHSUFFIXTRIE"));
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,209 @@
+//! Errors. Each displays as the text of an error reply.
+
+use std::fmt;
+
+/// The start of a text of a user, for an error.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Excerpt(String);
+
+impl From<&[u8]> for Excerpt {
+    fn from(text: &[u8]) -> Excerpt {
+        const BYTES_MAX: usize = 64;
+        let start = String::from_utf8_lossy(&text[..text.len().min(BYTES_MAX)]).replace(char::is_control, " ");
+        Excerpt(if text.len() > BYTES_MAX { start + "..." } else { start })
+    }
+}
+
+impl fmt::Display for Excerpt {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DefinitionError {
+    NoSchema,
+    NoFields,
+    UnknownArgument(Excerpt),
+    MissingValue(&'static str),
+    InvalidValue(&'static str, Excerpt),
+    NoType(Excerpt),
+    InvalidType(Excerpt),
+    DuplicateField(Excerpt),
+    InvalidPath(Excerpt),
+    /// Two options that exclude each other.
+    Conflict(&'static str, &'static str),
+    /// A limit, and what it counts.
+    TooMany(usize, &'static str),
+    Unsupported(&'static str),
+    Filter(ExpressionError),
+}
+
+impl fmt::Display for DefinitionError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DefinitionError::NoSchema => write!(out, "No schema found"),
+            DefinitionError::NoFields => write!(out, "Fields arguments are missing"),
+            DefinitionError::UnknownArgument(word) => write!(out, "Unknown argument `{word}`"),
+            DefinitionError::MissingValue(option) => write!(out, "{option} requires an argument"),
+            DefinitionError::InvalidValue(option, value) => write!(out, "Invalid value `{value}` for {option}"),
+            DefinitionError::NoType(name) => write!(out, "Field `{name}` does not have a type"),
+            DefinitionError::InvalidType(name) => write!(out, "Invalid field type for field `{name}`"),
+            DefinitionError::DuplicateField(name) => write!(out, "Duplicate field in schema - {name}"),
+            DefinitionError::InvalidPath(path) => write!(out, "Invalid JSONPath `{path}`"),
+            DefinitionError::Conflict(one, other) => write!(out, "{one} cannot be used with {other}"),
+            DefinitionError::TooMany(limit, things) => write!(out, "Schema is limited to {limit} {things}"),
+            DefinitionError::Unsupported(option) => write!(out, "{option} is not supported"),
+            DefinitionError::Filter(error) => error.fmt(out),
+        }
+    }
+}
+
+/// The reason why a document cannot be indexed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RowError {
+    InvalidNumber { field: usize, value: Excerpt },
+    InvalidPlace { field: usize, value: Excerpt },
+    WrongType { field: usize, expected: &'static str },
+    Path { field: usize, error: cairn_json::Error },
+    TooLarge { field: usize },
+}
+
+impl RowError {
+    /// Returns the index of the field in the definition.
+    pub fn field(&self) -> usize {
+        match self {
+            RowError::InvalidNumber { field, .. }
+            | RowError::InvalidPlace { field, .. }
+            | RowError::WrongType { field, .. }
+            | RowError::Path { field, .. }
+            | RowError::TooLarge { field } => *field,
+        }
+    }
+}
+
+impl fmt::Display for RowError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RowError::InvalidNumber { value, .. } => write!(out, "Invalid numeric value: '{value}'"),
+            RowError::InvalidPlace { value, .. } => write!(out, "Invalid longitude and latitude: '{value}'"),
+            RowError::WrongType { expected, .. } => write!(out, "Invalid JSON type: expected {expected}"),
+            RowError::Path { error, .. } => error.fmt(out),
+            RowError::TooLarge { .. } => write!(out, "The indexed values of the document are larger than 64 MB"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueryError {
+    /// `near` is empty at the end of the query.
+    Syntax {
+        offset: usize,
+        near: Excerpt,
+        expected: &'static str,
+    },
+    UnknownField {
+        offset: usize,
+        name: Excerpt,
+    },
+    WrongField {
+        offset: usize,
+        name: Excerpt,
+        expected: &'static str,
+    },
+    /// The field lacks this option of FT.CREATE.
+    MissingOption {
+        offset: usize,
+        option: &'static str,
+    },
+    UnknownParameter(Excerpt),
+    InvalidValue {
+        offset: usize,
+        value: Excerpt,
+        expected: &'static str,
+    },
+    /// A limit, and what it counts.
+    TooMany(usize, &'static str),
+    /// The caller has asked to stop.
+    Stopped,
+}
+
+impl fmt::Display for QueryError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            QueryError::Syntax { offset, near, expected } if near.0.is_empty() => {
+                write!(out, "Syntax error at offset {offset}: the query ends before {expected}")
+            }
+            QueryError::Syntax { offset, near, expected } => {
+                write!(out, "Syntax error at offset {offset} near {near}: expected {expected}")?;
+                match near.0.chars().next().filter(char::is_ascii_punctuation) {
+                    Some(sign) => write!(out, ". To search for {sign}, write \\{sign}"),
+                    None => Ok(()),
+                }
+            }
+            QueryError::UnknownField { offset, name } => {
+                write!(out, "Unknown field at offset {offset} near {name}. To search for @, write \\@")
+            }
+            QueryError::WrongField { offset, name, expected } => {
+                write!(out, "Expected a {expected} field at offset {offset} near {name}")
+            }
+            QueryError::MissingOption { offset, option } => {
+                write!(out, "The query at offset {offset} needs a field with {option} in FT.CREATE")
+            }
+            QueryError::UnknownParameter(name) => write!(out, "Parameter not found `{name}`"),
+            QueryError::InvalidValue { offset, value, expected } => {
+                write!(out, "Invalid value ({value}) at offset {offset}: expected {expected}")
+            }
+            QueryError::TooMany(limit, things) => write!(out, "The query has more than {limit} {things}"),
+            QueryError::Stopped => write!(out, "Timeout limit was reached"),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExpressionError {
+    Syntax {
+        offset: usize,
+        expected: &'static str,
+    },
+    UnknownSymbol(Excerpt),
+    UnknownFunction(Excerpt),
+    /// A function, and the number of arguments that it has got.
+    ArgumentCount(Excerpt, usize),
+    /// A limit, and what it counts.
+    TooMany(usize, &'static str),
+    MissingProperty(Excerpt),
+    NotANumber(Excerpt),
+    /// The name of the function.
+    InvalidArgument(&'static str),
+}
+
+impl fmt::Display for ExpressionError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ExpressionError::Syntax { offset, expected } => {
+                write!(out, "Syntax error at offset {offset} of the expression: expected {expected}")
+            }
+            ExpressionError::UnknownSymbol(name) => {
+                write!(out, "Unknown symbol '{name}'. A property needs @, and a text needs quotes")
+            }
+            ExpressionError::UnknownFunction(name) => write!(out, "Unknown function name '{name}'"),
+            ExpressionError::ArgumentCount(name, count) => {
+                write!(out, "Function '{name}' cannot have {count} arguments")
+            }
+            ExpressionError::TooMany(limit, things) => write!(out, "The expression has more than {limit} {things}"),
+            ExpressionError::MissingProperty(name) => {
+                write!(out, "Could not find the value of @{name}. Test it with exists()")
+            }
+            ExpressionError::NotANumber(text) => write!(out, "Cannot convert '{text}' to a number"),
+            ExpressionError::InvalidArgument(name) => {
+                write!(out, "Invalid or too large argument for the function '{name}'")
+            }
+        }
+    }
+}
+
+impl std::error::Error for DefinitionError {}
+impl std::error::Error for ExpressionError {}
+impl std::error::Error for RowError {}
+impl std::error::Error for QueryError {}

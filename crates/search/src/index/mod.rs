@@ -1,0 +1,153 @@
+//! An index: the documents of one [`Definition`]. All methods can run at the same time.
+//!
+//! ```text
+//! put --> tail --(full, or a query begins)--> raw segment --(work, or a query)--> inverted segment --(work)--> merged
+//! ```
+//! The slots are divided among *partitions*, each with its own lock, tail and segments. Inverting, merging and
+//! searching need no lock.
+//!
+//! Each version of a document gets a new, higher id. A change marks the old version as removed, and adds the new one,
+//! under one lock. So a [`Snapshot`] has exactly one version of each document.
+
+mod keys;
+mod merge_policy;
+mod partition;
+mod snapshot;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use parking_lot::{Mutex, MutexGuard};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use self::keys::KeyRef;
+use self::partition::{Job, Partition};
+pub(crate) use self::snapshot::SegmentVersion;
+pub use self::snapshot::Snapshot;
+use crate::definition::Definition;
+use crate::row::Row;
+use crate::segment::Segment;
+
+pub struct Index {
+    definition: Arc<Definition>,
+    partitions: Box<[PartitionLock]>,
+    last_id: AtomicU64,
+    prefers_merge: AtomicBool,
+    seed: u64,
+}
+
+/// Each lock has its own cache lines.
+#[derive(Default)]
+#[repr(align(128))]
+struct PartitionLock(Mutex<Partition>);
+
+/// How much [`Index::work`] has to do in the partition of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[must_use]
+pub enum Backlog {
+    /// The change has added no work.
+    None,
+    Some,
+    /// Writes are faster than the work, and should wait.
+    Large,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Statistics {
+    pub documents: usize,
+    pub segments: usize,
+    pub memory_bytes: usize,
+    /// The part of `memory_bytes` that belongs to removed documents. Merges free it.
+    pub garbage_bytes: usize,
+}
+
+impl Index {
+    /// `seed` must be random, so that users cannot choose keys or words with equal hashes.
+    pub fn new(definition: Arc<Definition>, partition_count: usize, seed: u64) -> Index {
+        let partitions = (0..partition_count.max(1)).map(|_| PartitionLock::default()).collect();
+        Index { definition, partitions, last_id: AtomicU64::new(0), prefers_merge: AtomicBool::new(false), seed }
+    }
+
+    pub fn definition(&self) -> &Arc<Definition> {
+        &self.definition
+    }
+
+    fn lock(&self, slot: u16) -> MutexGuard<'_, Partition> {
+        self.partitions[usize::from(slot) % self.partitions.len()].0.lock()
+    }
+
+    fn key_ref<'k>(&self, slot: u16, key: &'k [u8]) -> KeyRef<'k> {
+        KeyRef { slot, key, hash: xxh3_64_with_seed(key, self.seed) as u32 }
+    }
+
+    /// Adds or replaces the document of a key. If its indexed values are unchanged, it keeps its id.
+    pub fn put(&self, slot: u16, key: &[u8], row: &Row) -> Backlog {
+        assert_eq!(
+            row.field_count,
+            self.definition.fields.len(),
+            "the row was read for this definition, without an error"
+        );
+        let fingerprint = xxh3_64_with_seed(&row.values, self.seed ^ u64::from(row.score.to_bits()));
+        let key = self.key_ref(slot, key);
+        // The lock makes the ids of a partition ascend.
+        self.lock(slot).put(key, row, fingerprint, || self.last_id.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    pub fn remove(&self, slot: u16, key: &[u8]) -> Backlog {
+        let key = self.key_ref(slot, key);
+        self.lock(slot).remove(key)
+    }
+
+    /// Removes the documents of a slot for whose keys `is_kept` returns false. It runs under the lock of the
+    /// partition, so it must not use the index.
+    pub fn retain_in_slot(&self, slot: u16, is_kept: impl FnMut(&[u8]) -> bool) -> Backlog {
+        self.lock(slot).retain_in_slot(slot, is_kept)
+    }
+
+    /// Returns up to `count` keys whose [`Row::expiry_ms`] is before `now_ms`. The caller must put or remove them
+    /// before a search, until none is left.
+    pub fn expired_keys(&self, now_ms: u64, count: usize) -> Vec<Vec<u8>> {
+        let mut keys = Vec::new();
+        for PartitionLock(partition) in &self.partitions {
+            let missing = count - keys.len();
+            keys.extend(partition.lock().expired_keys(now_ms).take(missing).map(<[u8]>::to_vec));
+        }
+        keys
+    }
+
+    /// Returns the documents as they are now. Later changes do not affect the snapshot.
+    pub fn snapshot(&self) -> (Snapshot, Backlog) {
+        let mut parts = Vec::new();
+        let backlogs = self.partitions.iter().map(|partition| partition.0.lock().add_parts(&mut parts));
+        let backlog = backlogs.max().expect("there is a partition");
+        (Snapshot { definition: self.definition.clone(), seed: self.seed, parts }, backlog)
+    }
+
+    /// Inverts or merges some segments. Returns false if no work is left, apart from that of other threads.
+    pub fn work(&self) -> bool {
+        let take = |wanted: fn(&mut Partition) -> Option<Job>| {
+            self.partitions
+                .iter()
+                .find_map(|PartitionLock(partition)| Some((partition, wanted(&mut partition.lock())?)))
+        };
+        // Inversions and merges take turns. Otherwise steady writes would prevent all merges.
+        let mut kinds = [Partition::begin_inversion, Partition::begin_merge];
+        kinds.rotate_left(self.prefers_merge.fetch_not(Ordering::Relaxed).into());
+        let Some((partition, job)) = kinds.into_iter().find_map(take) else { return false };
+        let (Job::Invert(sources) | Job::Merge(sources)) = &job;
+        sources.iter().for_each(|source| _ = source.segment.invert(&self.definition, self.seed));
+        let merged = matches!(job, Job::Merge(_)).then(|| {
+            Segment::merge(
+                &sources.iter().map(|source| (&*source.segment, &source.removed.documents)).collect::<Vec<_>>(),
+            )
+        });
+        partition.lock().end_job(sources, merged);
+        true
+    }
+
+    pub fn statistics(&self) -> Statistics {
+        let mut total = Statistics::default();
+        self.partitions.iter().for_each(|partition| partition.0.lock().add_statistics(&mut total));
+        total
+    }
+}

@@ -1,0 +1,32 @@
+//! Indexes of hashes and JSON documents, with the query language of Redis 8.8. This crate does no I/O, starts no
+//! threads, and knows neither commands nor replies.
+//!
+//! ```text
+//! FT.CREATE --> Definition --> Row of a key --> Index --> Snapshot --+
+//!                   |                                                   +--> search --> Hits
+//!                   +--------> Query -----------------------------------+
+//! ```
+//! An index has its own copy of all that a search reads. So a search needs no lock of a slot.
+
+mod bitmap;
+mod definition;
+mod error;
+mod expression;
+mod geo;
+mod index;
+mod meter;
+mod number;
+mod query;
+mod row;
+mod search;
+mod segment;
+mod text;
+
+pub use definition::{Definition, Field, FieldKind, KeyType, Sorting, TagOptions, TextOptions};
+pub use error::{DefinitionError, ExpressionError, QueryError, RowError};
+pub use expression::{Expression, Scalar};
+pub use index::{Backlog, Index, Snapshot, Statistics};
+pub use query::{Dialect, Query, QueryOptions};
+pub use row::Row;
+pub use search::{Hit, Hits, Order, Scorer, SearchOptions, SortValue};
+pub use text::Language;

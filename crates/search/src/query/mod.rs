@@ -1,0 +1,139 @@
+//! A parsed query. Its parameters are replaced by their values, and its names of fields by their numbers.
+
+mod lexer;
+mod operands;
+mod parser;
+
+use std::ops::Bound;
+
+use crate::definition::{Definition, FieldKind, FieldSet};
+use crate::error::QueryError;
+use crate::geo::Circle;
+use crate::text::{Language, Pattern};
+
+/// The grammar of a query. The dialects 2 to 4 of Redis have the same one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// `|` binds tighter than AND, and `-`, `~` and `@field:` apply to several words. An unknown field has no values.
+    #[default]
+    First,
+    Second,
+}
+
+/// The options of FT.SEARCH that change the meaning of its query.
+#[derive(Clone, Copy, Default)]
+pub struct QueryOptions<'a> {
+    pub dialect: Dialect,
+    /// Names and values.
+    pub parameters: &'a [[&'a [u8]; 2]],
+    /// `None` stands for the language of the index.
+    pub language: Option<Language>,
+    /// VERBATIM: words stand only for themselves.
+    pub is_verbatim: bool,
+    /// NOSTOPWORDS.
+    pub keeps_stop_words: bool,
+    /// SLOP and INORDER. They apply to each AND.
+    pub slop: Option<u32>,
+    pub is_in_order: bool,
+    /// INFIELDS: the names of the text fields in which words count. All fields count if it has none of their names.
+    pub text_fields: &'a [&'a [u8]],
+}
+
+/// It is valid only for the definition with which it was parsed.
+#[derive(Clone, Debug)]
+pub struct Query {
+    pub(crate) root: Node,
+}
+
+impl Query {
+    pub fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Result<Query, QueryError> {
+        Ok(Query { root: parser::parse(text, definition, options)?.unwrap_or(Kind::Nothing.into()) })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub kind: Kind,
+    /// A factor for the score.
+    pub weight: f64,
+}
+
+impl From<Kind> for Node {
+    fn from(kind: Kind) -> Node {
+        Node { kind, weight: 1.0 }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum Kind {
+    All,
+    Nothing,
+    /// A word in these fields. `stems` are further terms that match in `stem_fields`.
+    Word {
+        word: Vec<u8>,
+        fields: FieldSet,
+        stems: Vec<Vec<u8>>,
+        stem_fields: FieldSet,
+    },
+    /// Any word of a pattern.
+    Words {
+        pattern: Pattern,
+        fields: FieldSet,
+    },
+    /// Any tag of the patterns. `field` is an index into the fields of the definition.
+    Tags {
+        field: usize,
+        patterns: Vec<Pattern>,
+    },
+    Range {
+        field: usize,
+        low: Bound<f64>,
+        high: Bound<f64>,
+    },
+    Circle {
+        field: usize,
+        circle: Circle,
+    },
+    Missing {
+        field: usize,
+    },
+    And {
+        children: Vec<Node>,
+        closeness: Closeness,
+        form: AndForm,
+    },
+    Or(Vec<Node>),
+    Not(Box<Node>),
+    /// Matches each document. The child adds to the score, and its words count for the slop.
+    Optional(Box<Node>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AndForm {
+    /// A following operand becomes a further child.
+    Open,
+    /// It has attributes or a field, so a following operand starts a new AND.
+    Sealed,
+    /// It is sealed, and attributes do not change its closeness.
+    Phrase,
+}
+
+/// Where the words of an AND must be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Closeness {
+    /// The number of other words that can be between them. `None` means no limit.
+    pub slop: Option<u32>,
+    pub is_in_order: bool,
+}
+
+impl Closeness {
+    pub const PHRASE: Closeness = Closeness { slop: Some(0), is_in_order: true };
+}
+
+/// Returns the text fields whose options pass a test.
+fn text_fields(definition: &Definition, is_wanted: impl Fn(&crate::Field, &crate::TextOptions) -> bool) -> FieldSet {
+    definition.fields.iter().fold(0, |set, field| match &field.kind {
+        FieldKind::Text(options) if is_wanted(field, options) => set | 1 << options.bit,
+        _ => set,
+    })
+}

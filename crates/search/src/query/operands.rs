@@ -1,0 +1,296 @@
+//! Parses the operands of a query.
+//!
+//! ```text
+//! operand  word | "a phrase" | prefix* | *suffix | *infix* | w'wild*card' | %fuzzy% | $parameter | ismissing(@field)
+//!          | @field:{tag | tag} | @field:[low (high] | @field:[number] | @field>=number | @field:[longitude latitude radius unit]
+//! ```
+
+use std::ops::Bound;
+
+use super::lexer::{Term, Token};
+use super::parser::{Parsed, Parser};
+use super::{AndForm, Closeness, Dialect, Kind, Node, text_fields};
+use crate::definition::{FieldKind, FieldSet};
+use crate::error::QueryError;
+use crate::geo::Circle;
+use crate::number::parse_number;
+use crate::text::{Pattern, can_be_escaped, for_each_word, to_lower_case, unescape};
+
+const FUZZY_DISTANCE_MAX: usize = 3;
+/// The time to compare a wildcard or a fuzzy word with each term grows with its length.
+const PATTERN_BYTES_MAX: usize = 256;
+
+impl<'a> Parser<'a> {
+    fn parameter(&self, name: &[u8]) -> Result<&'a [u8], QueryError> {
+        self.parameters.get(name).copied().ok_or_else(|| QueryError::UnknownParameter(name.into()))
+    }
+
+    /// Counts the term as an operand.
+    fn text_of(&mut self, term: Term<'_>) -> Result<Vec<u8>, QueryError> {
+        let text = match term {
+            Term::Word(text) | Term::Number(text) | Term::Quoted(text) => text,
+            Term::Parameter(name) => self.parameter(name)?,
+        };
+        self.count_operand(text.len()).map(|()| unescape(text, can_be_escaped))
+    }
+
+    /// Takes a term, and returns its text.
+    pub fn take_text(&mut self, expected: &'static str) -> Result<Vec<u8>, QueryError> {
+        let Token::Term(term) = self.lexer.token else { return Err(self.unexpected(expected)) };
+        self.lexer.advance();
+        self.text_of(term)
+    }
+
+    /// Returns the index of a field that can match. In the first dialect, an unknown field is no error.
+    pub fn find_field(&self, offset: usize, name: &[u8], expected: &'static str) -> Result<Option<usize>, QueryError> {
+        let (fields, name) = (&self.definition.fields, &unescape(name, can_be_escaped)[..]);
+        match self.definition.find_field(name) {
+            Some(index) if fields[index].kind.name() == expected => {
+                Ok(Some(index).filter(|_| fields[index].is_indexed))
+            }
+            _ if self.options.dialect == Dialect::First => Ok(None),
+            Some(_) => Err(QueryError::WrongField { offset, name: name.into(), expected }),
+            None => Err(QueryError::UnknownField { offset, name: name.into() }),
+        }
+    }
+
+    /// Takes a token with `*`, or a wildcard. Returns `None` for another token.
+    fn take_pattern(&mut self, normalize: fn(&[u8]) -> Vec<u8>) -> Result<Option<Pattern>, QueryError> {
+        let pattern = match self.lexer.token {
+            Token::Affix { term, is_open_at_start, is_open_at_end } => {
+                let text = normalize(&self.text_of(term)?);
+                match (is_open_at_start, is_open_at_end) {
+                    (true, true) => Pattern::Infix(text),
+                    (true, false) => Pattern::Suffix(text),
+                    (false, _) => Pattern::Prefix(text),
+                }
+            }
+            Token::Wildcard(text) => {
+                let text = short(text.strip_prefix(b"$").map_or(Ok(text), |name| self.parameter(name))?)?;
+                self.count_operand(text.len())?;
+                Pattern::wildcard(&normalize(text))
+            }
+            _ => return Ok(None),
+        };
+        self.lexer.advance();
+        Ok(Some(pattern))
+    }
+
+    // ---- text ---------------------------------------------------------------------------------------------------
+
+    pub fn operand(&mut self) -> Parsed {
+        if let Some(pattern) = self.take_pattern(to_lower_case)? {
+            return Ok(Some(Kind::Words { pattern, fields: self.fields }.into()));
+        }
+        let mut ahead = self.lexer;
+        ahead.advance();
+        match self.lexer.token {
+            Token::Sign(b'%') => self.fuzzy_word(),
+            Token::Term(Term::Quoted(text)) => self.phrase(text),
+            Token::Term(Term::Word(b"ismissing")) if ahead.token == Token::Sign(b'(') => self.missing(),
+            Token::Term(Term::Word(_) | Term::Number(_)) if self.options.dialect == Dialect::First => self.word_list(),
+            _ => self.take_word(),
+        }
+    }
+
+    fn take_word(&mut self) -> Parsed {
+        let token = self.lexer.token;
+        let word = to_lower_case(&self.take_text("a word, a field or a parenthesis")?);
+        Ok(match token {
+            Token::Term(Term::Word(_)) if !self.options.keeps_stop_words && self.definition.is_stop_word(&word) => None,
+            Token::Term(Term::Number(_)) => Some(self.exact_word(word)),
+            _ => Some(self.word_with_stems(word)),
+        })
+    }
+
+    /// In the first dialect, words that follow each other bind tighter than any operator. A stop word ends them, and so
+    /// does a number after the second word.
+    fn word_list(&mut self) -> Parsed {
+        let mut list = self.take_word()?;
+        while let (Some(_), Token::Term(Term::Word(_)))
+        | (Some(Node { kind: Kind::Word { .. }, .. }), Token::Term(Term::Number(_))) = (&list, self.lexer.token)
+        {
+            let before = self.lexer;
+            let word @ Some(_) = self.take_word()? else {
+                self.lexer = before;
+                break;
+            };
+            list = self.both(list, word);
+        }
+        Ok(list)
+    }
+
+    fn exact_word(&self, word: Vec<u8>) -> Node {
+        Kind::Word { word, fields: self.fields, stems: Vec::new(), stem_fields: 0 }.into()
+    }
+
+    /// A word also stands for the words with its stem, and for the stem itself.
+    fn word_with_stems(&self, word: Vec<u8>) -> Node {
+        let stem_fields = match self.fields {
+            _ if self.options.is_verbatim => 0,
+            FieldSet::MAX => FieldSet::MAX,
+            fields => fields & text_fields(self.definition, |_, options| options.stems),
+        };
+        let Some(marked) = self.stemmer.marked_stem(&word).filter(|_| stem_fields != 0) else {
+            return self.exact_word(word);
+        };
+        let plain = Some(marked[1..].to_vec()).filter(|stem| *stem != word);
+        Kind::Word { word, fields: self.fields, stems: [marked].into_iter().chain(plain).collect(), stem_fields }.into()
+    }
+
+    /// Leaves out stop words, as the index does.
+    fn phrase(&mut self, text: &[u8]) -> Parsed {
+        let offset = self.lexer.start;
+        self.lexer.advance();
+        self.count_operand(0)?;
+        if text.is_empty() {
+            let has_option = self.fields == FieldSet::MAX
+                || self.fields & text_fields(self.definition, |field, _| field.indexes_empty) != 0;
+            return has_option
+                .then(|| Some(self.exact_word(Vec::new())))
+                .ok_or(QueryError::MissingOption { offset, option: "INDEXEMPTY" });
+        }
+        let (mut children, mut counted) = (Vec::new(), Ok(()));
+        for_each_word(text, &mut Vec::new(), |word| {
+            counted = counted.clone().and_then(|()| self.count_operand(word.len()));
+            if counted.is_ok() && !self.definition.is_stop_word(word) {
+                children.push(self.exact_word(word.to_vec()));
+            }
+        });
+        counted?;
+        Ok(Some(
+            if children.is_empty() {
+                Kind::Nothing
+            } else {
+                Kind::And { children, closeness: Closeness::PHRASE, form: AndForm::Phrase }
+            }
+            .into(),
+        ))
+    }
+
+    fn fuzzy_word(&mut self) -> Parsed {
+        let distance = (0..FUZZY_DISTANCE_MAX).take_while(|_| self.skip(b'%')).count();
+        let word = to_lower_case(short(&self.take_text("a word after one to three %")?)?);
+        (0..distance).try_for_each(|_| self.expect(b'%', "as many % as before the word"))?;
+        Ok(Some(Kind::Words { pattern: Pattern::fuzzy(&word, distance), fields: self.fields }.into()))
+    }
+
+    // ---- other fields -------------------------------------------------------------------------------------------
+
+    fn missing(&mut self) -> Parsed {
+        self.take_text("ismissing")?;
+        self.expect(b'(', "a parenthesis")?;
+        let (offset, Token::Field(name)) = (self.lexer.start, self.lexer.token) else {
+            return Err(self.unexpected("a field"));
+        };
+        self.lexer.advance();
+        self.expect(b')', "a closing parenthesis")?;
+        match self.definition.find_field(&unescape(name, can_be_escaped)) {
+            Some(field) if self.definition.fields[field].indexes_missing => Ok(Some(Kind::Missing { field }.into())),
+            Some(_) => Err(QueryError::MissingOption { offset, option: "INDEXMISSING" }),
+            None => Err(QueryError::UnknownField { offset, name: name.into() }),
+        }
+    }
+
+    /// Parses the list after `{`. The words of one tag get one space between them.
+    pub fn tags(&mut self, offset: usize, name: &[u8]) -> Result<Node, QueryError> {
+        let (index, mut patterns) = (self.find_field(offset, name, "TAG")?, Vec::new());
+        let field = index.map(|index| &self.definition.fields[index]);
+        let is_case_sensitive =
+            field.is_some_and(|field| matches!(&field.kind, FieldKind::Tag(options) if options.is_case_sensitive));
+        let normalize = if is_case_sensitive { <[u8]>::to_vec } else { to_lower_case };
+        while patterns.is_empty() || self.skip(b'|') {
+            if let Some(pattern) = self.take_pattern(normalize)? {
+                patterns.push(pattern);
+                continue;
+            }
+            let mut words = vec![self.take_text("a tag")?];
+            while let Token::Term(_) = self.lexer.token {
+                words.push(self.take_text("a word")?);
+            }
+            let tag = normalize(&words.join(&b' '));
+            if tag.is_empty() && field.is_some_and(|field| !field.indexes_empty) {
+                return Err(QueryError::MissingOption { offset, option: "INDEXEMPTY" });
+            }
+            patterns.push(Pattern::Exact(tag));
+        }
+        self.expect(b'}', "| or }")?;
+        Ok(index.map_or(Kind::Nothing, |field| Kind::Tags { field, patterns }).into())
+    }
+
+    fn number(&mut self) -> Result<f64, QueryError> {
+        let is_negative = std::iter::from_fn(|| self.skip(b'-').then_some(())).count() % 2 == 1;
+        let (offset, text) = (self.lexer.start, self.take_text("a number")?);
+        let number = parse_number(&text).ok_or_else(|| QueryError::InvalidValue {
+            offset,
+            value: text[..].into(),
+            expected: "a number",
+        })?;
+        Ok(if is_negative { -number } else { number })
+    }
+
+    fn bound(&mut self) -> Result<(Bound<f64>, f64), QueryError> {
+        let is_excluded = self.skip(b'(');
+        self.number()
+            .map(|number| (if is_excluded { Bound::Excluded(number) } else { Bound::Included(number) }, number))
+    }
+
+    fn range(&self, offset: usize, name: &[u8], low: Bound<f64>, high: Bound<f64>) -> Result<Node, QueryError> {
+        Ok(self
+            .find_field(offset, name, "NUMERIC")?
+            .map_or(Kind::Nothing, |field| Kind::Range { field, low, high })
+            .into())
+    }
+
+    pub fn comparison(&mut self, offset: usize, name: &[u8], comparison: &str) -> Result<Node, QueryError> {
+        let number = self.number()?;
+        let bound = if comparison.ends_with('=') { Bound::Included(number) } else { Bound::Excluded(number) };
+        match comparison {
+            "==" => self.range(offset, name, bound, bound),
+            "!=" => Ok(Kind::Not(Box::new(self.range(offset, name, bound, bound)?)).into()),
+            "<" | "<=" => self.range(offset, name, Bound::Unbounded, bound),
+            _ => self.range(offset, name, bound, Bound::Unbounded),
+        }
+    }
+
+    /// Parses the numbers after `[`.
+    pub fn range_or_circle(&mut self, offset: usize, name: &[u8]) -> Result<Node, QueryError> {
+        let invalid =
+            |value: String, expected| QueryError::InvalidValue { offset, value: value.as_bytes().into(), expected };
+        let (low, first) = self.bound()?;
+        if matches!(low, Bound::Included(_)) && self.skip(b']') {
+            return self.range(offset, name, low, low);
+        }
+        let (high, second) = self.bound()?;
+        if self.skip(b']') {
+            let is_valid = first <= second;
+            return if is_valid {
+                self.range(offset, name, low, high)
+            } else {
+                Err(invalid(format!("{first} {second}"), "the lower bound first"))
+            };
+        }
+        let (radius, unit) = (self.number()?, self.take_text("the unit of the radius")?);
+        self.expect(b']', "]")?;
+        let unit_m = match &unit.to_ascii_lowercase()[..] {
+            b"m" => 1.0,
+            b"km" => 1000.0,
+            b"ft" => 0.3048,
+            b"mi" => 1609.34,
+            _ => return Err(invalid(String::from_utf8_lossy(&unit).into_owned(), "the unit m, km, ft or mi")),
+        };
+        if first.abs() > 180.0 || second.abs() > 90.0 || radius <= 0.0 {
+            return Err(invalid(format!("{first} {second} {radius}"), "a longitude, a latitude and a radius above 0"));
+        }
+        let circle = Circle { longitude: first, latitude: second, radius_m: radius * unit_m };
+        Ok(self.find_field(offset, name, "GEO")?.map_or(Kind::Nothing, |field| Kind::Circle { field, circle }).into())
+    }
+}
+
+fn short(pattern: &[u8]) -> Result<&[u8], QueryError> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        Err(QueryError::TooMany(PATTERN_BYTES_MAX, "bytes in a wildcard or a fuzzy word"))
+    } else {
+        Ok(pattern)
+    }
+}

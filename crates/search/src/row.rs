@@ -1,0 +1,137 @@
+//! A *row* has the values of one key that an index needs. They are checked, but not yet split into words.
+//!
+//! ```text
+//! values  the language, in one byte; for each field of the definition: 0 if it is missing, or 1, its values, and 0
+//! value   its length plus 1, as a varint; its bytes. A number or a place has the 8 bytes of a float
+//! ```
+
+use cairn_json::{Limits, Path, Value, View};
+
+use crate::definition::{Definition, FieldKind};
+use crate::error::RowError;
+use crate::geo;
+use crate::number::parse_number;
+use crate::segment::{take_varint, write_varint};
+use crate::text::Language;
+
+/// Limit for the values of one key. Inverting them can need 20 times as much memory for a moment.
+const BYTES_MAX: usize = 64 << 20;
+
+/// Reading a key replaces the content, and reuses the memory.
+#[derive(Default)]
+pub struct Row {
+    pub(crate) values: Vec<u8>,
+    pub(crate) score: f32,
+    /// The number of fields of its definition. 0 unless the last reading has succeeded.
+    pub(crate) field_count: usize,
+    /// The Unix time in milliseconds at which the key, or one of these values, expires. The caller sets it.
+    pub expiry_ms: Option<u64>,
+}
+
+impl Row {
+    /// `get` returns the value of a field of the hash.
+    pub fn read_hash<V: AsRef<[u8]>>(
+        &mut self,
+        definition: &Definition,
+        mut get: impl FnMut(&[u8]) -> Option<V>,
+    ) -> Result<(), RowError> {
+        let language = definition.language_field.as_ref().and_then(|name| Language::parse(get(name)?.as_ref()));
+        let score = definition.score_field.as_ref().and_then(|name| parse_number(get(name)?.as_ref()));
+        self.begin(definition, language, score);
+        for (index, field) in definition.fields.iter().enumerate() {
+            if let Some(value) = get(&field.identifier) {
+                self.values.push(1);
+                self.push_text(index, &field.kind, value.as_ref())?;
+            }
+            self.values.push(0);
+        }
+        self.field_count = definition.fields.len();
+        Ok(())
+    }
+
+    pub fn read_json(&mut self, definition: &Definition, root: Value<'_>) -> Result<(), RowError> {
+        let select = |path: &[u8]| Path::parse(path, &Limits::CLIENT)?.select(root, &Limits::CLIENT);
+        let first = |path: &Option<Vec<u8>>| select(path.as_ref()?).ok()?.first().copied();
+        let language = first(&definition.language_field).and_then(|value| Language::parse(value.as_string()?));
+        self.begin(
+            definition,
+            language,
+            first(&definition.score_field).and_then(|value| Some(value.as_number()?.to_f64())),
+        );
+        for (index, field) in definition.fields.iter().enumerate() {
+            let values = select(&field.identifier).map_err(|error| RowError::Path { field: index, error })?;
+            self.values.extend((!values.is_empty()).then_some(1));
+            let mut push = |value| self.push_json(index, &field.kind, value);
+            match values[..] {
+                [only] if let Some(array) = only.as_array() => array.values().try_for_each(&mut push)?,
+                _ => values.into_iter().try_for_each(&mut push)?,
+            }
+            self.values.push(0);
+        }
+        self.field_count = definition.fields.len();
+        Ok(())
+    }
+
+    fn begin(&mut self, definition: &Definition, language: Option<Language>, score: Option<f64>) {
+        self.values.clear();
+        self.values.push(language.unwrap_or(definition.language).0);
+        self.score = score.map(|score| score as f32).filter(|score| score.is_finite()).unwrap_or(definition.score);
+        (self.field_count, self.expiry_ms) = (0, None);
+    }
+
+    fn push(&mut self, field: usize, bytes: &[u8]) -> Result<(), RowError> {
+        if self.values.len() + bytes.len() > BYTES_MAX {
+            return Err(RowError::TooLarge { field });
+        }
+        write_varint(&mut self.values, bytes.len() as u32 + 1);
+        self.values.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn push_text(&mut self, field: usize, kind: &FieldKind, text: &[u8]) -> Result<(), RowError> {
+        let number = match kind {
+            FieldKind::Text(_) | FieldKind::Tag(_) => return self.push(field, text),
+            FieldKind::Numeric => {
+                parse_number(text).ok_or_else(|| RowError::InvalidNumber { field, value: text.into() })
+            }
+            FieldKind::Geo => geo::parse_code(text).ok_or_else(|| RowError::InvalidPlace { field, value: text.into() }),
+        };
+        self.push(field, &number?.to_le_bytes())
+    }
+
+    fn push_json(&mut self, field: usize, kind: &FieldKind, value: Value<'_>) -> Result<(), RowError> {
+        match (kind, value.view()) {
+            (_, View::Null) => Ok(()),
+            (FieldKind::Numeric, View::Number(number)) => self.push(field, &number.to_f64().to_le_bytes()),
+            (FieldKind::Numeric, _) => Err(RowError::WrongType { field, expected: "a number" }),
+            (FieldKind::Tag(_), View::Bool(flag)) => self.push(field, if flag { b"true" } else { b"false" }),
+            (_, View::String(text)) => self.push_text(field, kind, text),
+            _ => Err(RowError::WrongType { field, expected: "a string" }),
+        }
+    }
+}
+
+/// Reads the fields of a row, one after the other.
+pub(crate) struct RowReader<'a>(&'a [u8]);
+
+impl<'a> RowReader<'a> {
+    pub fn new(values: &'a [u8]) -> (Language, RowReader<'a>) {
+        (Language(values[0]), RowReader(&values[1..]))
+    }
+
+    /// Returns the values of the next field, or `None` if it is missing.
+    pub fn take_field(&mut self) -> Option<impl Iterator<Item = &'a [u8]> + Clone + use<'a>> {
+        let take_value = |bytes: &mut &'a [u8]| {
+            let length = take_varint(bytes).checked_sub(1)?;
+            bytes.split_off(..length as usize)
+        };
+        let mut start = (take_varint(&mut self.0) == 1).then_some(self.0)?;
+        while take_value(&mut self.0).is_some() {}
+        Some(std::iter::from_fn(move || take_value(&mut start)).fuse())
+    }
+}
+
+/// Decodes the value of a number or a place.
+pub(crate) fn number(value: &[u8]) -> f64 {
+    f64::from_le_bytes(value.try_into().expect("a float has 8 bytes"))
+}

@@ -1,0 +1,142 @@
+//! Tests the positions of words, for phrases and for the options SLOP and INORDER.
+//!
+//! As in Redis, the positions of a document run on from one text field to the next, and a posting has those of all fields.
+
+use smallvec::SmallVec;
+
+use super::plan::{Step, StepKind};
+use super::select::Selector;
+use super::set::Set;
+use crate::error::QueryError;
+use crate::meter::Meter;
+use crate::query::Closeness;
+
+/// Positions are collected for this many documents at a time.
+const DOCUMENTS_PER_ROUND: usize = 8192;
+/// Limit for the positions of one round. A query can repeat a word that a large document has millions of times.
+const POSITIONS_MAX: usize = 1 << 25;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Occurrence {
+    document: u32,
+    position: u32,
+}
+
+/// Removes the documents in which the words of the children are too far apart. Each document matches all children.
+pub fn retain_close(
+    selector: Selector<'_, '_>,
+    children: &[Step<'_>],
+    closeness: Closeness,
+    found: &mut Set,
+) -> Result<(), QueryError> {
+    let (mut kept, mut of_children) = (Vec::new(), vec![Vec::new(); children.len()]);
+    let (meter, slop) = (&selector.context.meter, closeness.slop.unwrap_or(u32::MAX).into());
+    let are_close = if closeness.is_in_order { are_in_order } else { are_near };
+    for documents in found.list().chunks(DOCUMENTS_PER_ROUND) {
+        let mut room = POSITIONS_MAX;
+        for (child, occurrences) in children.iter().zip(&mut of_children) {
+            occurrences.clear();
+            add_occurrences(selector, child, documents, occurrences, room)?;
+            meter.spend(occurrences.len())?;
+            occurrences.sort();
+            room -= occurrences.len();
+        }
+        let mut rests: Vec<&[Occurrence]> = of_children.iter().map(Vec::as_slice).collect();
+        for &document in documents {
+            meter.spend(rests.len())?;
+            let mut lists = SmallVec::<[&[Occurrence]; 8]>::new();
+            for rest in &mut rests {
+                let own = rest.split_off(..rest.iter().take_while(|one| one.document == document).count());
+                // A child without positions, such as a tag, can be anywhere.
+                lists.extend(own.filter(|own| !own.is_empty()));
+            }
+            if lists.len() < 2 || are_close(&mut lists, slop, meter)? {
+                kept.push(document);
+            }
+        }
+    }
+    *found = Set::Sparse(kept);
+    Ok(())
+}
+
+/// Appends the words of `step` in documents that match it. Fails if `out` gets longer than `room`.
+fn add_occurrences(
+    selector: Selector<'_, '_>,
+    step: &Step<'_>,
+    documents: &[u32],
+    out: &mut Vec<Occurrence>,
+    room: usize,
+) -> Result<(), QueryError> {
+    let children = match &step.kind {
+        StepKind::Terms(terms) => {
+            for list in terms.lists(selector.index) {
+                selector.context.meter.spend(list.postings.len())?;
+                let is_in_fields = selector.field_test(terms, list);
+                list.postings.for_each_of(documents, |index, posting| {
+                    if is_in_fields(posting.field_set()) && out.len() <= room {
+                        out.extend(
+                            posting
+                                .decode()
+                                .positions()
+                                .map(|position| Occurrence { document: documents[index], position }),
+                        );
+                    }
+                });
+            }
+            return if out.len() > room {
+                Err(QueryError::TooMany(POSITIONS_MAX, "positions of words to compare"))
+            } else {
+                Ok(())
+            };
+        }
+        StepKind::And(children, _) => {
+            return children.iter().try_for_each(|child| add_occurrences(selector, child, documents, out, room));
+        }
+        StepKind::Or(children) => children,
+        StepKind::Optional(child) => std::slice::from_ref(&**child),
+        StepKind::All
+        | StepKind::Range { .. }
+        | StepKind::Circle { .. }
+        | StepKind::Missing { .. }
+        | StepKind::Not(_) => return Ok(()),
+    };
+    children
+        .iter()
+        .try_for_each(|child| add_occurrences(selector, child, &selector.select_of(child, documents)?, out, room))
+}
+
+/// Returns true if each list has a position after that of the list before, with at most `slop` other words in all.
+fn are_in_order(lists: &mut [&[Occurrence]], slop: u64, meter: &Meter<'_>) -> Result<bool, QueryError> {
+    let (firsts, others) = lists.split_first_mut().expect("there are lists");
+    for first in *firsts {
+        meter.spend(others.len())?;
+        let mut last = first.position;
+        for list in others.iter_mut() {
+            *list = &list[list.iter().take_while(|one| one.position <= last).count()..];
+            let Some(next) = list.first() else { return Ok(false) };
+            last = next.position;
+        }
+        if u64::from(last - first.position) <= slop + others.len() as u64 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns true if one position of each list is in a window with `slop` other words. As in Redis, lists can share a
+/// position, but not all of them.
+fn are_near(lists: &mut [&[Occurrence]], slop: u64, meter: &Meter<'_>) -> Result<bool, QueryError> {
+    let (count, mut highest) = (lists.len(), lists.iter().map(|list| list[0].position).max().unwrap_or(0));
+    loop {
+        meter.spend(count)?;
+        // Among lists at the same position, advance the one with the nearest next position.
+        let next_of = |list: &[Occurrence]| list.get(1).map_or(u32::MAX, |next| next.position);
+        let lowest = lists.iter_mut().min_by_key(|list| (list[0].position, next_of(list))).expect("there are lists");
+        if (1..slop + count as u64).contains(&u64::from(highest - lowest[0].position)) {
+            return Ok(true);
+        }
+        *lowest = &lowest[1..];
+        let Some(next) = lowest.first() else { return Ok(false) };
+        highest = highest.max(next.position);
+    }
+}

@@ -1,0 +1,184 @@
+//! Runs a query on a snapshot: counts all matches, and returns the first ones of an order.
+
+mod best;
+mod closeness;
+mod order;
+mod plan;
+mod score;
+mod select;
+mod set;
+
+use self::best::Best;
+use self::order::{Candidate, compare, first_by_field};
+pub use self::order::{Order, SortValue};
+use self::plan::{Planner, Step};
+use self::score::Bm25;
+use self::select::Selector;
+use crate::error::QueryError;
+use crate::index::{SegmentVersion, Snapshot};
+use crate::meter::Meter;
+use crate::query::Query;
+use crate::segment::Inverted;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Scorer {
+    /// BM25STD, times the score of the document.
+    #[default]
+    Bm25,
+    /// The same, divided by the highest score among all matches.
+    Normalized,
+    /// The hyperbolic tangent of the same, after a division by this number.
+    Tangent(f64),
+    /// Only the score of the document.
+    Document,
+}
+
+/// Gets the slot and the key of a match. Returns false to leave it out, also from the total.
+pub type KeyFilter<'a> = &'a dyn Fn(u16, &[u8]) -> bool;
+
+#[derive(Clone, Copy)]
+pub struct SearchOptions<'a> {
+    pub order: Order,
+    /// The number of hits. With 0, the search only counts.
+    pub count: usize,
+    /// Without a scorer, each score is 0.
+    pub scorer: Option<Scorer>,
+    pub filter: Option<KeyFilter<'a>>,
+    /// If it returns true, the search fails. The longest step between two calls reads or inverts one segment.
+    pub must_stop: &'a dyn Fn() -> bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Hit<'s> {
+    pub key: &'s [u8],
+    pub score: f64,
+    pub sort_value: SortValue<'s>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Hits<'s> {
+    /// The number of all matches.
+    pub total: usize,
+    pub hits: Vec<Hit<'s>>,
+}
+
+struct SegmentView<'s> {
+    part: &'s SegmentVersion,
+    inverted: &'s Inverted,
+}
+
+struct Context<'c, 's> {
+    segments: Vec<SegmentView<'s>>,
+    meter: Meter<'c>,
+}
+
+/// A query that can score documents.
+struct Scoring<'p, 's> {
+    root: &'p Step<'s>,
+    bm25: Bm25,
+    scorer: Scorer,
+}
+
+impl Scoring<'_, '_> {
+    /// The documents must ascend and match.
+    fn scores(&self, selector: Selector<'_, '_>, documents: &[u32]) -> Result<Vec<f64>, QueryError> {
+        let mut scores = vec![if self.scorer == Scorer::Document { 1.0 } else { 0.0 }; documents.len()];
+        if self.scorer != Scorer::Document {
+            self.bm25.add(selector, self.root, 1.0, documents, &mut scores)?;
+        }
+        let segment = &selector.segment().part.segment;
+        for (score, document) in scores.iter_mut().zip(documents) {
+            *score *= f64::from(segment.score(*document));
+            // Huge weights can give infinity times 0. Adding 0 turns -0 into 0.
+            *score = if score.is_nan() { 0.0 } else { *score + 0.0 };
+        }
+        Ok(scores)
+    }
+
+    fn add_scores(&self, context: &Context<'_, '_>, candidates: &mut [Candidate<'_>]) -> Result<(), QueryError> {
+        let mut by_address: Vec<&mut Candidate<'_>> = candidates.iter_mut().collect();
+        by_address.sort_unstable_by_key(|candidate| (candidate.segment, candidate.document));
+        for group in by_address.chunk_by_mut(|one, other| one.segment == other.segment) {
+            let documents: Vec<u32> = group.iter().map(|candidate| candidate.document).collect();
+            let scores = self.scores(Selector { context, index: group[0].segment }, &documents)?;
+            group.iter_mut().zip(scores).for_each(|(candidate, score)| candidate.score = score);
+        }
+        Ok(())
+    }
+}
+
+impl Snapshot {
+    /// The query must have been parsed with the definition of the index.
+    pub fn search(&self, query: &Query, options: &SearchOptions<'_>) -> Result<Hits<'_>, QueryError> {
+        let mut context =
+            Context { segments: Vec::with_capacity(self.parts.len()), meter: Meter::new(options.must_stop) };
+        for part in &self.parts {
+            context.meter.spend(part.segment.raw_bytes())?;
+            context.segments.push(SegmentView { part, inverted: part.segment.invert(&self.definition, self.seed) });
+        }
+        let scorer = options.scorer.filter(|_| options.count > 0);
+        let root = Planner::new(&context, scorer.is_some_and(|scorer| scorer != Scorer::Document)).plan(&query.root)?;
+        let scoring = scorer.filter(|scorer| *scorer == Scorer::Document || root.has_scores()).map(|scorer| {
+            let total_length = context.segments.iter().map(|view| view.part.live_length(view.inverted)).sum();
+            Scoring { root: &root, bm25: Bm25::new(self.document_count(), total_length), scorer }
+        });
+        let scores_all =
+            scoring.as_ref().filter(|scoring| options.order == Order::Score || scoring.scorer == Scorer::Normalized);
+        let mut best = Best::new(options.count.max(1), |one: &Candidate<'_>, other: &Candidate<'_>| {
+            compare(options.order, one, other)
+        });
+        let (mut total, mut highest) = (0, 0.0_f64);
+        for (index, view) in context.segments.iter().enumerate() {
+            let (selector, segment) = (Selector { context: &context, index }, &view.part.segment);
+            let mut matches = selector.select(&root, None)?;
+            matches.subtract_bitmap(&view.part.removed.documents);
+            if let Some(filter) = options.filter {
+                matches.retain(|document| filter(segment.slot(document), segment.key(document)));
+            }
+            total += matches.count();
+            if options.count == 0 {
+                continue;
+            }
+            let candidate =
+                |document, score, value| Candidate { score, value, id: segment.id(document), segment: index, document };
+            if let Some(scoring) = scores_all {
+                let documents = matches.list();
+                for (score, document) in scoring.scores(selector, &documents)?.into_iter().zip(&*documents) {
+                    highest = highest.max(score);
+                    if options.order == Order::Score && best.bound().is_none_or(|bound| score >= bound.score) {
+                        best.offer(candidate(*document, score, SortValue::Missing));
+                    }
+                }
+            }
+            if let Order::Field { field, is_descending } = options.order {
+                let first = first_by_field(
+                    &self.definition.fields[field].kind,
+                    &view.inverted.fields[field],
+                    &matches,
+                    is_descending,
+                    options.count,
+                );
+                first.into_iter().for_each(|(document, value)| best.offer(candidate(document, 0.0, value)));
+            } else if options.order == Order::Age || scoring.is_none() {
+                matches
+                    .first(options.count)
+                    .iter()
+                    .for_each(|document| best.offer(candidate(*document, 0.0, SortValue::Missing)));
+            }
+        }
+        let mut candidates = best.finish();
+        if let Some(scoring) = scoring.as_ref().filter(|_| options.order != Order::Score) {
+            scoring.add_scores(&context, &mut candidates)?;
+        }
+        let hit = |Candidate { score, value, segment, document, .. }| Hit {
+            key: self.parts[segment].segment.key(document),
+            score: match scorer {
+                Some(Scorer::Normalized) if highest > 0.0 => score / highest,
+                Some(Scorer::Tangent(divisor)) => (score / divisor).tanh(),
+                _ => score,
+            },
+            sort_value: value,
+        };
+        Ok(Hits { total, hits: candidates.into_iter().map(hit).collect() })
+    }
+}

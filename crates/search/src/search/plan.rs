@@ -1,0 +1,218 @@
+//! A *plan* is a query whose terms were looked up in each segment.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::Context;
+use crate::definition::FieldSet;
+use crate::error::QueryError;
+use crate::geo::Circle;
+use crate::query::{Closeness, Kind, Node};
+use crate::segment::{Postings, Terms};
+use crate::text::{Pattern, STEM_MARK};
+
+/// Limit for the terms of a query, with stems and the words of patterns.
+const TERMS_MAX: usize = 400_000;
+/// Limit for the lists of all terms in all segments. Each needs 40 bytes.
+const LISTS_MAX: usize = 4 << 20;
+
+pub struct Step<'s> {
+    pub kind: StepKind<'s>,
+    pub weight: f64,
+}
+
+pub enum StepKind<'s> {
+    All,
+    Terms(TermsStep<'s>),
+    Range { field: usize, low: Bound<f64>, high: Bound<f64> },
+    Circle { field: usize, circle: Circle },
+    Missing { field: usize },
+    And(Vec<Step<'s>>, Closeness),
+    Or(Vec<Step<'s>>),
+    Not(Box<Step<'s>>),
+    Optional(Box<Step<'s>>),
+}
+
+/// Matches the documents that have any of some terms.
+#[derive(Default)]
+pub struct TermsStep<'s> {
+    pub terms: Vec<Term>,
+    /// Sorted by segment.
+    lists: Vec<List<'s>>,
+    /// True for the terms of one pattern. Only the best one counts for the score.
+    pub is_expansion: bool,
+}
+
+pub struct Term {
+    /// [`FieldSet::MAX`] for a tag.
+    pub fields: FieldSet,
+    pub weight: f64,
+    /// The number of documents that have the term, in any field. 0 if the search needs no scores.
+    pub document_count: usize,
+}
+
+/// The postings of a term in one segment.
+pub struct List<'s> {
+    segment: usize,
+    /// An index into [`TermsStep::terms`].
+    pub term: usize,
+    pub postings: Postings<'s>,
+}
+
+impl<'s> TermsStep<'s> {
+    pub fn lists(&self, segment: usize) -> &[List<'s>] {
+        let start = self.lists.partition_point(|list| list.segment < segment);
+        &self.lists[start..start + self.lists[start..].partition_point(|list| list.segment == segment)]
+    }
+}
+
+impl Step<'_> {
+    /// Returns false if each document gets the score 0.
+    pub fn has_scores(&self) -> bool {
+        match &self.kind {
+            StepKind::All | StepKind::Terms(_) => true,
+            StepKind::And(children, _) | StepKind::Or(children) => children.iter().any(Step::has_scores),
+            StepKind::Optional(child) => child.has_scores(),
+            StepKind::Range { .. } | StepKind::Circle { .. } | StepKind::Missing { .. } | StepKind::Not(_) => false,
+        }
+    }
+}
+
+pub struct Planner<'c, 's> {
+    context: &'c Context<'c, 's>,
+    needs_scores: bool,
+    term_count: usize,
+    list_count: usize,
+}
+
+impl<'c, 's> Planner<'c, 's> {
+    pub fn new(context: &'c Context<'c, 's>, needs_scores: bool) -> Planner<'c, 's> {
+        Planner { context, needs_scores, term_count: 0, list_count: 0 }
+    }
+
+    pub fn plan(&mut self, node: &Node) -> Result<Step<'s>, QueryError> {
+        let mut weight = node.weight;
+        let kind = match &node.kind {
+            Kind::All => StepKind::All,
+            Kind::Nothing => StepKind::Or(Vec::new()),
+            // As in Redis, the weight of a word does not apply to its stems.
+            Kind::Word { word, fields, stems, stem_fields } => {
+                let mut step = TermsStep::default();
+                self.add_exact(&mut step, None, word, *fields, std::mem::replace(&mut weight, 1.0))?;
+                stems.iter().try_for_each(|stem| self.add_exact(&mut step, None, stem, *stem_fields, 1.0))?;
+                self.finish(step)?
+            }
+            Kind::Words { pattern, fields } => self.expand(None, pattern, *fields)?,
+            Kind::Tags { field, patterns } => {
+                let (mut exact, mut children) = (TermsStep::default(), Vec::new());
+                for pattern in patterns {
+                    match pattern {
+                        Pattern::Exact(tag) => self.add_exact(&mut exact, Some(*field), tag, FieldSet::MAX, 1.0)?,
+                        _ => children.push(self.expand(Some(*field), pattern, FieldSet::MAX)?),
+                    }
+                }
+                children.push(self.finish(exact)?);
+                match children.len() {
+                    1 => children.remove(0),
+                    _ => StepKind::Or(children.into_iter().map(|kind| Step { kind, weight: 1.0 }).collect()),
+                }
+            }
+            &Kind::Range { field, low, high } => StepKind::Range { field, low, high },
+            &Kind::Circle { field, circle } => StepKind::Circle { field, circle },
+            &Kind::Missing { field } => StepKind::Missing { field },
+            Kind::And { children, closeness, .. } => StepKind::And(self.plan_all(children)?, *closeness),
+            Kind::Or(children) => StepKind::Or(self.plan_all(children)?),
+            Kind::Not(child) => StepKind::Not(Box::new(self.plan(child)?)),
+            Kind::Optional(child) => StepKind::Optional(Box::new(self.plan(child)?)),
+        };
+        Ok(Step { kind, weight })
+    }
+
+    fn plan_all(&mut self, nodes: &[Node]) -> Result<Vec<Step<'s>>, QueryError> {
+        nodes.iter().map(|node| self.plan(node)).collect()
+    }
+
+    /// Iterates over the segments with their tags of a field, or their words for `None`.
+    fn dictionaries(&self, tag_field: Option<usize>) -> impl Iterator<Item = (usize, &'s Terms)> + use<'c, 's> {
+        let all = self.context.segments.iter().map(|segment| segment.inverted);
+        all.map(move |inverted| tag_field.map_or(&inverted.words, |field| &inverted.fields[field].tags)).enumerate()
+    }
+
+    fn add_term(&mut self, step: &mut TermsStep<'s>, fields: FieldSet, weight: f64) -> Result<usize, QueryError> {
+        self.term_count += 1;
+        if self.term_count > TERMS_MAX {
+            return Err(QueryError::TooMany(TERMS_MAX, "matching words and tags. Make its patterns longer"));
+        }
+        step.terms.push(Term { fields, weight, document_count: 0 });
+        Ok(step.terms.len() - 1)
+    }
+
+    fn add_list(&mut self, step: &mut TermsStep<'s>, list: List<'s>) -> Result<(), QueryError> {
+        self.list_count += 1;
+        step.lists.push(list);
+        if self.list_count > LISTS_MAX {
+            Err(QueryError::TooMany(LISTS_MAX, "lists of documents to read"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn add_exact(
+        &mut self,
+        step: &mut TermsStep<'s>,
+        tag_field: Option<usize>,
+        text: &[u8],
+        fields: FieldSet,
+        weight: f64,
+    ) -> Result<(), QueryError> {
+        self.context.meter.spend(64 * self.context.segments.len())?;
+        let term = self.add_term(step, fields, weight)?;
+        for (segment, dictionary) in self.dictionaries(tag_field) {
+            if let Some(index) = dictionary.find(text) {
+                self.add_list(step, List { segment, term, postings: dictionary.postings(index) })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn expand(
+        &mut self,
+        tag_field: Option<usize>,
+        pattern: &Pattern,
+        fields: FieldSet,
+    ) -> Result<StepKind<'s>, QueryError> {
+        let (mut step, mut numbers, prefix) =
+            (TermsStep { is_expansion: true, ..TermsStep::default() }, BTreeMap::new(), pattern.prefix());
+        for (segment, dictionary) in self.dictionaries(tag_field) {
+            let mut candidates = dictionary.with_prefix(&prefix);
+            if tag_field.is_none() {
+                candidates.start = candidates.start.max(dictionary.with_prefix(&[STEM_MARK]).end);
+            }
+            self.context.meter.spend(64)?;
+            for index in candidates {
+                let text = dictionary.term(index);
+                if !text.is_empty() && pattern.matches(text, &self.context.meter)? {
+                    let term =
+                        numbers.get(text).map_or_else(|| self.add_term(&mut step, fields, 1.0), |term| Ok(*term))?;
+                    numbers.insert(text, term);
+                    self.add_list(&mut step, List { segment, term, postings: dictionary.postings(index) })?;
+                }
+            }
+        }
+        self.finish(step)
+    }
+
+    /// Counts only documents that are not removed. So scores do not depend on the time of merges.
+    fn finish(&self, mut step: TermsStep<'s>) -> Result<StepKind<'s>, QueryError> {
+        step.lists.sort_by_key(|list| list.segment);
+        for list in step.lists.iter().filter(|_| self.needs_scores) {
+            let (removed, mut count) = (&self.context.segments[list.segment].part.removed, list.postings.len());
+            if removed.count > 0 {
+                self.context.meter.spend(count)?;
+                list.postings.for_each(|posting| count -= usize::from(removed.documents.contains(posting.document())));
+            }
+            step.terms[list.term].document_count += count;
+        }
+        Ok(StepKind::Terms(step))
+    }
+}

@@ -1,0 +1,179 @@
+//! Finds the documents of one segment that match a plan.
+//!
+//! An AND begins with its smallest child. Each further child looks only at the documents that are left.
+
+use std::ops::{Bound, Range};
+
+use super::plan::{List, Step, StepKind, TermsStep};
+use super::set::{Set, SetBuilder};
+use super::{Context, SegmentView, closeness};
+use crate::bitmap::Bitmap;
+use crate::definition::FieldSet;
+use crate::error::QueryError;
+use crate::query::Closeness;
+use crate::segment::Numbers;
+
+#[derive(Clone, Copy)]
+pub struct Selector<'c, 's> {
+    pub context: &'c Context<'c, 's>,
+    /// An index into the segments of the context.
+    pub index: usize,
+}
+
+impl<'c, 's> Selector<'c, 's> {
+    pub fn segment(self) -> &'c SegmentView<'s> {
+        &self.context.segments[self.index]
+    }
+
+    fn size(self) -> usize {
+        self.segment().part.segment.len()
+    }
+
+    fn numbers(self, field: usize) -> &'s Numbers {
+        &self.segment().inverted.fields[field].numbers
+    }
+
+    /// Returns a function that tests the number of the field set of a posting.
+    #[inline]
+    pub fn field_test(self, step: &TermsStep<'_>, list: &List<'_>) -> impl Fn(u32) -> bool + use<'s> {
+        let (fields, sets) = (step.terms[list.term].fields, &self.segment().inverted.field_sets);
+        move |set| fields == FieldSet::MAX || sets[set as usize] & fields != 0
+    }
+
+    /// Returns the column and the ranks that a range or a circle must look at.
+    fn ranks(self, kind: &StepKind<'_>) -> Option<(&'s Numbers, Range<usize>)> {
+        let (field, low, high) = match *kind {
+            StepKind::Range { field, low, high } => (field, low, high),
+            StepKind::Circle { field, circle } => {
+                (field, Bound::Included(*circle.band().start()), Bound::Included(*circle.band().end()))
+            }
+            _ => return None,
+        };
+        Some((self.numbers(field), self.numbers(field).ranks_between(low, high)))
+    }
+
+    /// Returns an upper bound for the number of matches.
+    fn estimate(self, step: &Step<'_>) -> usize {
+        let count = match &step.kind {
+            StepKind::Terms(terms) => terms.lists(self.index).iter().map(|list| list.postings.len()).sum(),
+            StepKind::Range { .. } | StepKind::Circle { .. } => {
+                self.ranks(&step.kind).map_or(0, |(numbers, ranks)| numbers.documents(ranks).len())
+            }
+            StepKind::Missing { field } => self.segment().inverted.fields[*field].missing().len(),
+            StepKind::And(children, _) => children.iter().map(|child| self.estimate(child)).min().unwrap_or(0),
+            StepKind::Or(children) => children.iter().map(|child| self.estimate(child)).sum(),
+            StepKind::All | StepKind::Not(_) | StepKind::Optional(_) => usize::MAX,
+        };
+        count.min(self.size())
+    }
+
+    /// Returns the matches among `within`. `None` stands for all documents, including removed ones.
+    pub fn select(self, step: &Step<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
+        self.context.meter.spend(within.map_or(self.size(), Set::work))?;
+        let all = || within.cloned().unwrap_or_else(|| Set::Dense(Bitmap::full(self.size())));
+        Ok(match &step.kind {
+            StepKind::All | StepKind::Optional(_) => all(),
+            StepKind::Terms(terms) => self.select_terms(terms, within)?,
+            StepKind::Range { .. } => self.select_numbers(&step.kind, None::<fn(f64) -> bool>, within),
+            StepKind::Circle { circle, .. } => self.select_numbers(&step.kind, Some(circle.tester()), within),
+            StepKind::Missing { field } => {
+                Set::Sparse(self.segment().inverted.fields[*field].missing().collect()).intersect(within)
+            }
+            StepKind::And(children, closeness) => self.select_all_of(children, *closeness, within)?,
+            StepKind::Or(children) => {
+                let count_max = children.iter().map(|child| self.estimate(child)).sum();
+                let mut found = SetBuilder::new(count_max, self.size());
+                for child in children {
+                    found.unite(&self.select(child, within)?);
+                }
+                found.finish()
+            }
+            StepKind::Not(child) => {
+                let mut rest = all();
+                rest.subtract(&self.select(child, within)?);
+                rest
+            }
+        })
+    }
+
+    fn select_terms(self, step: &TermsStep<'_>, within: Option<&Set>) -> Result<Set, QueryError> {
+        let lists = step.lists(self.index);
+        let candidates = if let Some(Set::Sparse(documents)) = within { Some(documents) } else { None };
+        let count_max = lists.iter().map(|list| list.postings.len().min(candidates.map_or(usize::MAX, Vec::len))).sum();
+        let mut found = SetBuilder::new(count_max, self.size());
+        for list in lists {
+            self.context.meter.spend(list.postings.len())?;
+            let is_in_fields = self.field_test(step, list);
+            match candidates {
+                Some(documents) => list.postings.for_each_of(documents, |index, posting| {
+                    if is_in_fields(posting.field_set()) {
+                        found.insert(documents[index]);
+                    }
+                }),
+                None if step.terms[list.term].fields == FieldSet::MAX => {
+                    list.postings.for_each(|posting| found.insert(posting.document()))
+                }
+                None => list.postings.for_each(|posting| {
+                    if is_in_fields(posting.field_set()) {
+                        found.insert(posting.document());
+                    }
+                }),
+            }
+        }
+        Ok(found.finish().intersect(within.filter(|_| candidates.is_none())))
+    }
+
+    /// A value within the ranks of the step must also pass `test`.
+    fn select_numbers(self, kind: &StepKind<'_>, test: Option<impl Fn(f64) -> bool>, within: Option<&Set>) -> Set {
+        let (numbers, ranks) = self.ranks(kind).expect("the step has ranks");
+        let count = numbers.documents(ranks.clone()).len();
+        let passes = |rank: usize| test.as_ref().is_none_or(|test| numbers.value(rank).is_some_and(test));
+        if let Some(within) = within.filter(|within| !numbers.has_arrays() && within.count() < count) {
+            let mut found = within.clone();
+            found.retain(|document| {
+                Some(numbers.rank(document)).is_some_and(|rank| ranks.contains(&rank) && passes(rank))
+            });
+            return found;
+        }
+        let mut found = SetBuilder::new(count, self.size());
+        if test.is_none() {
+            numbers.documents(ranks).for_each(|document| found.insert(document));
+        } else {
+            ranks
+                .filter(|rank| passes(*rank))
+                .flat_map(|rank| numbers.documents(rank..rank + 1))
+                .for_each(|document| found.insert(document));
+        }
+        found.finish().intersect(within)
+    }
+
+    fn select_all_of(
+        self,
+        children: &[Step<'_>],
+        closeness: Closeness,
+        within: Option<&Set>,
+    ) -> Result<Set, QueryError> {
+        let mut order: Vec<&Step<'_>> = children.iter().collect();
+        order.sort_by_cached_key(|child| self.estimate(child));
+        let mut remaining = None;
+        for child in order {
+            match self.select(child, remaining.as_ref().or(within))?.compact(self.size()) {
+                Set::Sparse(documents) if documents.is_empty() => return Ok(Set::EMPTY),
+                found => remaining = Some(found),
+            }
+        }
+        let mut found = remaining.expect("an AND has children");
+        if closeness != Closeness::default() && children.len() > 1 {
+            closeness::retain_close(self, children, closeness, &mut found)?;
+        }
+        Ok(found)
+    }
+
+    /// Returns those of `documents` that match.
+    pub fn select_of(self, step: &Step<'_>, documents: &[u32]) -> Result<Vec<u32>, QueryError> {
+        Ok(match self.select(step, Some(&Set::Sparse(documents.to_vec())))? {
+            Set::Sparse(found) => found,
+            Set::Dense(found) => found.iter().collect(),
+        })
+    }
+}

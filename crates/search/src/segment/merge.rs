@@ -1,0 +1,92 @@
+//! Joins segments, and leaves out their removed documents.
+
+use super::columns::{NumberEntry, Numbers, Texts};
+use super::packed::Integers;
+use super::postings::Posting;
+use super::terms::Terms;
+use super::{DocumentsBuilder, FieldData, FieldSets, Inverted, Segment};
+use crate::bitmap::Bitmap;
+
+const REMOVED: u32 = u32::MAX;
+
+struct Source<'a> {
+    inverted: &'a Inverted,
+    /// The new number of each document.
+    new_documents: Vec<u32>,
+}
+
+impl Source<'_> {
+    #[inline]
+    fn renumber(&self, document: u32) -> Option<u32> {
+        Some(self.new_documents[document as usize]).filter(|number| *number != REMOVED)
+    }
+
+    fn kept(&self) -> impl Iterator<Item = u32> {
+        (0..self.new_documents.len() as u32).filter(|document| self.renumber(*document).is_some())
+    }
+}
+
+impl Segment {
+    /// Each source is an inverted segment with its removed documents. The ids must ascend with the sources.
+    pub fn merge(segments: &[(&Segment, &Bitmap)]) -> Segment {
+        let (mut documents, mut lengths, mut sources) = (DocumentsBuilder::default(), Vec::new(), Vec::new());
+        for (segment, removed) in segments {
+            let (inverted, mut new_documents) =
+                (segment.inverted().expect("it is inverted"), vec![REMOVED; segment.len()]);
+            for old in (0..segment.len() as u32).filter(|old| !removed.contains(*old)) {
+                new_documents[old as usize] = lengths.len() as u32;
+                lengths.push(inverted.length(old));
+                let (id, slot, key) = (segment.id(old), segment.slot(old), segment.key(old));
+                documents.push(id, slot, key, (segment.score(old), segment.size(old)), segment.fingerprint(old));
+            }
+            sources.push(Source { inverted, new_documents });
+        }
+        let mut field_sets = FieldSets::default();
+        // Only the sets of the remaining postings get a number.
+        let mut set_numbers: Vec<_> =
+            sources.iter().map(|source| vec![None; source.inverted.field_sets.len()]).collect();
+        let words: Vec<&Terms> = sources.iter().map(|source| &source.inverted.words).collect();
+        let words = Terms::merge(&words, |source, posting| {
+            let (document, old) = (sources[source].renumber(posting.document)?, posting.field_set as usize);
+            let field_set = *set_numbers[source][old]
+                .get_or_insert_with(|| field_sets.number(sources[source].inverted.field_sets[old]));
+            Some(Posting { document, field_set, ..posting })
+        });
+        let inverted = Inverted {
+            words,
+            field_sets: field_sets.sets.into(),
+            total_length: lengths.iter().sum(),
+            fields: (0..sources[0].inverted.fields.len())
+                .map(|field| merge_field(&sources, field, lengths.len()))
+                .collect(),
+            lengths: Integers::new(&lengths),
+        };
+        Segment::new(documents, inverted.into())
+    }
+}
+
+fn merge_field(sources: &[Source<'_>], field: usize, document_count: usize) -> FieldData {
+    let (mut tags, mut numbers, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut texts, mut choices) = (Vec::new(), Vec::new());
+    let has_texts = sources.iter().any(|source| source.inverted.fields[field].texts.values().next().is_some());
+    for source in sources {
+        let data = &source.inverted.fields[field];
+        tags.push(&data.tags);
+        let renumber = |entry: NumberEntry| Some(NumberEntry { document: source.renumber(entry.document)?, ..entry });
+        numbers.extend(data.numbers.entries().filter_map(renumber));
+        missing.extend(data.missing().filter_map(|document| source.renumber(document)));
+        if has_texts {
+            let ranks = source.kept().map(|document| data.texts.rank(document));
+            choices.extend(ranks.map(|rank| if rank == 0 { 0 } else { (texts.len() + rank) as u32 }));
+            texts.extend(data.texts.values());
+        }
+    }
+    FieldData {
+        tags: Terms::merge(&tags, |source, posting| {
+            Some(Posting { document: sources[source].renumber(posting.document)?, ..posting })
+        }),
+        numbers: Numbers::new(numbers, document_count),
+        texts: Texts::new(&texts, choices),
+        missing: Integers::new(&missing),
+    }
+}

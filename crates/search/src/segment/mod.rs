@@ -1,0 +1,253 @@
+//! A *segment* holds some documents of an index, numbered from 0 in the order of their ids. It never changes.
+//!
+//! A new segment has only the raw values of its documents. The first thread that needs its terms and columns builds
+//! them. So a write does not split text into words, and a query has only one form to read.
+
+mod columns;
+mod invert;
+mod merge;
+mod packed;
+mod postings;
+mod terms;
+
+use std::sync::OnceLock;
+
+use parking_lot::Mutex;
+
+pub use self::columns::{Numbers, Texts};
+use self::packed::{Integers, Strings, StringsBuilder, partition_point};
+pub use self::packed::{take_varint, write_varint};
+pub use self::postings::Postings;
+pub use self::terms::Terms;
+use crate::definition::{Definition, FieldSet};
+use crate::row::Row;
+
+/// Memory of a document without its key and values.
+const DOCUMENT_BYTES: usize = 16;
+
+/// Documents that can still grow in number.
+#[derive(Default)]
+pub struct Tail {
+    documents: DocumentsBuilder,
+    rows: StringsBuilder,
+}
+
+impl Tail {
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// `id` must be higher than all earlier ones.
+    pub fn push(&mut self, id: u64, slot: u16, key: &[u8], row: &Row, fingerprint: u64) {
+        let size = (DOCUMENT_BYTES + key.len() + row.values.len()) as u64;
+        self.documents.push(id, slot, key, (row.score, size), fingerprint);
+        self.rows.push(&row.values);
+    }
+
+    pub fn find(&self, id: u64) -> Option<u32> {
+        self.documents.ids.binary_search(&id).ok().map(|document| document as u32)
+    }
+
+    pub fn key(&self, document: u32) -> &[u8] {
+        self.documents.keys.get(document as usize)
+    }
+
+    pub fn fingerprint(&self, document: u32) -> u64 {
+        self.documents.fingerprints[document as usize]
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let per_document = 3 * size_of::<u64>() + size_of::<u32>() + size_of::<u16>();
+        self.rows.memory_bytes() + self.documents.keys.memory_bytes() + self.documents.ids.capacity() * per_document
+    }
+
+    pub fn close(self) -> Segment {
+        let raw_bytes = self.rows.memory_bytes();
+        Segment { raw_bytes, rows: Mutex::new(self.rows), ..Segment::new(self.documents, OnceLock::new()) }
+    }
+}
+
+#[derive(Default)]
+struct DocumentsBuilder {
+    ids: Vec<u64>,
+    slots: Vec<u16>,
+    keys: StringsBuilder,
+    scores: Vec<u32>,
+    sizes: Vec<u64>,
+    fingerprints: Vec<u64>,
+}
+
+impl DocumentsBuilder {
+    fn push(&mut self, id: u64, slot: u16, key: &[u8], (score, size): (f32, u64), fingerprint: u64) {
+        assert!(self.ids.last().is_none_or(|last| *last < id), "ids ascend");
+        self.ids.push(id);
+        self.slots.push(slot);
+        self.keys.push(key);
+        self.scores.push(score.to_bits());
+        self.sizes.push(size);
+        self.fingerprints.push(fingerprint);
+    }
+}
+
+pub struct Segment {
+    ids: Integers,
+    slots: Integers,
+    keys: Strings,
+    /// The bits of an `f32` each.
+    scores: Integers,
+    /// The *size* of a document estimates its share of the memory.
+    sizes: Integers,
+    pub total_size: u64,
+    /// Hashes of the rows. They show if a write has changed an indexed value.
+    fingerprints: Box<[u64]>,
+    /// The values of [`Row`]s. Empty once `inverted` exists.
+    rows: Mutex<StringsBuilder>,
+    raw_bytes: usize,
+    inverted: OnceLock<Inverted>,
+}
+
+/// The terms and columns of a segment.
+pub struct Inverted {
+    /// The words of all text fields. A stem has the prefix [`crate::text::STEM_MARK`].
+    pub words: Terms,
+    /// The different sets of text fields in which a document has a word.
+    pub field_sets: Box<[FieldSet]>,
+    /// For each document, the sum of the frequencies of its words.
+    lengths: Integers,
+    pub total_length: u64,
+    /// In the order of the definition.
+    pub fields: Box<[FieldData]>,
+}
+
+impl Inverted {
+    #[inline]
+    pub fn length(&self, document: u32) -> u64 {
+        self.lengths.get(document as usize)
+    }
+}
+
+#[derive(Default)]
+pub struct FieldData {
+    pub tags: Terms,
+    /// Numbers, or places as in `geo.rs`.
+    pub numbers: Numbers,
+    pub texts: Texts,
+    /// With INDEXMISSING, the documents that lack the field.
+    missing: Integers,
+}
+
+impl FieldData {
+    pub fn missing(&self) -> impl ExactSizeIterator<Item = u32> {
+        self.missing.iter().map(|document| document as u32)
+    }
+}
+
+impl Segment {
+    fn new(documents: DocumentsBuilder, inverted: OnceLock<Inverted>) -> Segment {
+        Segment {
+            ids: Integers::new(&documents.ids),
+            slots: Integers::new(&documents.slots),
+            keys: documents.keys.finish(),
+            scores: Integers::new(&documents.scores),
+            sizes: Integers::new(&documents.sizes),
+            total_size: documents.sizes.iter().sum(),
+            fingerprints: documents.fingerprints.into(),
+            rows: Mutex::default(),
+            raw_bytes: 0,
+            inverted,
+        }
+    }
+
+    /// Returns the number of documents, including removed ones.
+    pub fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    #[inline]
+    pub fn id(&self, document: u32) -> u64 {
+        self.ids.get(document as usize)
+    }
+
+    pub fn find(&self, id: u64) -> Option<u32> {
+        let document = partition_point(0..self.len(), |document| self.ids.get(document) < id);
+        (document < self.len() && self.ids.get(document) == id).then_some(document as u32)
+    }
+
+    #[inline]
+    pub fn slot(&self, document: u32) -> u16 {
+        self.slots.get(document as usize) as u16
+    }
+
+    #[inline]
+    pub fn key(&self, document: u32) -> &[u8] {
+        self.keys.get(document as usize)
+    }
+
+    #[inline]
+    pub fn score(&self, document: u32) -> f32 {
+        f32::from_bits(self.scores.get(document as usize) as u32)
+    }
+
+    pub fn fingerprint(&self, document: u32) -> u64 {
+        self.fingerprints[document as usize]
+    }
+
+    pub fn size(&self, document: u32) -> u64 {
+        self.sizes.get(document as usize)
+    }
+
+    /// Returns `None` if the segment has only raw values.
+    pub fn inverted(&self) -> Option<&Inverted> {
+        self.inverted.get()
+    }
+
+    /// Builds the terms and columns if they are missing, or waits for the thread that builds them.
+    pub fn invert(&self, definition: &Definition, seed: u64) -> &Inverted {
+        self.inverted.get_or_init(|| {
+            // After a panic, the next thread still has the rows.
+            let mut rows = self.rows.lock();
+            let inverted = invert::invert(definition, &rows, seed);
+            *rows = StringsBuilder::default();
+            inverted
+        })
+    }
+
+    /// Returns the memory of the raw values, or 0 if the segment is inverted.
+    pub fn raw_bytes(&self) -> usize {
+        if self.inverted().is_some() { 0 } else { self.raw_bytes }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let of_field = |field: &FieldData| {
+            let FieldData { tags, numbers, texts, missing } = field;
+            size_of_val(field)
+                + tags.memory_bytes()
+                + numbers.memory_bytes()
+                + texts.memory_bytes()
+                + missing.memory_bytes()
+        };
+        let of_values = self.inverted().map_or(self.raw_bytes, |inverted| {
+            let of_words = inverted.words.memory_bytes() + size_of_val(&*inverted.field_sets);
+            of_words + inverted.lengths.memory_bytes() + inverted.fields.iter().map(of_field).sum::<usize>()
+        });
+        let of_columns: usize =
+            [&self.ids, &self.slots, &self.scores, &self.sizes].map(Integers::memory_bytes).iter().sum();
+        size_of::<Segment>() + of_values + of_columns + self.keys.memory_bytes() + size_of_val(&*self.fingerprints)
+    }
+}
+
+/// Gives each different set of text fields a number, from 0 on.
+#[derive(Default)]
+struct FieldSets {
+    sets: Vec<FieldSet>,
+    numbers: std::collections::BTreeMap<FieldSet, u32>,
+}
+
+impl FieldSets {
+    fn number(&mut self, set: FieldSet) -> u32 {
+        *self.numbers.entry(set).or_insert_with(|| {
+            self.sets.push(set);
+            self.sets.len() as u32 - 1
+        })
+    }
+}

@@ -1,0 +1,162 @@
+//! A sorted dictionary of terms, each with its postings. The words of all text fields share one. Each tag field has its own.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::Range;
+
+use foldhash::fast::FixedState;
+use hashbrown::HashTable;
+use std::hash::BuildHasher;
+
+use super::packed::{Integers, PADDING_BYTES, Strings, StringsBuilder, partition_point};
+use super::postings::{Posting, Postings, write_list};
+
+#[derive(Default)]
+pub struct Terms {
+    terms: Strings,
+    starts: Integers,
+    postings: Box<[u8]>,
+}
+
+impl Terms {
+    pub fn len(&self) -> usize {
+        self.terms.len()
+    }
+
+    #[inline]
+    pub fn term(&self, index: usize) -> &[u8] {
+        self.terms.get(index)
+    }
+
+    pub fn postings(&self, index: usize) -> Postings<'_> {
+        Postings::new(&self.postings[self.starts.get(index) as usize..])
+    }
+
+    pub fn find(&self, term: &[u8]) -> Option<usize> {
+        let index = partition_point(0..self.len(), |index| self.term(index) < term);
+        (index < self.len() && self.term(index) == term).then_some(index)
+    }
+
+    /// Returns the indexes of the terms that begin with `prefix`.
+    pub fn with_prefix(&self, prefix: &[u8]) -> Range<usize> {
+        let start = partition_point(0..self.len(), |index| self.term(index) < prefix);
+        start..partition_point(start..self.len(), |index| self.term(index).starts_with(prefix))
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.terms.memory_bytes() + self.starts.memory_bytes() + self.postings.len()
+    }
+
+    /// Joins dictionaries. `renumber` gets the index of the source and a posting. It returns `None` for a removed
+    /// document. The new documents must ascend with the sources.
+    pub fn merge<'a>(
+        sources: &[&'a Terms],
+        mut renumber: impl FnMut(usize, Posting<'a>) -> Option<Posting<'a>>,
+    ) -> Terms {
+        let head = |source: usize, index: usize| {
+            (index < sources[source].len()).then(|| Reverse((sources[source].term(index), source, index)))
+        };
+        let mut heads: BinaryHeap<_> = (0..sources.len()).filter_map(|source| head(source, 0)).collect();
+        let (mut writer, mut postings) = (TermsWriter::default(), Vec::new());
+        while let Some(Reverse((term, source, index))) = heads.pop() {
+            sources[source].postings(index).for_each(|posting| postings.extend(renumber(source, posting.decode())));
+            heads.extend(head(source, index + 1));
+            if heads.peek().is_none_or(|Reverse((next, ..))| *next != term) {
+                writer.push(term, &postings);
+                postings.clear();
+            }
+        }
+        writer.finish()
+    }
+}
+
+#[derive(Default)]
+pub struct TermsWriter {
+    terms: StringsBuilder,
+    starts: Vec<u64>,
+    postings: Vec<u8>,
+}
+
+impl TermsWriter {
+    /// The terms must ascend. A term without postings is left out.
+    pub fn push(&mut self, term: &[u8], postings: &[Posting<'_>]) {
+        if !postings.is_empty() {
+            self.terms.push(term);
+            self.starts.push(self.postings.len() as u64);
+            write_list(&mut self.postings, postings);
+        }
+    }
+
+    pub fn finish(mut self) -> Terms {
+        if self.starts.is_empty() {
+            return Terms::default();
+        }
+        self.postings.extend([0; PADDING_BYTES]);
+        Terms { terms: self.terms.finish(), starts: Integers::new(&self.starts), postings: self.postings.into() }
+    }
+}
+
+/// Gives each different term a number, from 0 on.
+pub struct Interner {
+    terms: StringsBuilder,
+    numbers: HashTable<u32>,
+    hasher: FixedState,
+}
+
+impl Interner {
+    pub fn new(seed: u64) -> Interner {
+        Interner { terms: StringsBuilder::default(), numbers: HashTable::new(), hasher: FixedState::with_seed(seed) }
+    }
+
+    pub fn len(&self) -> usize {
+        self.terms.len()
+    }
+
+    pub fn term(&self, number: u32) -> &[u8] {
+        self.terms.get(number as usize)
+    }
+
+    #[inline]
+    pub fn number(&mut self, term: &[u8]) -> u32 {
+        let hash = self.hasher.hash_one(term);
+        if let Some(number) = self.numbers.find(hash, |number| self.terms.get(*number as usize) == term) {
+            return *number;
+        }
+        let number = self.len() as u32;
+        self.terms.push(term);
+        self.numbers.insert_unique(hash, number, |number| self.hasher.hash_one(self.terms.get(*number as usize)));
+        number
+    }
+
+    /// Visits the terms in ascending order, each with its `items`. `number_of` returns the term of an item.
+    /// The items of a term keep their order.
+    pub fn for_each_group<T: Copy>(
+        &self,
+        items: &[T],
+        number_of: impl Fn(&T) -> u32,
+        mut visit: impl FnMut(&[u8], &[T]),
+    ) {
+        let mut ends = vec![0; self.len()];
+        items.iter().for_each(|item| ends[number_of(item) as usize] += 1);
+        // Most comparisons need only the first bytes.
+        let head = |term: &[u8]| term.iter().chain(&[0; 8]).take(8).fold(0, |head, byte| head << 8 | u64::from(*byte));
+        let mut order: Vec<(u64, u32)> =
+            (0..self.len() as u32).map(|number| (head(self.term(number)), number)).collect();
+        order.sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| self.term(one.1).cmp(self.term(other.1))));
+        let mut total = 0;
+        for (_, number) in &order {
+            total += std::mem::replace(&mut ends[*number as usize], total);
+        }
+        let mut grouped = items.to_vec();
+        for item in items {
+            let end = &mut ends[number_of(item) as usize];
+            grouped[*end] = *item;
+            *end += 1;
+        }
+        let mut start = 0;
+        for (_, number) in order {
+            visit(self.term(number), &grouped[start..ends[number as usize]]);
+            start = ends[number as usize];
+        }
+    }
+}

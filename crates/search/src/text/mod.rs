@@ -1,0 +1,103 @@
+//! Splits text into words and tags.
+
+mod language;
+mod pattern;
+
+pub use self::language::{Language, STEM_MARK, Stemmer};
+pub use self::pattern::Pattern;
+
+/// Returns true if a byte ends a word, unless a backslash is before it.
+///
+/// Redis drops control characters, which joins the last word of a line with the first one of the next line.
+#[inline]
+fn is_separator(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric() && byte != b'_'
+}
+
+/// Visits the words of a text, in lower case and without the backslashes of escapes.
+#[inline]
+pub fn for_each_word(mut text: &[u8], buffer: &mut Vec<u8>, mut visit: impl FnMut(&[u8])) {
+    while !text.is_empty() {
+        let (mut end, mut has_escape) = (0, false);
+        while let Some(byte) = text.get(end).filter(|byte| !is_separator(**byte) || **byte == b'\\') {
+            has_escape |= *byte == b'\\';
+            end += if *byte == b'\\' { 2 } else { 1 };
+        }
+        let word = &text[..end.min(text.len())];
+        text = text.get(end + 1..).unwrap_or_default();
+        let unescaped = has_escape.then(|| unescape(word, |_| true));
+        let word = unescaped.as_deref().unwrap_or(word);
+        if !word.is_empty() {
+            visit(lower_case(word, buffer));
+        }
+    }
+}
+
+/// In a query or an expression, a backslash escapes only these bytes.
+pub fn can_be_escaped(byte: u8) -> bool {
+    byte.is_ascii_punctuation() || byte.is_ascii_whitespace()
+}
+
+/// Returns the length of the word at the start of a query or an expression.
+pub fn word_length(text: &[u8]) -> usize {
+    let mut length = 0;
+    loop {
+        length += match text[length..] {
+            [b'\\', escaped, ..] if can_be_escaped(escaped) => 2,
+            [byte, ..] if !is_separator(byte) => 1,
+            _ => return length,
+        };
+    }
+}
+
+/// Returns the length with both quotes, or `None` if the text has not both.
+pub fn quoted_length(text: &[u8], quote: u8) -> Option<usize> {
+    let mut length = (*text.first()? == quote).then_some(1)?;
+    loop {
+        match *text.get(length)? {
+            b'\\' => length += 2,
+            byte if byte == quote => return Some(length + 1),
+            _ => length += 1,
+        }
+    }
+}
+
+/// Removes each backslash before a byte for which `can_be_escaped` is true. The end of the text counts as the byte 0.
+pub fn unescape(text: &[u8], can_be_escaped: impl Fn(u8) -> bool) -> Vec<u8> {
+    let (mut bytes, mut out) = (text.iter().copied().peekable(), Vec::with_capacity(text.len()));
+    while let Some(byte) = bytes.next() {
+        let is_escape = byte == b'\\' && can_be_escaped(bytes.peek().copied().unwrap_or(0));
+        out.extend(if is_escape { bytes.next() } else { Some(byte) });
+    }
+    out
+}
+
+/// Returns the text in lower case, in `buffer` if it differs. Bytes that are no UTF-8 stay as they are.
+#[inline]
+pub fn lower_case<'a>(text: &'a [u8], buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    if !text.iter().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii()) {
+        return text;
+    }
+    buffer.clear();
+    if text.is_ascii() {
+        buffer.extend(text.iter().map(u8::to_ascii_lowercase));
+        return buffer;
+    }
+    for chunk in text.utf8_chunks() {
+        for letter in chunk.valid().chars().flat_map(char::to_lowercase) {
+            buffer.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+        buffer.extend_from_slice(chunk.invalid());
+    }
+    buffer
+}
+
+pub fn to_lower_case(text: &[u8]) -> Vec<u8> {
+    lower_case(text, &mut Vec::new()).to_vec()
+}
+
+/// Returns the tags of a value. With a separator, white space around a tag does not count.
+pub fn split_tags(value: &[u8], separator: Option<u8>) -> impl Iterator<Item = &[u8]> {
+    let tags = value.split(move |byte| Some(*byte) == separator);
+    tags.map(move |tag| if separator.is_some() { tag.trim_ascii() } else { tag })
+}

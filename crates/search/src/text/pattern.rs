@@ -1,0 +1,116 @@
+//! Patterns that stand for several words or tags.
+
+use smallvec::SmallVec;
+
+use crate::error::QueryError;
+use crate::meter::Meter;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Pattern {
+    Exact(Vec<u8>),
+    Prefix(Vec<u8>),
+    Suffix(Vec<u8>),
+    Infix(Vec<u8>),
+    Wildcard(Vec<WildcardPart>),
+    /// A word, and the number of characters that can be inserted, removed or replaced.
+    Fuzzy(Vec<char>, usize),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WildcardPart {
+    AnyText,
+    AnyChar,
+    Char(char),
+}
+
+type Characters = SmallVec<[char; 32]>;
+
+fn characters(text: &[u8]) -> Characters {
+    String::from_utf8_lossy(text).chars().collect()
+}
+
+impl Pattern {
+    /// The text has `*` and `?`. After a backslash, they stand for themselves.
+    pub fn wildcard(text: &[u8]) -> Pattern {
+        let (mut letters, mut parts) = (characters(text).into_iter(), Vec::new());
+        while let Some(letter) = letters.next() {
+            parts.push(match letter {
+                '*' => WildcardPart::AnyText,
+                '?' => WildcardPart::AnyChar,
+                '\\' => WildcardPart::Char(letters.next().unwrap_or('\\')),
+                _ => WildcardPart::Char(letter),
+            });
+        }
+        Pattern::Wildcard(parts)
+    }
+
+    pub fn fuzzy(word: &[u8], distance: usize) -> Pattern {
+        Pattern::Fuzzy(characters(word).into_vec(), distance)
+    }
+
+    /// Returns bytes with which each matching term begins.
+    pub fn prefix(&self) -> Vec<u8> {
+        match self {
+            Pattern::Exact(text) | Pattern::Prefix(text) => text.clone(),
+            Pattern::Wildcard(parts) => {
+                let letter = |part: &WildcardPart| match *part {
+                    WildcardPart::Char(letter) if letter != char::REPLACEMENT_CHARACTER => Some(letter),
+                    _ => None,
+                };
+                parts.iter().map_while(letter).collect::<String>().into_bytes()
+            }
+            Pattern::Suffix(_) | Pattern::Infix(_) | Pattern::Fuzzy(..) => Vec::new(),
+        }
+    }
+
+    #[inline]
+    pub fn matches(&self, term: &[u8], meter: &Meter<'_>) -> Result<bool, QueryError> {
+        meter.spend(term.len())?;
+        Ok(match self {
+            Pattern::Exact(text) => term == text,
+            Pattern::Prefix(text) => term.starts_with(text),
+            Pattern::Suffix(text) => term.ends_with(text),
+            Pattern::Infix(text) => term.len() >= text.len() && memchr::memmem::find(term, text).is_some(),
+            Pattern::Wildcard(parts) => matches_wildcard(parts, &characters(term), meter)?,
+            // A character has one to four bytes.
+            Pattern::Fuzzy(word, distance) => {
+                (word.len().saturating_sub(*distance)..=4 * (word.len() + distance)).contains(&term.len())
+                    && is_within(word, &characters(term), *distance)
+            }
+        })
+    }
+}
+
+fn matches_wildcard(parts: &[WildcardPart], term: &[char], meter: &Meter<'_>) -> Result<bool, QueryError> {
+    // After a mismatch, the last `*` takes one more character.
+    let (mut part, mut letter, mut after_star) = (0, 0, None);
+    while letter < term.len() {
+        (part, letter) = match (parts.get(part), &mut after_star) {
+            (Some(WildcardPart::AnyText), _) => *after_star.insert((part + 1, letter)),
+            (Some(WildcardPart::AnyChar), _) => (part + 1, letter + 1),
+            (Some(WildcardPart::Char(wanted)), _) if *wanted == term[letter] => (part + 1, letter + 1),
+            (_, Some((next_part, next_letter))) => {
+                meter.spend(letter - *next_letter)?;
+                *next_letter += 1;
+                (*next_part, *next_letter)
+            }
+            (_, None) => return Ok(false),
+        };
+    }
+    Ok(parts[part..].iter().all(|part| *part == WildcardPart::AnyText))
+}
+
+/// Returns true if the Levenshtein distance is at most `distance`. Tries up to three edits at each first difference.
+fn is_within(word: &[char], term: &[char], distance: usize) -> bool {
+    if word.len().abs_diff(term.len()) > distance {
+        return false;
+    }
+    let equal = word.iter().zip(term).take_while(|(one, other)| one == other).count();
+    let (word, term) = (&word[equal..], &term[equal..]);
+    word.is_empty()
+        || term.is_empty()
+        || distance > 0
+            && [(1, 1), (1, 0), (0, 1)]
+                .iter()
+                .any(|&(one, other)| is_within(&word[one..], &term[other..], distance - 1))
+}

@@ -1,0 +1,130 @@
+//! Compares hits, scores and the values of expressions with those that Redis 8.8 has given. `tests/modules/search_hits.py` writes such a file.
+//! CAIRN_SEARCH_HITS names another one than the fixture.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cairn_json::{Limits, Parsed};
+use cairn_search::{
+    Definition, Dialect, Expression, Index, KeyType, Order, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions,
+};
+use serde_json::Value;
+
+fn strings(list: &Value) -> Vec<&[u8]> {
+    list.as_array().unwrap().iter().map(|text| text.as_str().unwrap().as_bytes()).collect()
+}
+
+fn put(index: &Index, key: &str, document: &Value) {
+    let mut row = Row::default();
+    let outcome = match index.definition().key_type {
+        KeyType::Hash => row.read_hash(index.definition(), |name| document[str::from_utf8(name).unwrap()].as_str()),
+        KeyType::Json => {
+            let parsed = Parsed::new(document.to_string().as_bytes(), &Limits::CLIENT).unwrap();
+            row.read_json(index.definition(), parsed.value())
+        }
+    };
+    if outcome.is_ok() {
+        let _ = index.put(key.parse().unwrap(), key.as_bytes(), &row);
+    }
+}
+
+/// Runs the arguments of FT.SEARCH, and returns the keys with their scores.
+fn search(index: &Index, arguments: &[&[u8]]) -> Result<Vec<(Vec<u8>, f64)>, String> {
+    let mut parsing = QueryOptions::default();
+    let mut options = SearchOptions {
+        order: Order::Score,
+        count: 100,
+        scorer: Some(Scorer::Bm25),
+        filter: None,
+        must_stop: &|| false,
+    };
+    for (at, word) in arguments.iter().enumerate().skip(1) {
+        match (*word, &arguments[at + 1..]) {
+            (b"DIALECT", [b"2"]) => parsing.dialect = Dialect::Second,
+            (b"VERBATIM", _) => parsing.is_verbatim = true,
+            (b"INFIELDS", rest) => parsing.text_fields = &rest[1..2],
+            (b"PARAMS", rest) => parsing.parameters = rest[1..7].as_chunks().0,
+            (b"DOCSCORE", _) => options.scorer = Some(Scorer::Document),
+            (b"BM25STD.NORM", _) => options.scorer = Some(Scorer::Normalized),
+            (b"SORTBY", [name, direction, ..]) => {
+                options.order = Order::Field {
+                    field: index.definition().find_field(name).unwrap(),
+                    is_descending: *direction == b"DESC",
+                };
+            }
+            _ => {}
+        }
+    }
+    let query = Query::parse(arguments[0], index.definition(), &parsing).map_err(|error| error.to_string())?;
+    let (snapshot, _) = index.snapshot();
+    Ok(snapshot.search(&query, &options).unwrap().hits.iter().map(|hit| (hit.key.to_vec(), hit.score)).collect())
+}
+
+fn difference(index: &Index, line: &Value) -> Option<String> {
+    let (arguments, keys, query) = (strings(&line[1]), strings(&line[2]), line[1][0].as_str().unwrap());
+    let found = match search(index, &arguments) {
+        Ok(found) => found,
+        Err(error) => return Some(error),
+    };
+    let scores: BTreeMap<&[u8], f64> = found.iter().map(|(key, score)| (&key[..], *score)).collect();
+    let expected: BTreeMap<&[u8], f64> =
+        keys.iter().copied().zip(line[3].as_array().unwrap().iter().map(|score| score.as_f64().unwrap())).collect();
+    let is_close = |(key, score): (&&[u8], &f64)| (score - scores[key]).abs() <= score.abs() / 5000.0;
+    // Redis scores a pattern by any of its words. In an optional part, it ignores some weights and scores some filters.
+    let has_odd_option =
+        query.split_once('~').is_some_and(|(_, rest)| rest.contains(['~', '$', '-']) || rest.contains("ismissing"));
+    // It applies the weight of several tags twice, can drop that of a group, or extend it to later words.
+    let has_odd_weight = query.contains("$weight:3") && (query.contains(['|', '-']) || !query.ends_with("3})"));
+    let has_same_scores = query == "*" || !query.contains(['*', '%']) && !has_odd_option && !has_odd_weight;
+    let is_sorted = arguments.contains(&&b"SORTBY"[..]);
+    let is_same = scores.keys().eq(expected.keys())
+        && (!is_sorted || found.iter().map(|(key, _)| key).eq(&keys))
+        && (!has_same_scores || expected.iter().all(is_close));
+    (!is_same).then(|| found.iter().map(|(key, score)| format!("{}: {score:.4} ", key.escape_ascii())).collect())
+}
+
+fn other_result(line: &Value) -> Option<String> {
+    let expression = Expression::parse(format!("format('%s',{})", line[1].as_str().unwrap()).as_bytes()).unwrap();
+    let value = |name: &Vec<u8>| match &name[..] {
+        b"n" => Some(Scalar::Number(7.0)),
+        b"s" => Some(Scalar::Text("Héllo".as_bytes().into())),
+        _ => None,
+    };
+    let values: Vec<_> = expression.properties().iter().map(value).collect();
+    let found = expression
+        .evaluate(&values)
+        .map_or_else(|error| error.to_string(), |text| String::from_utf8_lossy(&text.to_text()).into());
+    (found != line[2].as_str().unwrap().replace("-nan", "nan")).then_some(found)
+}
+
+#[test]
+fn answers_are_those_that_redis_has_given() {
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis-8.8-hits.jsonl");
+    let lines = std::fs::read_to_string(std::env::var("CAIRN_SEARCH_HITS").unwrap_or(fixture.into())).unwrap();
+    let (mut index, mut search_count, mut differences) = (None, 0, Vec::new());
+    for (number, text) in lines.lines().enumerate() {
+        let line: Value = serde_json::from_str(text).unwrap();
+        match line[0].as_str().unwrap() {
+            "create" => {
+                let definition = Definition::parse(strings(&line[1]).into_iter().map(<[u8]>::to_vec).collect());
+                index = Some(Index::new(Arc::new(definition.unwrap()), 3, 7));
+            }
+            "put" => put(index.as_ref().unwrap(), line[1].as_str().unwrap(), &line[2]),
+            kind => {
+                search_count += 1;
+                let found =
+                    if kind == "search" { difference(index.as_ref().unwrap(), &line) } else { other_result(&line) };
+                differences.extend(found.map(|found| {
+                    (line[1].to_string().len(), format!("line {}: {text}\n  Cairn: {found}\n", number + 1))
+                }));
+            }
+        }
+    }
+    differences.sort();
+    let shortest: String = differences.iter().take(20).map(|(_, text)| &text[..]).collect();
+    assert!(
+        search_count > 500 && differences.is_empty(),
+        "{} of {search_count} differ:\n{shortest}",
+        differences.len()
+    );
+}

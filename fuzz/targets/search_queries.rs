@@ -1,0 +1,54 @@
+//! Fuzz target: definitions, queries and expressions of indexes. The lines of the input are a definition, a query or an
+//! expression, and the values of some documents.
+//!
+//! - Nothing panics.
+//! - The hits do not depend on the segments.
+#![no_main]
+
+use std::sync::Arc;
+
+use cairn_search::{
+    Definition, Dialect, Expression, Index, Order, Query, QueryOptions, Row, Scalar, Scorer, SearchOptions,
+};
+use libfuzzer_sys::fuzz_target;
+
+const SCHEMA: &[u8] = b"SCHEMA t TEXT SORTABLE INDEXEMPTY g TAG INDEXMISSING n NUMERIC p GEO";
+
+fn definition(line: &[u8]) -> Option<Definition> {
+    Definition::parse(line.split(|byte| *byte == b' ').map(<[u8]>::to_vec).collect()).ok()
+}
+
+/// Each document has one value. With `has_segments`, each also gets its own segment.
+fn new_index(definition: &Arc<Definition>, values: &[&[u8]], has_segments: bool) -> Index {
+    let (index, mut row) = (Index::new(definition.clone(), 1, 0), Row::default());
+    for (key, value) in values.iter().enumerate() {
+        let field = &definition.fields[key % definition.fields.len()];
+        if row.read_hash(definition, |name| (name == field.identifier).then_some(value)).is_ok() {
+            let _ = index.put(0, &[key as u8 % 16], &row);
+        }
+        if has_segments {
+            let _ = index.snapshot();
+            while index.work() {}
+        }
+    }
+    index
+}
+
+fuzz_target!(|input: &[u8]| {
+    let lines: Vec<&[u8]> = input.split(|byte| *byte == b'\n').take(40).collect();
+    let [first, text, values @ ..] = &lines[..] else { return };
+    if let Ok(expression) = Expression::parse(text) {
+        let value = |index: usize| values.get(index).map(|value| Scalar::Text((*value).into()));
+        let _ = expression.evaluate(&(0..expression.properties().len()).map(value).collect::<Vec<_>>());
+    }
+    let definition = Arc::new(definition(first).or_else(|| definition(SCHEMA)).expect("the schema is valid"));
+    let snapshots = [false, true].map(|has_segments| new_index(&definition, values, has_segments).snapshot().0);
+    for (dialect, order) in
+        [(Dialect::First, Order::Age), (Dialect::Second, Order::Field { field: 0, is_descending: true })]
+    {
+        let options = QueryOptions { dialect, parameters: &[[b"p", first]], ..QueryOptions::default() };
+        let Ok(query) = Query::parse(text, &definition, &options) else { continue };
+        let options = SearchOptions { order, count: 3, scorer: Some(Scorer::Bm25), filter: None, must_stop: &|| false };
+        assert_eq!(snapshots[0].search(&query, &options), snapshots[1].search(&query, &options));
+    }
+});
