@@ -28,6 +28,8 @@ FUNCTIONS = """abs ceil exp floor log log2 sqrt lower upper strlen to_number to_
 ODD_NUMBER = re.compile(r"nan|inf|e\+|^\d{11}|^[3-9]\d{9}")
 # Redis can find a document both with such a query and with its negation.
 NEGATED_SLOP = re.compile(r"(^|[ (:~])-.*\$(slop|inorder)")
+# After a field and three or more `|`, Redis can apply a later field to several alternatives.
+LONG_UNION = re.compile(r"@.*( \| .*){3}@")
 
 
 def text(random):
@@ -148,7 +150,7 @@ def record(client, random, query_count):
     for _ in range(query_count):
         arguments = search(random, is_json)
         reply = client.raw("FT.SEARCH", "index", *arguments, "NOCONTENT", "WITHSCORES", "LIMIT", 0, 100)
-        if not reply.startswith(b"-") and not NEGATED_SLOP.search(arguments[0]):
+        if not reply.startswith(b"-") and not NEGATED_SLOP.search(arguments[0]) and not LONG_UNION.search(arguments[0]):
             _, *hits = elements(reply)
             yield ["search", arguments, hits[::2], [float(f"{float(score):.5g}") for score in hits[1::2]]]
 

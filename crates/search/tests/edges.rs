@@ -54,6 +54,7 @@ fn options_of_the_definition_change_the_matches() {
         ("LANGUAGE_FIELD t SCHEMA t TEXT", "french", "french", true),
         ("STOPWORDS 0 SCHEMA t TEXT", "the", "the", true),
         ("NOOFFSETS SCHEMA t TEXT", "one two three", "\"one three\"", true),
+        ("SCHEMA t TEXT u TEXT INDEXMISSING", "one", "one | two (ismissing(@u)) | three @u:four", true),
         ("NOFIELDS SCHEMA t TEXT u TEXT", "one", "@u:one", true),
         ("SCHEMA t TEXT INDEXEMPTY", "", "@t:\"\"", true),
         ("SCHEMA t TAG INDEXEMPTY", "a,", "@t:{\"\"}", true),

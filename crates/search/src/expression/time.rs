@@ -13,7 +13,7 @@ fn to_time(value: &Scalar<'_>) -> Option<DateTime<Utc>> {
 
 /// Gives null for a value that is no time from 1970 on.
 pub fn with_time(values: &[Scalar<'_>], function: fn(DateTime<Utc>) -> i64) -> Option<Scalar<'static>> {
-    let time = to_time(&values[0]).filter(|time| time.timestamp() >= 0);
+    let time = to_time(&values[0]).filter(|_| values[0].to_number() >= Some(0.0));
     Some(time.map_or(Scalar::Null, |time| Scalar::Number(function(time) as f64)))
 }
 

@@ -178,6 +178,7 @@ impl<'a> Parser<'a> {
     // ---- other fields -------------------------------------------------------------------------------------------
 
     fn missing(&mut self) -> Parsed {
+        self.field_count += 1;
         self.take_text("ismissing")?;
         self.expect(b'(', "a parenthesis")?;
         let (offset, Token::Field(name)) = (self.lexer.start, self.lexer.token) else {

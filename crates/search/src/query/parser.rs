@@ -51,7 +51,8 @@ pub(super) struct Parser<'a> {
     depth: usize,
     operand_count: usize,
     operand_bytes: usize,
-    field_count: usize,
+    /// How many fields the query has named so far.
+    pub field_count: usize,
 }
 
 pub(super) fn parse(text: &[u8], definition: &Definition, options: &QueryOptions<'_>) -> Parsed {
