@@ -1,6 +1,7 @@
 """Random JSON commands. They leave out the differences that docs/json.md lists."""
 
 import json
+import re
 
 NAMES = ["a", "b", "c", "d", "e-f"]
 KEYS = ["{k}1", "{k}1", "{k}1", "{k}2", "{k}string"]
@@ -20,6 +21,11 @@ def text(random, depth=2, has_long_values=False):
     if has_long_values and random.random() < 0.1:
         return json.dumps(random.choice(["y" * 9000, ["z" * 900] * 12, {name: ["w" * 3000] for name in NAMES}]))
     return json.dumps(value(random, depth), separators=(",", ":"), ensure_ascii=random.random() < 0.5)
+
+
+def has_huge_integer(command):
+    """An integer beyond 64 bits becomes a float. Redis does not always take the nearest one."""
+    return any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(command)))
 
 
 def damaged(random, original):

@@ -42,7 +42,7 @@ def is_known_difference(command, replies, documents):
     name, key, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
-    has_huge_integer = any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(arguments)))
+    has_huge_integer = json_commands.has_huge_integer(command)
     return (
         # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
         (expected.startswith(b"-") and of_redis != before)
@@ -50,7 +50,6 @@ def is_known_difference(command, replies, documents):
         or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
         # Redis finds no element of an array of numbers equal to the value of another path.
         or (re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments)) and ARRAY_OF_NUMBERS.search(before))
-        # An integer beyond 64 bits becomes a float. Redis does not always take the nearest one.
         or (found == expected and has_huge_integer and with_short_floats(of_redis) == with_short_floats(of_cairn))
         # If a call has two faults, the servers can report different ones.
         or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")

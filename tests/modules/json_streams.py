@@ -22,10 +22,11 @@ PLAIN_PATH = re.compile(r'\$?(\.?[a-f-]+|\["[a-f-]+"\]|\[\d\])*')
 DIFFERENCES_MAX = 12
 
 
-def document(server):
+def document(server, command):
     """Valkey calculates with floats, and keeps the order of members after a removal. So neither is compared."""
     text = server.client("JSON.GET", KEY)
-    return text and [json.loads(text, parse_int=float)]
+    to_float = (lambda digits: float(f"{float(digits):.14g}")) if json_commands.has_huge_integer(command) else float
+    return text and [json.loads(text, parse_int=to_float, parse_float=to_float)]
 
 
 def can_fail(command, before):
@@ -69,15 +70,16 @@ def compare(peer, middle, cairn, commands, counts):
             if peer.client.raw(*command).startswith(b"-") or peer.client.info("master_repl_offset") == offset:
                 continue
             wait_for_offset(cairn, int(peer.client.info("master_repl_offset")))
-            expected = document(peer)
+            expected = document(peer, command)
         except ConnectionError:
             print(f"The peer has crashed at {str(command)[:200]}")
             return
         before, failures = failures, cairn.client.info("unexpected_error_replies")
         has_failed = failures != before
         counts[has_failed] += 1
-        if not can_fail(command, start.encode()) if has_failed else not document(middle) == document(cairn) == expected:
-            cells = (command, start, expected, "fails" if has_failed else document(cairn))
+        found = [document(replica, command) for replica in (middle, cairn)]
+        if not can_fail(command, start.encode()) if has_failed else found != [expected, expected]:
+            cells = (command, start, expected, "fails" if has_failed else found[1])
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
 
