@@ -341,6 +341,7 @@ fn a_damaged_slot_is_reported_and_does_not_move() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn finish_moves_works_after_a_failover_of_the_peer_of_redis() {
     for (kinds, replica, target) in [("crcc", 2, 1), ("rccc", 3, 3)] {
         let nodes = start_cluster(kinds, 2);

@@ -35,6 +35,7 @@ fn wait_for_same_size(nodes: &[Node], primary: usize, replica: usize) {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn slots_move_and_replicas_take_over_in_a_mixed_cluster() {
     // Each primary has a replica of the other kind.
     let mut nodes = start_cluster("cvcvcv", 3);

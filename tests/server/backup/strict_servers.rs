@@ -156,6 +156,7 @@ fn a_restore_respects_low_limits_for_requests_and_replies() {
 }
 
 #[test]
+#[ignore = "slow: make slow-tests runs it"]
 fn no_shard_loses_its_keys_if_another_one_would_refuse_the_restore() {
     let (nodes, directory) = (start_cluster_with("cc", 2, &[]), Directory::new());
     let (mut first, mut second, path) = (nodes[0].server.client(), nodes[1].server.client(), directory.text("backup"));
