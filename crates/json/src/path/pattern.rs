@@ -79,7 +79,7 @@ impl Compiled {
             spend(work_left, cache.memory_usage().saturating_sub(before))?;
             match found {
                 Ok(found) => return Ok(found.is_some()),
-                // A word boundary beside a letter outside of ASCII affects only this text.
+                // The automaton cannot test `\b` in a text that is not ASCII. It still works for other texts.
                 Err(error) if matches!(error.kind(), MatchErrorKind::Quit { .. }) => {}
                 Err(_) => self.automaton = None,
             }

@@ -23,7 +23,7 @@ pub fn format_time(value: &Scalar<'_>, format: &[u8]) -> Option<Vec<u8>> {
     (!text.is_empty()).then(|| text.into_bytes())
 }
 
-/// Ignores the text after the format. A part that the format lacks is that of 1 January 1970, midnight.
+/// Ignores the text after the format. Missing parts of the date and time come from 1970-01-01 00:00:00.
 pub fn parse_time(text: &[u8], format: &[u8]) -> Option<f64> {
     let mut parts = Parsed::new();
     parse_and_remainder(&mut parts, str::from_utf8(text).ok()?, StrftimeItems::new(str::from_utf8(format).ok()?))

@@ -102,7 +102,7 @@ impl Expiries {
         self.by_time.range(..(now_ms, 0)).map(|(_, id)| *id)
     }
 
-    /// The nodes of both trees are about two thirds full.
+    /// Returns an estimate. It assumes that the nodes of both trees are two thirds full.
     pub fn memory_bytes(&self) -> usize {
         self.by_id.len() * 3 * size_of::<(u64, u64)>()
     }

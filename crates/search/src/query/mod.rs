@@ -112,7 +112,7 @@ pub(crate) enum Kind {
 pub(crate) enum AndForm {
     /// A following operand becomes a further child.
     Open,
-    /// It has attributes or a field, so a following operand starts a new AND.
+    /// This AND has attributes or a field. So the next operand does not join it, and starts a new AND.
     Sealed,
     /// It is sealed, and attributes do not change its closeness.
     Phrase,

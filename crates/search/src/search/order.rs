@@ -83,7 +83,7 @@ fn first_by_rank(
     is_descending: bool,
     count: usize,
 ) -> impl Iterator<Item = u32> {
-    // Both directions give the rank 0 the highest key.
+    // Rank 0 means that the document has no value. It sorts last in both directions.
     let (flip, shift) = if is_descending { (u64::MAX, 0) } else { (0, 1) };
     let mut best = Best::new(count, u64::cmp);
     matches.for_each(|document| {
