@@ -64,6 +64,8 @@ choices! {
     }
     /// The server that must be able to load snapshots.
     SnapshotDialect { Auto = "auto", Redis = "redis", Valkey = "valkey" }
+    /// The server whose meaning the JSON writes of an append-only file have.
+    JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
     /// Whether snapshots with an unknown version are refused.
     VersionCheck { Strict = "strict", Relaxed = "relaxed" }
     /// Whether a node ends if it cannot write nodes.conf.

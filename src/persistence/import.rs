@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_json::Dialect;
+use cairn_json::{Dialect, Error};
 
 use super::functions;
 use super::log_directory::{LogDirectory, NewLog};
@@ -27,7 +27,7 @@ use crate::base::{clock, directory};
 use crate::cluster::moves::MoveName;
 use crate::cluster::moves::peer_imports::ImportNotice;
 use crate::config::Config;
-use crate::config::choices::VersionCheck;
+use crate::config::choices::{JsonDialect, VersionCheck};
 use crate::engine::clients::{ClientHandle, Peer};
 use crate::engine::cluster::foreign_keys::ForeignSlots;
 use crate::engine::memory::expiry::ExpiryCycle;
@@ -471,7 +471,13 @@ impl<'e> Importer<'e> {
         let mut worker = Worker::detached(engine.clone(), (*config).clone());
         worker.refresh_effect_sink();
         let mut session = Session::trusted(Arc::new(handle));
-        (session.is_loading_file, session.json_dialect) = (true, Dialect::Unknown);
+        session.is_loading_file = true;
+        session.json_dialect = match config.aof_load_json_dialect {
+            JsonDialect::Auto => Dialect::Unknown,
+            JsonDialect::Redis8 => Dialect::Redis8,
+            JsonDialect::RedisStack => Dialect::Redis7,
+            JsonDialect::ValkeyJson => Dialect::Valkey,
+        };
         Importer {
             engine,
             executor: Executor::new(worker, Arc::new(CommandLookup::for_stream(&config))),
@@ -608,7 +614,9 @@ impl<'e> Importer<'e> {
                 Ok(())
             }
             RdbEvent::Aux { name, value } if let Some(dialect) = dialect_of_version(name, value) => {
-                self.session.json_dialect = dialect;
+                if self.config.aof_load_json_dialect == JsonDialect::Auto {
+                    self.session.json_dialect = dialect;
+                }
                 Ok(())
             }
             RdbEvent::Library(code) => match &mut self.library_codes {
@@ -715,6 +723,9 @@ impl<'e> Importer<'e> {
                 self.config.databases,
                 database_advice(&self.config)
             );
+        }
+        if self.session.json_dialect == Dialect::Unknown && failure.text.contains(&Error::OtherMeaning.to_string()) {
+            text += ", or name that server with \"aof-load-json-dialect\": redis8, redis-stack or valkey-json";
         }
         match failure.cause {
             FailureCause::ServerState => Err(text),

@@ -161,12 +161,22 @@ impl ReplicaOptions {
                 Feature::LuaServerName => !self.has_version,
                 // The module of Valkey gives some writes another meaning.
                 Feature::Json => self.has_version,
+                // This matters only if the probe finds the module.
+                Feature::JsonPaths => false,
             }
     }
 
     /// Returns true if the replica may lack more features than its options show. Redis announces no version.
     pub fn needs_probe(&self) -> bool {
         self.skips_unknown_commands() && !self.has_version && self.has_sent_port
+    }
+
+    /// Adds the features whose commands the probe has not found.
+    pub fn on_probe(&mut self, missing: Features) {
+        self.rdb_content.missing.0 |= missing.0;
+        if !missing.contains(Feature::Json) && !self.is_redis_8 {
+            self.rdb_content.missing.0 |= Feature::JsonPaths.bit();
+        }
     }
 
     /// Returns the features that the replica may lack, because neither its options nor the probe show them.

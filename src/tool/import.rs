@@ -59,6 +59,7 @@ fn import_config(arguments: &ImportArguments) -> Result<Config, String> {
         aof_load_skip_errors: arguments.skip_errors || given.aof_load_skip_errors,
         rdb_load_skip_modules: arguments.skip_modules || given.rdb_load_skip_modules,
         aof_load_corrupt_tail_max_size: given.aof_load_corrupt_tail_max_size,
+        aof_load_json_dialect: given.aof_load_json_dialect,
         aof_load_truncated: given.aof_load_truncated,
         proto_max_bulk_len: given.proto_max_bulk_len,
         rdb_version_check: given.rdb_version_check,

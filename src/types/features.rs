@@ -16,10 +16,11 @@ pub enum Feature {
     Msetex,
     Redis8Commands,
     Json,
+    JsonPaths,
 }
 
 impl Feature {
-    pub const ALL: [Feature; 7] = [
+    pub const ALL: [Feature; 8] = [
         Feature::FieldExpiry,
         Feature::Hsetex,
         Feature::Redis8Data,
@@ -27,6 +28,7 @@ impl Feature {
         Feature::Msetex,
         Feature::Redis8Commands,
         Feature::Json,
+        Feature::JsonPaths,
     ];
 
     /// Returns the feature that a server needs to hold this key.
@@ -66,7 +68,7 @@ impl Feature {
             Feature::FieldExpiry => Some("HPEXPIREAT"),
             Feature::Hsetex => Some("HSETEX"),
             Feature::Redis8Data => Some("XNACK"),
-            Feature::LuaServerName => None,
+            Feature::LuaServerName | Feature::JsonPaths => None,
             Feature::Msetex => Some("MSETEX"),
             Feature::Redis8Commands => Some("DELEX"),
             Feature::Json => Some("JSON.MERGE"),
@@ -79,7 +81,7 @@ impl Feature {
             Feature::FieldExpiry => Some(12),
             Feature::Hsetex | Feature::Msetex | Feature::Redis8Commands => Some(13),
             Feature::Redis8Data => Some(14),
-            Feature::LuaServerName | Feature::Json => None,
+            Feature::LuaServerName | Feature::Json | Feature::JsonPaths => None,
         }
     }
 
@@ -93,6 +95,7 @@ impl Feature {
             Feature::Msetex => "msetex",
             Feature::Redis8Commands => "redis8-commands",
             Feature::Json => "json",
+            Feature::JsonPaths => "redis8-paths",
         }
     }
 
@@ -105,6 +108,7 @@ impl Feature {
             Feature::Msetex => "the writes of MSETEX or IFEQ",
             Feature::Redis8Commands => "the writes of newer commands of Redis 8",
             Feature::Json => "JSON documents",
+            Feature::JsonPaths => "JSON writes that have another meaning in Redis Stack",
         }
     }
 
@@ -118,6 +122,7 @@ impl Feature {
             Feature::Msetex => "Cairn, Redis 8.4 or Valkey 9.1",
             Feature::Redis8Commands => "Cairn or Redis 8.4",
             Feature::Json => "a Cairn with JSON, or Redis with RedisJSON 2.6 or later",
+            Feature::JsonPaths => "Cairn, or Redis 8 with repl-rdb-channel yes",
         }
     }
 

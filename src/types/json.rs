@@ -41,11 +41,12 @@ const fn type_id(version: u8) -> u64 {
     module_data::id(b"ReJSON-RL", version)
 }
 
-/// Returns the dialect of the server that has written an RDB file, if this auxiliary field has its version.
+/// Returns the dialect of the commands after a snapshot, if this auxiliary field has the version of its server.
+/// Servers of each dialect can load an older snapshot, and append their own commands.
 pub fn dialect_of_version(name: &[u8], version: &[u8]) -> Option<Dialect> {
     match (name, version) {
+        (b"valkey-ver", [b'1'..=b'8', b'.', ..]) | (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Unknown),
         (b"valkey-ver", _) => Some(Dialect::Valkey),
-        (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Redis7),
         (b"redis-ver", _) => Some(Dialect::Redis8),
         _ => None,
     }

@@ -1,6 +1,7 @@
 """Random JSON commands. They leave out the differences that docs/json.md lists."""
 
 import json
+import math
 import re
 
 NAMES = ["a", "b", "c", "d", "e-f"]
@@ -26,6 +27,20 @@ def text(random, depth=2, has_long_values=False):
 def has_huge_integer(command):
     """An integer beyond 64 bits becomes a float. Redis does not always take the nearest one."""
     return any(int(digits) >> 64 for digits in re.findall(r"\d{20,}", " ".join(command)))
+
+
+class HugeNumber(float):
+    """Is equal to a float that differs only in the last two bits."""
+
+    __hash__ = None
+
+    def __eq__(self, other):
+        return isinstance(other, float) and abs(self - other) <= 3 * math.ulp(self)
+
+
+def read_number(digits):
+    """Reads a number of a document after a command that has a huge integer."""
+    return HugeNumber(digits) if abs(float(digits)) >= 2**64 else float(digits)
 
 
 def damaged(random, original):

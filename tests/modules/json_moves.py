@@ -127,7 +127,8 @@ def move_in_and_back(binary, modules, name, start_peer):
     no_delay = ("--repl-diskless-sync-delay", 0)
 
     def new_cairn(**options):
-        return Server(binary, *no_delay, **options)
+        dialect = ("--aof-load-json-dialect", name if name == "redis-stack" else "auto")
+        return Server(binary, *no_delay, *dialect, **options)
 
     def new_peer(**options):
         return start_peer(modules, *no_delay, **options)

@@ -19,6 +19,7 @@ DIFFERENCES_MAX = 12
 ARRAY_WRITES = ("JSON.ARRINSERT", "JSON.ARRPOP", "JSON.ARRTRIM")
 DELETES = ("JSON.DEL", "JSON.FORGET")
 ARRAY_OF_NUMBERS = re.compile(rb"\[-?\d[\d.,e+-]*\]")
+MARK = "selected"
 RESET = [2, ["EVAL", "redis.call('del', '{k}1', '{k}2', '{k}3')", "0"], "$-1\r\n"]
 
 
@@ -27,21 +28,43 @@ def comparable(reply):
     return b"-Error occurred at position\r\n" if reply.startswith(b"-Error occurred") else reply
 
 
-def with_short_floats(reply):
-    """Returns the text of a document, with 15 digits in each large float."""
-    return re.sub(rb"\d[\d.]*e\+?\d\d", lambda number: b"%.15g" % float(number[0]), reply.partition(b"\n")[2])
+def parse(reply, **options):
+    """Returns the document in the reply to JSON.GET, inside a list that is empty for null."""
+    text = reply.partition(b"\n")[2]
+    return [json.loads(text, **options)] if text else []
 
 
-def integer(reply):
-    return int(reply[1:]) if reply.startswith(b":") else 0
+def differ_only_in_huge_numbers(*replies):
+    first, second = (parse(reply, parse_float=json_commands.read_number, object_pairs_hook=tuple) for reply in replies)
+    return first == second
 
 
-def is_known_difference(command, replies, documents):
+def without_marks(value):
+    """Returns the value without the items that are MARK, and their number."""
+    if not isinstance(value, dict | list):
+        return value, 0
+    items = value.items() if isinstance(value, dict) else enumerate(value)
+    kept = {name: without_marks(item) for name, item in items if item != MARK}
+    count = len(value) - len(kept) + sum(count for _, count in kept.values())
+    rest = {name: item for name, (item, _) in kept.items()}
+    return rest if isinstance(value, dict) else list(rest.values()), count
+
+
+def has_deleted_each_once(redis, path, before, reply, after):
+    """Lets Redis mark the values that the path selects. Returns true if exactly these are gone."""
+    redis("JSON.SET", "marked", "$", before.partition(b"\n")[2])
+    redis("JSON.SET", "marked", path, json.dumps(MARK), "XX")
+    rest, count = without_marks(json.loads(redis("JSON.GET", "marked")))
+    return reply == b":%d\r\n" % count and parse(after) == ([rest] if rest else [])
+
+
+def is_known_difference(redis, command, replies, documents):
     """`replies` has that of Redis first. `documents` has the old one, that of Redis and that of Cairn."""
     (expected, found), (before, of_redis, of_cairn) = replies, documents
     name, key, *arguments = command
     has_several = any(mark in "".join(arguments) for mark in ("*", "..", ":", ",", "?"))
     is_dot_path = not any(argument.startswith("$") for argument in arguments)
+    is_double_delete = name in DELETES and arguments[0].count("..") > 1 and before != b"$-1\r\n"
     has_huge_integer = json_commands.has_huge_integer(command)
     return (
         # Redis keeps the changes before an error, and fails at values inside a value that it has cleared.
@@ -50,14 +73,14 @@ def is_known_difference(command, replies, documents):
         or (expected == b"-ERR bad object type\r\n" and name in ("JSON.CLEAR", "JSON.MERGE"))
         # Redis finds no element of an array of numbers equal to the value of another path.
         or (re.search(r"@\.\*[=!<>]=[@$]", "".join(arguments)) and ARRAY_OF_NUMBERS.search(before))
-        or (found == expected and has_huge_integer and with_short_floats(of_redis) == with_short_floats(of_cairn))
+        or (found == expected and has_huge_integer and differ_only_in_huge_numbers(of_redis, of_cairn))
         # If a call has two faults, the servers can report different ones.
         or (expected.startswith(b"-") and found.startswith(b"-") and key == "{k}string")
         # Redis counts a cleared value twice, and replies for another one of several arrays.
         or (of_redis == of_cairn != before and has_several and name == "JSON.CLEAR")
         or (of_redis == of_cairn and has_several and is_dot_path and name in ARRAY_WRITES)
         # Two descents can select an element twice. Then Redis also deletes the next one.
-        or (name in DELETES and "".join(arguments).count("..") > 1 and 0 < integer(found) < integer(expected))
+        or (is_double_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
         # In an array of integers, Redis goes past the largest signed integer.
         or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
         or (name == "JSON.GET" and any(mark in arguments[-1] for mark in ('" ', "' ", ' "', " '")))
@@ -89,7 +112,7 @@ def compare(cairn, redis, commands, lines):
         if "EXPAND" in command and own == after and sorted(found.split()) == sorted(expected.split()):
             lines.append([protocol, command, None])
             continue
-        if not is_known_difference(command, (expected, found), (before, after, own)):
+        if not is_known_difference(redis.client, command, (expected, found), (before, after, own)):
             cells = (str(one)[:300] for one in (command, before, expected, after, found, own))
             yield "RESP{} {}\n  before {}\n  Redis  {} {}\n  Cairn  {} {}".format(protocol, *cells)
         for server in (cairn, redis):

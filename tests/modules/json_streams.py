@@ -4,13 +4,15 @@
     tests/modules/json_streams.py SERVER MODULES        MODULES is a folder with rejson-2.so and valkey-json.so
 
 Cairn also has a replica of its own. Each write must give an equal document on both, or fail.
-A write with a plain path must not fail.
+A write with a plain path must not fail. Then Redis Stack is the replica of Cairn, and the same must hold.
 """
 
 import argparse
 import json
 import re
 import sys
+from contextlib import ExitStack
+from itertools import islice
 from random import Random, randrange
 
 import json_commands
@@ -25,7 +27,7 @@ DIFFERENCES_MAX = 12
 def document(server, command):
     """Valkey calculates with floats, and keeps the order of members after a removal. So neither is compared."""
     text = server.client("JSON.GET", KEY)
-    to_float = (lambda digits: float(f"{float(digits):.14g}")) if json_commands.has_huge_integer(command) else float
+    to_float = json_commands.read_number if json_commands.has_huge_integer(command) else float
     return text and [json.loads(text, parse_int=to_float, parse_float=to_float)]
 
 
@@ -83,6 +85,25 @@ def compare(peer, middle, cairn, commands, counts):
             yield "{}\n  before {}\n  peer   {}\n  Cairn  {}".format(*(str(cell)[:400] for cell in cells))
 
 
+def compare_way_back(stack, cairn, commands, counts):
+    """Yields each difference. Ends early if the replica crashes."""
+    follow(stack, cairn)
+    wait_until("Cairn has probed the replica", lambda: "redis8-paths" in (cairn.client.info("replicas_lack") or ""))
+    for start, command in commands:
+        try:
+            cairn.client("JSON.SET", KEY, "$", start)
+            is_refused = b"another meaning" in cairn.client.raw(*command)
+            counts[is_refused] += 1
+            wait_for_offset(stack, int(cairn.client.info("master_repl_offset")))
+            expected, found = (document(server, command) for server in (cairn, stack))
+        except ConnectionError:
+            print(f"The replica has crashed at {str(command)[:200]}")
+            return
+        if found != expected or (is_refused and PLAIN_PATH.fullmatch(command[2])):
+            cells = (command, start, expected, "refused" if is_refused else found)
+            yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
+
+
 def random_writes(arguments, name):
     """Leaves out the paths that can select a value inside another one for Valkey. They damage its memory."""
     random = Random(arguments.seed)
@@ -102,21 +123,20 @@ def main():
     arguments = parser.parse_args()
     print(f"seed {arguments.seed}")
     differences, options = [], ("--propagation-error-behavior", "ignore", "--repl-diskless-sync-delay", 0)
-    for name, start_peer in OLDER_PEERS.items():
+    parts = [(name, name, compare, 2) for name in OLDER_PEERS] + [("way back", "redis-stack", compare_way_back, 1)]
+    for title, name, compare_writes, cairn_count in parts:
         commands, counts, found = random_writes(arguments, name), [0, 0], []
         while commands.gi_frame and len(found) < DIFFERENCES_MAX:
-            with (
-                start_peer(arguments.modules, "--repl-diskless-sync-delay", 0) as peer,
-                Server(arguments.server, *options) as middle,
-                Server(arguments.server, *options) as cairn,
-            ):
-                found += compare(peer, middle, cairn, commands, counts)
-        print(f"{name}: {counts[False]} writes have run, {counts[True]} have failed")
+            with ExitStack() as servers:
+                peer = servers.enter_context(OLDER_PEERS[name](arguments.modules, "--repl-diskless-sync-delay", 0))
+                cairns = [servers.enter_context(Server(arguments.server, *options)) for _ in range(cairn_count)]
+                found += islice(compare_writes(peer, *cairns, commands, counts), DIFFERENCES_MAX)
+        print(f"{title}: {counts[False]} writes have run, {counts[True]} have failed")
         assert counts[False] > 2 * counts[True]
-        differences += [f"{name}: {text}" for text in found[:DIFFERENCES_MAX]]
+        differences += [f"{title}: {text}" for text in found[:DIFFERENCES_MAX]]
     if differences:
         sys.exit("\n".join([*differences, f"0 passed, {len(differences)} failed"]))
-    print(f"{len(OLDER_PEERS)} passed, 0 failed")
+    print(f"{len(parts)} passed, 0 failed")
 
 
 if __name__ == "__main__":

@@ -176,6 +176,31 @@ fn a_replica_without_json_is_protected() {
     check(&mut replica.client(), "DBSIZE => :0");
 }
 
+#[test]
+fn a_replica_with_redis_stack_gets_no_write_with_another_meaning() {
+    let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
+    // With this name, the probe takes Redis 7 for Redis Stack.
+    let address = format!("127.0.0.1 {}", primary.port());
+    let mut replica = Server::start_redis(&["--replicaof", &address, "--rename-command", "LSET", "JSON.MERGE"]);
+    wait_for_link(&mut replica.client());
+    let conversation = r#"
+        SET plain 1
+        WAIT 1 0                                  => :1
+        JSON.SET k $ '{"list":[1,2],"map":{"a":1}}' => +OK
+        JSON.NUMINCRBY k $.list[?(@>1)] 1         => "[3]"
+        JSON.NUMINCRBY k $..a 1                   => "[2]"
+        JSON.DEL k $.map[?(@>1)]                  => contains "another meaning in Redis Stack"
+        JSON.NUMINCRBY k $.list[0,0] 1            => contains "another meaning in Redis Stack"
+        JSON.MSET k $.list '{"b":2}' k $.list[?(@>1)] 0 => contains "another meaning in Redis Stack"
+        JSON.GET k $.*[?(@>1)]                    => "[3,2]"
+        INFO replication                          => contains "redis8-paths"
+    "#;
+    let mut client = primary.client();
+    check(&mut client, conversation);
+    replica.kill();
+    client.wait_for("JSON.DEL k $.map[?(@>1)]", &Reply::Integer(1));
+}
+
 /// Asks for a full sync with the handshake of release 2a255aec.
 fn older_cairn_replica(primary: &Server) -> Client {
     let mut replica = primary.client();

@@ -31,6 +31,7 @@ fn directives(server: &Server) -> BTreeMap<String, String> {
 #[test]
 fn all_directives_of_redis_8_and_valkey_are_known() {
     const OWN: &[&str] = &[
+        "aof-load-json-dialect",
         "aof-load-skip-errors",
         "io-threads-do-reads", // from Redis 7
         "io-uring",

@@ -13,7 +13,7 @@ pub enum Dialect {
     Redis7,
     /// valkey-json.
     Valkey,
-    /// Any of the three. An append-only file without a snapshot does not name its server.
+    /// Any of the three. An append-only file does not always show its server.
     Unknown,
 }
 

@@ -107,6 +107,12 @@ impl Targets<usize> {
     }
 }
 
+/// Returns true if a write with this path changes the same values of this document in [`Dialect::Redis7`].
+pub fn is_same_in_redis_7(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> bool {
+    let limits = Limits { dialect: Dialect::Redis7, ..*limits };
+    Targets::find(root, path, &limits, |_| Some(())).is_ok()
+}
+
 fn remove_items(document: &mut dyn Document, location: &[u32], range: std::ops::Range<usize>) {
     if !range.is_empty() {
         edit_document(document, location, &Edit::Splice { range, items: &Values::default(), count: 0 });

@@ -13,7 +13,7 @@ mod set;
 mod tests;
 mod write;
 
-use cairn_json::{Dialect, Error, Limits, Path, Value};
+use cairn_json::{Dialect, Error, Limits, Path, Value, update};
 pub use get::{get, mget, resp};
 pub use inspect::{arrindex, arrlen, debug_help, debug_memory, objkeys, objlen, strlen, type_of};
 pub use set::{merge, mset, set};
@@ -63,6 +63,24 @@ fn limits(cx: &Cx<'_>) -> &'static Limits {
 #[inline]
 fn parse_path<'p>(cx: &Cx<'_>, text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
     Ok(Path::parse(text.copied().unwrap_or(DEFAULT_PATH), limits(cx))?)
+}
+
+/// Parses the path of a write. Protects the replicas with Redis Stack, if the write would change other values there.
+#[inline]
+fn parse_write_path<'p>(cx: &mut Cx<'_>, key: &[u8], text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
+    let path = parse_path(cx, text)?;
+    if path.can_differ_in_redis_7() {
+        // Without such a replica, nothing is gained by a second search for the targets.
+        let (limits, is_checked) = (limits(cx), cx.engine().is_avoided(Feature::JsonPaths));
+        let is_same = is_checked && {
+            let entry = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?;
+            entry.is_none_or(|entry| update::is_same_in_redis_7(root_of(entry), &path, limits))
+        };
+        if !is_same {
+            cx.engine().begin_newer_write(Feature::JsonPaths, cx.session)?;
+        }
+    }
+    Ok(path)
 }
 
 fn parse_index(text: &[u8]) -> Result<i64, ReplyError> {

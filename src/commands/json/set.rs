@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_json::update::{Assignment, Condition};
 use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path, text};
 
-use super::{OTHER_TYPE, after_change, edit, limits};
+use super::{OTHER_TYPE, after_change, edit, limits, parse_write_path};
 use crate::engine::propagation::effect::EffectCommand;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -90,7 +90,7 @@ fn reply_ok_or_null(cx: &mut Cx<'_>, has_changed: bool) -> CommandResult {
 /// JSON.SET key path value [NX | XX] [FPHA FP16 | BF16 | FP32 | FP64] [FORMAT JSON | STRING]
 pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, width)) = (args[1], limits(cx), parse_options(cx, &args[4..], true)?);
-    let (new, path) = (Parsed::with_width(args[3], width, limits)?, Path::parse(args[2], limits)?);
+    let (new, path) = (Parsed::with_width(args[3], width, limits)?, parse_write_path(cx, key, args.get(2))?);
     let has_changed = if !path.is_root() {
         match assign(cx, key, (&path, &new, condition), "json.set", set_value)? {
             Some(has_changed) => has_changed,
@@ -113,7 +113,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 /// JSON.MERGE key path value [FORMAT JSON | STRING]
 pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     let (key, limits, (condition, _)) = (args[1], limits(cx), parse_options(cx, &args[4..], false)?);
-    let (patch, path) = (Parsed::new(args[3], limits)?, Path::parse(args[2], limits)?);
+    let (patch, path) = (Parsed::new(args[3], limits)?, parse_write_path(cx, key, args.get(2))?);
     let has_changed = match assign(cx, key, (&path, &patch, condition), "json.merge", |found, document, limits| {
         found.merge(document, limits)
     })? {
@@ -133,7 +133,7 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     cx.engine().check_newer_write(Feature::Json, cx.session)?;
     let (limits, mut checked) = (limits(cx), Vec::with_capacity(triples.len()));
     for triple @ [key, path, value] in triples {
-        let (new, path) = (Parsed::new(value, limits)?, Path::parse(path, limits)?);
+        let (new, path) = (Parsed::new(value, limits)?, parse_write_path(cx, key, Some(path))?);
         if has_place(cx, key, &path, &new, limits)? {
             checked.push((triple, path, new));
         }
@@ -155,13 +155,17 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 /// Fails if the triples of one key exceed a limit together. If that is possible, tries them on a copy of the document.
-fn check_repeated_keys(cx: &Cx<'_>, triples: &[(&[&[u8]; 3], Path<'_>, Parsed)]) -> Result<(), Error> {
+fn check_repeated_keys(cx: &Cx<'_>, triples: &[(&[&[u8]; 3], Path<'_>, Parsed)]) -> CommandResult {
     if triples.iter().all(|(_, path, _)| path.is_root()) {
         return Ok(());
     }
     let mut by_key = BTreeMap::<&[u8], Vec<_>>::new();
     triples.iter().for_each(|triple| by_key.entry(triple.0[0]).or_default().push(triple));
     for (key, writes) in by_key.into_iter().filter(|(_, writes)| writes.len() > 1) {
+        // `parse_write_path` has seen only the old document.
+        if writes[1..].iter().any(|(_, path, _)| path.can_differ_in_redis_7()) {
+            cx.engine().begin_newer_write(Feature::JsonPaths, cx.session)?;
+        }
         // If the key is missing, each path is the root.
         let Some(root) = cx.keyspace.found_entry(key).map(root_of) else { continue };
         // A static path has one place, at a known depth. Far below the size limit, such triples cannot fail.
@@ -174,7 +178,7 @@ fn check_repeated_keys(cx: &Cx<'_>, triples: &[(&[&[u8]; 3], Path<'_>, Parsed)])
             match Assignment::find(copy.root(), path, new, Condition::Always, limits(cx)) {
                 Ok(Some(assignment)) => assignment.set(&mut copy),
                 Ok(None) | Err(Error::PathIsNotStatic | Error::NoSuchElement) => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
     }

@@ -5,7 +5,7 @@ use cairn_json::{Dialect, Document, Limits, Operator, Parsed, Path, text};
 
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{
-    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, parse_index, parse_path,
+    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, parse_index, parse_write_path,
 };
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -51,7 +51,7 @@ fn parse_operand(text: &[u8], limits: &Limits) -> Result<Parsed, ReplyError> {
 
 /// JSON.DEL key [path], JSON.FORGET key [path]. As in Redis 8, the key is removed with the last item of its root.
 pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (key, path) = (args[1], parse_path(cx, args.get(2))?);
+    let (key, path) = (args[1], parse_write_path(cx, args[1], args.get(2))?);
     let (count, removes_key) = if path.is_root() {
         let exists = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?.is_some();
         if exists {
@@ -70,6 +70,10 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if is_empty {
             cx.keyspace.effect.set(cx.keyspace.db, &[if removes_key { b"JSON.DEL" } else { b"JSON.CLEAR" }, key, b"$"]);
         }
+        // A replica passes on the command instead of the effect. Redis Stack would keep the key.
+        if removes_key && cx.session.relay_buffer.is_some() {
+            cx.engine().on_newer_write(Feature::JsonPaths);
+        }
         (count, removes_key)
     };
     if removes_key {
@@ -84,7 +88,7 @@ pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     if args.len() > 3 {
         return Err(ReplyError::wrong_arity(&cx.command.full_name));
     }
-    let path = parse_path(cx, args.get(2))?;
+    let path = parse_write_path(cx, args[1], args.get(2))?;
     let count = edit(cx, args[1], "json.clear", |document, limits| {
         Ok(update::clear(document, &path, limits).map(|count| (count > 0, count))?)
     });
@@ -94,7 +98,7 @@ pub fn clear(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 
 /// JSON.TOGGLE key path
 pub fn toggle(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let path = parse_path(cx, args.get(2))?;
+    let path = parse_write_path(cx, args[1], args.get(2))?;
     let results =
         edit_each(cx, args[1], "json.toggle", |document, limits| Ok(update::toggle(document, &path, limits)?))?;
     reply_results(
@@ -125,7 +129,7 @@ pub fn numpowby(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'static str) -> CommandResult {
-    let path = parse_path(cx, args.get(2))?;
+    let path = parse_write_path(cx, args[1], args.get(2))?;
     let results = edit_each(cx, args[1], event, |document, limits| {
         let operand = || parse_operand(args[3], limits)?.value().as_number().ok_or(ReplyError::new("bad input number"));
         update::calculate(document, &path, operator, operand, limits)
@@ -155,7 +159,8 @@ fn calculate(cx: &mut Cx<'_>, args: &[&[u8]], operator: Operator, event: &'stati
 
 /// JSON.STRAPPEND key [path] string
 pub fn strappend(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (path, value) = (parse_path(cx, args.get(2).filter(|_| args.len() > 3))?, args.get(3).unwrap_or(&args[2]));
+    let (path, value) =
+        (parse_write_path(cx, args[1], args.get(2).filter(|_| args.len() > 3))?, args.get(3).unwrap_or(&args[2]));
     let results = edit_each(cx, args[1], "json.strappend", |document, limits| {
         let text = || parse_operand(value, limits)?.value().as_string().map(<[u8]>::to_vec).ok_or(NOT_A_STRING);
         update::append_text(document, &path, text, limits)
@@ -177,7 +182,7 @@ pub fn arrinsert(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
 }
 
 fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]], event: &'static str) -> CommandResult {
-    let (new, path) = (Parsed::all(values, limits(cx))?, parse_path(cx, args.get(2))?);
+    let (new, path) = (Parsed::all(values, limits(cx))?, parse_write_path(cx, args[1], args.get(2))?);
     let results =
         edit_each(cx, args[1], event, |document, limits| Ok(update::insert(document, &path, index, &new, limits)?))?;
     reply_results(cx, &path, results, NO_ARRAY, write_length)
@@ -185,7 +190,8 @@ fn insert(cx: &mut Cx<'_>, args: &[&[u8]], index: Option<i64>, values: &[&[u8]],
 
 /// JSON.ARRTRIM key path first last
 pub fn arrtrim(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (first, last, path) = (parse_index(args[3])?, parse_index(args[4])?, parse_path(cx, args.get(2))?);
+    let (first, last, path) =
+        (parse_index(args[3])?, parse_index(args[4])?, parse_write_path(cx, args[1], args.get(2))?);
     let results = edit_each(cx, args[1], "json.arrtrim", |document, limits| {
         Ok(update::trim(document, &path, first, last, limits)?)
     })?;
@@ -205,8 +211,10 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         _ => {}
     }
     // If the index is invalid, Redis uses the default.
-    let (path, index) =
-        (parse_path(cx, rest.first())?, rest.get(1).and_then(|text| parse_index(text).ok()).unwrap_or(-1));
+    let (path, index) = (
+        parse_write_path(cx, args[1], rest.first())?,
+        rest.get(1).and_then(|text| parse_index(text).ok()).unwrap_or(-1),
+    );
     if path.is_legacy() && format != Format::Strings {
         return Err(ReplyError::new("Legacy paths are supported only with FORMAT STRINGS"));
     }

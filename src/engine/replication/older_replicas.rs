@@ -148,14 +148,18 @@ impl OlderReplicas {
 }
 
 impl Engine {
+    /// Returns true if a connected replica lacks or may lack the feature.
+    #[inline]
+    pub fn is_avoided(&self, feature: Feature) -> bool {
+        Features(self.replication.replicas.older.avoided.load(Ordering::Relaxed)).contains(feature)
+    }
+
     /// Fails if an online replica lacks the feature. A command must call this before it uses the feature.
     /// Closing the link would be worse: the replica could take over without the later writes.
     #[inline]
     pub fn check_newer_write(&self, feature: Feature, session: &Session) -> Result<(), ReplyError> {
-        let older = &self.replication.replicas.older;
-        let may_refuse =
-            Features(older.avoided.load(Ordering::Relaxed)).contains(feature) && !session.has_final_writes();
-        if may_refuse { older.refuse_if_online(feature) } else { Ok(()) }
+        let may_refuse = self.is_avoided(feature) && !session.has_final_writes();
+        if may_refuse { self.replication.replicas.older.refuse_if_online(feature) } else { Ok(()) }
     }
 
     /// A command must call this if it has used a feature, before its effect is propagated.

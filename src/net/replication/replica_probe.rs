@@ -28,7 +28,7 @@ const VALKEY_COMMAND: &str = "DELIFEQ";
 pub(in crate::net) async fn probe(engine: Arc<Engine>, replica: Arc<Replica>, has_tls: bool) {
     let outcome = timeout(TIMEOUT, find_missing(&engine, &replica, has_tls)).await;
     match outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok(missing) => replica.options.lock().rdb_content.missing.0 |= missing.0,
+        Ok(missing) => replica.options.lock().on_probe(missing),
         Err(error) => {
             let mut options = replica.options.lock();
             options.is_unchecked = true;

@@ -375,6 +375,21 @@ fn compare_sequences(oracle: Program, count: usize, sequence: impl Fn(&mut Rando
 
 /// Both servers return the same bytes for damaged requests. They also send the same protocol errors, and close the
 /// connection after the same requests.
+/// The random sequences leave out these weights, because Redis 8.8 and Valkey refuse them.
+#[test]
+fn weights_that_are_empty_or_begin_with_a_space_sort_as_in_redis_7() {
+    let (servers, weights) = ([Server::start(), Server::start_redis(&[])], ["2", "", " -1", " 1.5", "-3"]);
+    for (extra, is_error) in [("7", false), (" ", true), (" x", true)] {
+        let [tested, oracle] = servers.each_ref().map(|server| {
+            let mut client = server.client();
+            client.run("DEL list");
+            client.command(&[&["RPUSH", "list", extra][..], &weights].concat());
+            client.command_bytes(&["SORT", "list"])
+        });
+        assert_eq!((tested.starts_with(b"-"), &tested), (is_error, &oracle));
+    }
+}
+
 #[test]
 fn damaged_requests_have_the_same_replies_needs_valkey() {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");

@@ -165,6 +165,27 @@ fn a_server_does_not_start_with_a_part_of_an_append_only_file() {
     }
 }
 
+/// A newer server can have added commands after the snapshot of Redis 7.
+#[test]
+fn the_user_names_the_server_of_a_json_write_with_two_meanings() {
+    let snapshot = b"REDIS0010\xfa\x09redis-ver\x057.2.0\xff\0\0\0\0\0\0\0\0";
+    let directory = |start: &[u8]| {
+        let directory = with_append_only_file("JSON.SET k $ [1]\nJSON.DEL k $[0]");
+        let file = directory.path("appendonly.aof");
+        fs::write(&file, [start, &fs::read(&file).unwrap()].concat()).unwrap();
+        directory
+    };
+    for start in [&b""[..], snapshot] {
+        let mut server = Server::spawn_on(&directory(start), &[]);
+        assert_eq!(server.wait_exit(), Some(1));
+        assert!(server.log().contains("aof-load-json-dialect"), "{}", server.log());
+    }
+    for (dialect, conversation) in [("redis8", "EXISTS k => :0"), ("redis-stack", "JSON.GET k => \"[]\"")] {
+        let server = Server::start_on(&directory(snapshot), &["--aof-load-json-dialect", dialect]);
+        check(&mut server.client(), conversation);
+    }
+}
+
 #[test]
 fn an_import_with_too_few_databases_names_the_directive() {
     let bus_port = crate::support::free_port().to_string();

@@ -107,6 +107,12 @@ impl Path<'_> {
         is_static(&self.steps)
     }
 
+    /// Returns true if, in some document, the path selects other values for a write in [`Dialect::Redis7`](crate::Dialect).
+    #[inline]
+    pub fn can_differ_in_redis_7(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Descendants | Step::Union(_)))
+    }
+
     /// Returns true if a filter of the path itself has a regular expression.
     pub fn has_pattern(&self) -> bool {
         fn is_in(filter: &Filter<'_>) -> bool {
