@@ -64,7 +64,7 @@ choices! {
     }
     /// The server that must be able to load snapshots.
     SnapshotDialect { Auto = "auto", Redis = "redis", Valkey = "valkey" }
-    /// The server whose meaning the JSON writes of an append-only file have.
+    /// The kind of server that has logged the JSON writes of an append-only file.
     JsonDialect { Auto = "auto", Redis8 = "redis8", RedisStack = "redis-stack", ValkeyJson = "valkey-json" }
     /// Whether snapshots with an unknown version are refused.
     VersionCheck { Strict = "strict", Relaxed = "relaxed" }

@@ -13,7 +13,7 @@ use crate::resp::ReplyError;
 
 pub struct Pool {
     threads_max: usize,
-    /// Only its threads for blocking work are used.
+    /// The pool uses only the `spawn_blocking` threads of this runtime.
     runtime: OnceLock<Runtime>,
 }
 

@@ -14,8 +14,9 @@
 //! For a rewind, PSYNC has the branch point instead of the end of the stream. The second connection of a rewind adds
 //! `REPLCONF copy-slots bitmap`, and gets a slot copy as its full sync.
 //!
-//! The replies also show the [`Dialect`] of JSON writes. A Cairn names it in its reply to `capa`. Of the other servers,
-//! only Valkey knows `version`. Of the rest, only Redis 8 knows `rdb-channel`, which changes nothing with the value 0.
+//! The replies also show the [`Dialect`] of JSON writes. Cairn names it in its reply to `capa`. Any other server that
+//! accepts `version` is Valkey. Otherwise, a server that accepts `rdb-channel` is Redis 8, and a server that refuses it
+//! is an older Redis. `rdb-channel 0` changes nothing on the primary.
 //!
 //! Each reply is one line, except the reply to INFO. Empty lines only show that the primary is alive.
 

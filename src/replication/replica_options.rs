@@ -64,7 +64,7 @@ pub struct ReplicaOptions {
     /// The replica accepts a slot copy instead of an RDB file.
     pub supports_slot_copy: bool,
     pub supports_json: bool,
-    /// The dialect that this server has named in its reply to that capability.
+    /// The JSON dialect that this server has named in its reply to `capa cairn-json`.
     pub announced_dialect: Option<Dialect>,
     /// Redis 8 announces `capa rdb-channel-repl`.
     pub is_redis_8: bool,
@@ -161,7 +161,7 @@ impl ReplicaOptions {
                 Feature::LuaServerName => !self.has_version,
                 // The module of Valkey gives some writes another meaning.
                 Feature::Json => self.has_version,
-                // This matters only if the probe finds the module.
+                // `on_probe` decides this, because it matters only if the replica has a JSON module.
                 Feature::JsonPaths => false,
             }
     }
@@ -171,7 +171,8 @@ impl ReplicaOptions {
         self.skips_unknown_commands() && !self.has_version && self.has_sent_port
     }
 
-    /// Adds the features whose commands the probe has not found.
+    /// Records the features that the probe has found missing. A replica that has JSON but is not Redis 8 counts as
+    /// Redis Stack, which also lacks [`Feature::JsonPaths`].
     pub fn on_probe(&mut self, missing: Features) {
         self.rdb_content.missing.0 |= missing.0;
         if !missing.contains(Feature::Json) && !self.is_redis_8 {

@@ -41,8 +41,9 @@ const fn type_id(version: u8) -> u64 {
     module_data::id(b"ReJSON-RL", version)
 }
 
-/// Returns the dialect of the commands after a snapshot, if this auxiliary field has the version of its server.
-/// Servers of each dialect can load an older snapshot, and append their own commands.
+/// Returns the dialect of the commands after the snapshot of an append-only file, from an auxiliary field with the
+/// version of its server. Returns `None` for other fields. An older version gives `Unknown`, because a server of any
+/// dialect can have loaded that snapshot and appended its own commands.
 pub fn dialect_of_version(name: &[u8], version: &[u8]) -> Option<Dialect> {
     match (name, version) {
         (b"valkey-ver", [b'1'..=b'8', b'.', ..]) | (b"redis-ver", [b'1'..=b'7', b'.', ..]) => Some(Dialect::Unknown),

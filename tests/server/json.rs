@@ -105,7 +105,7 @@ fn set_large_document(client: &mut Client) {
     assert_eq!(client.command(&["JSON.SET", "large", "$", &document]), Reply::ok());
 }
 
-/// In a transaction, the worker writes each reply itself.
+/// Compares each reply from the pool with the reply in a transaction, which the worker writes itself.
 #[test]
 fn long_reads_have_the_same_replies_from_the_pool() {
     let server = Server::start();
@@ -179,7 +179,7 @@ fn a_replica_without_json_is_protected() {
 #[test]
 fn a_replica_with_redis_stack_gets_no_write_with_another_meaning() {
     let primary = Server::start_with(&["--repl-diskless-sync-delay", "0"]);
-    // With this name, the probe takes Redis 7 for Redis Stack.
+    // The replica renames a command to JSON.MERGE. So the probe treats this Redis 7 as Redis Stack.
     let address = format!("127.0.0.1 {}", primary.port());
     let mut replica = Server::start_redis(&["--replicaof", &address, "--rename-command", "LSET", "JSON.MERGE"]);
     wait_for_link(&mut replica.client());

@@ -1,7 +1,7 @@
 //! The servers whose JSON writes can arrive in a replication stream or in an append-only file.
 //!
-//! Other servers give some paths another meaning than Redis 8 does, and it can depend on the release of their module.
-//! Such a write fails here, because a wrong guess would change the wrong values without an error.
+//! Other servers give some paths another meaning than Redis 8 does. The meaning can depend on the release of their
+//! module. A write with such a path fails here, because a wrong guess would silently change the wrong values.
 
 /// The server that ran a write first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

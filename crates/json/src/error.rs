@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::{Dialect, FloatWidth, Value};
 
-/// Work that a command can do in each document, however small it is.
+/// Units of work that a command can always do, in addition to those for the size of the document.
 const FREE_WORK: usize = 1 << 20;
 
 /// The limits of one command.
@@ -82,7 +82,7 @@ pub enum Error {
     IndexOutOfBounds,
     Overflow,
     NotFinite,
-    /// See [`Dialect`].
+    /// The write can have another result in the [`Dialect`] of the server that ran it first.
     OtherMeaning,
 }
 

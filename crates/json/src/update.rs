@@ -107,7 +107,8 @@ impl Targets<usize> {
     }
 }
 
-/// Returns true if a write with this path changes the same values of this document in [`Dialect::Redis7`].
+/// Returns true if a write with this path changes the same values of this document in [`Dialect::Redis7`] as in Redis
+/// 8. Also returns false if the search exceeds a limit.
 pub fn is_same_in_redis_7(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> bool {
     let limits = Limits { dialect: Dialect::Redis7, ..*limits };
     Targets::find(root, path, &limits, |_| Some(())).is_ok()
@@ -227,7 +228,7 @@ impl<'a> Assignment<'a> {
     }
 }
 
-/// Work to merge one member of a patch, in the units of a path.
+/// Work to merge one member of a patch. One unit is the visit of one value by a path.
 const WORK_PER_MEMBER: usize = 4;
 
 /// Counts the members that a merge visits.

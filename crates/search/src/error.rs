@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The start of a text of a user, for an error.
+/// The first bytes of a user's input, for an error message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Excerpt(String);
 

@@ -1,6 +1,6 @@
 //! Places on the earth, with the precision of the command GEOADD: 26 bits each for latitude and longitude.
 //!
-//! The *code* of a place is a number with the latitude in its upper bits. So a range of codes is a band around the earth.
+//! The *code* of a place has the latitude in its upper bits. So a range of codes is a band around the earth.
 
 use std::ops::RangeInclusive;
 
@@ -16,7 +16,7 @@ fn step_of(degrees: f64, max: f64) -> u64 {
     ((degrees + max) / (2.0 * max) * STEPS).clamp(0.0, STEPS - 1.0) as u64
 }
 
-/// Returns the middle of a step.
+/// Returns the degrees at the middle of a step. A *step* is one of the 2^26 equal parts of the range of a coordinate.
 fn degrees_of(step: u64, max: f64) -> f64 {
     (step as f64 + 0.5) / STEPS * 2.0 * max - max
 }
@@ -58,7 +58,7 @@ impl Circle {
         (south << BITS) as f64..=(((north + 1) << BITS) - 1) as f64
     }
 
-    /// Returns a function that tests a code.
+    /// Returns a function that tests if the place with a given code is inside the circle.
     pub fn tester(&self) -> impl Fn(f64) -> bool {
         let (angle, cosine) = (self.radius_m / EARTH_RADIUS_M, self.latitude.to_radians().cos());
         // Most places of the band are too far east or west. A circle around a pole has all longitudes.

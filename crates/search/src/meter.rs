@@ -1,4 +1,4 @@
-//! Asks the caller of a search whether it must stop.
+//! Counts the work of a search, and regularly asks the caller whether the search must stop.
 
 use std::cell::Cell;
 

@@ -1,6 +1,6 @@
 //! Numbers in hash fields, queries and arguments.
 
-/// Accepts decimal numbers, hexadecimal integers and infinity. Returns `None` for NaN, and for a number that is too large.
+/// Parses a decimal number, a hexadecimal integer or infinity. Returns `None` for NaN and on overflow.
 pub fn parse_number(text: &[u8]) -> Option<f64> {
     let text = str::from_utf8(text).ok()?;
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);

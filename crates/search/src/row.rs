@@ -17,14 +17,15 @@ use crate::text::Language;
 /// Limit for the values of one key. Inverting them can need 20 times as much memory for a moment.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Reading a key replaces the content, and reuses the memory.
+/// A reusable buffer for the indexed values of one key. Reading a key replaces the content.
 #[derive(Default)]
 pub struct Row {
     pub(crate) values: Vec<u8>,
     pub(crate) score: f32,
     /// The number of fields of its definition. 0 unless the last reading has succeeded.
     pub(crate) field_count: usize,
-    /// The Unix time in milliseconds at which the key, or one of these values, expires. The caller sets it.
+    /// The Unix time in milliseconds at which the key, or one of these values, expires. Reading a key resets it, so the
+    /// caller must set it afterwards.
     pub expiry_ms: Option<u64>,
 }
 

@@ -1,5 +1,5 @@
-//! Compares hits, scores and the values of expressions with those that Redis 8.8 has given. `tests/modules/search_hits.py` writes such a file.
-//! CAIRN_SEARCH_HITS names another one than the fixture.
+//! Compares hits, scores and the values of expressions with recorded answers of Redis 8.8.
+//! `tests/modules/search_hits.py` records them. CAIRN_SEARCH_HITS can name a file to use instead of the fixture.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -188,7 +188,7 @@ pub struct Session {
     /// The commands come from a file that is being loaded. They are allowed while the server is loading, and when
     /// memory is full.
     pub is_loading_file: bool,
-    /// The server that has written the file that is being loaded.
+    /// The dialect of the JSON writes in the file that is being loaded.
     pub json_dialect: Dialect,
     /// Commands of the primary's unfinished transaction. They are relayed to this server's replicas when the
     /// transaction is complete. `Some` only if the client is the primary.

@@ -21,8 +21,9 @@ impl Engine {
         self.replication.role.json_dialect.0.store(dialect as u8, Ordering::Relaxed);
     }
 
-    /// Must be called for each JSON write of the primary, before the log gets it. After a promotion, the stream cannot
-    /// serve a partial sync, because a replica would read its older writes in the dialect of Cairn.
+    /// Must be called for each JSON write of the primary, before the log gets it. If the primary has another dialect,
+    /// marks the data as an inexact copy. Then this server serves no partial sync after a promotion, because a replica
+    /// would read the older writes in the dialect of Cairn.
     pub fn note_json_write_of_primary(&self) {
         if self.json_dialect_of_stream() != Dialect::Redis8 && !self.is_inexact_copy() {
             self.note_inexact_copy("the JSON writes of the primary have another meaning in Cairn");

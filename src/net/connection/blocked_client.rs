@@ -214,7 +214,7 @@ impl Connection {
         self.queue_output(reply, worker);
     }
 
-    /// The caller must then add a reply of this length to the output.
+    /// Ends the wait of the client. The caller must then add a reply of `reply_bytes` bytes to the output.
     fn end_wait(&mut self, worker: &Worker, reply_bytes: usize, has_changed: bool) {
         self.session.blocked_on = None;
         self.handle.wait_state.end();

@@ -75,7 +75,8 @@ async fn has_command(socket: &mut (impl AsyncBufRead + AsyncWrite + Unpin), comm
     write_command(&mut request, &[command.as_bytes()]);
     socket.write_all(&request).await?;
     socket.take(REPLY_BYTES_MAX).read_until(b'\n', &mut reply).await?;
-    // RedisJSON 2 checks its arguments itself. So Redis first checks the login, the role and its state.
+    // Redis does not check the number of arguments for RedisJSON 2. So the reply can be a later error, such as NOAUTH
+    // or READONLY.
     let exists = reply.starts_with(b"-ERR wrong number") || command != VALKEY_COMMAND && shows_known_command(&reply);
     if exists || reply.starts_with(b"-ERR unknown command") {
         return Ok(exists);

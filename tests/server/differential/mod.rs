@@ -373,8 +373,6 @@ fn compare_sequences(oracle: Program, count: usize, sequence: impl Fn(&mut Rando
     assert!(reports.is_empty(), "CAIRN_DIFF_SEED={seed}: {} differences\n{}", reports.len(), reports.join("\n\n"));
 }
 
-/// Both servers return the same bytes for damaged requests. They also send the same protocol errors, and close the
-/// connection after the same requests.
 /// The random sequences leave out these weights, because Redis 8.8 and Valkey refuse them.
 #[test]
 fn weights_that_are_empty_or_begin_with_a_space_sort_as_in_redis_7() {
@@ -390,6 +388,8 @@ fn weights_that_are_empty_or_begin_with_a_space_sort_as_in_redis_7() {
     }
 }
 
+/// Both servers return the same bytes for damaged requests. They also send the same protocol errors, and close the
+/// connection after the same requests.
 #[test]
 fn damaged_requests_have_the_same_replies_needs_valkey() {
     let seed = seed_from_environment("CAIRN_DIFF_SEED");

@@ -107,13 +107,14 @@ impl Path<'_> {
         is_static(&self.steps)
     }
 
-    /// Returns true if, in some document, the path selects other values for a write in [`Dialect::Redis7`](crate::Dialect).
+    /// Returns true if a write with this path may change other values in [`Dialect::Redis7`](crate::Dialect) than in
+    /// Redis 8. This looks only at the path, not at a document.
     #[inline]
     pub fn can_differ_in_redis_7(&self) -> bool {
         self.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Descendants | Step::Union(_)))
     }
 
-    /// Returns true if a filter of the path itself has a regular expression.
+    /// Returns true if a filter has a regular expression. Ignores filters inside other filters.
     pub fn has_pattern(&self) -> bool {
         fn is_in(filter: &Filter<'_>) -> bool {
             match filter {

@@ -1,8 +1,9 @@
-//! The regular expressions of filters, and their work.
+//! Runs the regular expressions of filters, and counts their work against the limit of the path.
 //!
-//! A search can be at each position of a pattern at once, which makes a long pattern slow. But most patterns reach only
-//! few sets of positions. So a long pattern first runs as an automaton that remembers these sets. It costs one unit of
-//! work for each byte of the text and of its new states. If its memory is full, the work is that of the worst case.
+//! A *position* is a character or a class in a pattern. In the worst case, a search tracks all positions for each byte
+//! of the text. Most patterns need far less. So a long pattern first runs as a lazy DFA, here called the *automaton*.
+//! This costs one unit of work for each byte of the text, and for each byte of new DFA states. If the cache of the DFA
+//! is full, the search uses the `regex` crate and counts the work of the worst case.
 
 use memchr::memmem::Finder;
 use regex::bytes::{Regex, RegexBuilder};
@@ -31,7 +32,7 @@ pub(super) enum Pattern {
 
 pub(super) struct Compiled {
     regex: Regex,
-    /// 0 for a pattern that is too short to matter.
+    /// The result of [`position_count`], or 0 if the pattern is too short to need extra work.
     positions: usize,
     automaton: Option<Box<(DFA, Cache)>>,
 }
@@ -103,7 +104,8 @@ fn automaton(pattern: &str) -> Option<Box<(DFA, Cache)>> {
     Some(Box::new((automaton, cache)))
 }
 
-/// Counts the characters and classes, with all counted repetitions. Among plain words, only the longest one counts.
+/// Counts the literal bytes and the classes of a pattern. `x{5}` counts as five. In an alternation of literals, only
+/// the longest one counts.
 fn position_count(tree: &Hir) -> usize {
     let inner = tree.kind().subs().iter().map(position_count);
     match tree.kind() {

@@ -35,7 +35,7 @@ pub struct Definition {
     pub payload_field: Option<Vec<u8>>,
     /// In lower case. `None` stands for the default list.
     pub stop_words: Option<BTreeSet<Vec<u8>>>,
-    /// False with NOOFFSETS. Then the words of a phrase can be anywhere.
+    /// False with NOOFFSETS. Then a phrase matches its words at any positions.
     pub has_positions: bool,
     /// False with NOFIELDS. Then a word counts for all text fields.
     pub tells_fields_apart: bool,
@@ -97,7 +97,7 @@ pub struct TextOptions {
 }
 
 impl TextOptions {
-    /// Returns how often one occurrence of a word counts. As in Redis, this is a whole number.
+    /// Returns the term frequency that one occurrence of a word adds. As in Redis, this is a whole number.
     pub(crate) fn word_frequency(&self) -> u16 {
         (self.weight as u16).max(1)
     }

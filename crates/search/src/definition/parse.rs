@@ -141,7 +141,7 @@ impl Definition {
             self.tells_fields_apart = false;
         } else if rest.skip("SKIPINITIALSCAN") {
             self.covers_old_keys = false;
-        // These options choose data structures of Redis.
+        // Accept and ignore these options. They only choose data structures in Redis.
         } else if !["MAXTEXTFIELDS", "NOHL", "NOFREQS", "ASYNC"].iter().any(|word| rest.skip(word))
             && rest.option("INDEXALL", Some)?.is_none()
         {
@@ -242,7 +242,7 @@ impl Field {
         } else if has_terms && rest.skip("INDEXEMPTY") {
             self.indexes_empty = true;
         } else {
-            // Each dictionary can find suffixes.
+            // Accept and ignore WITHSUFFIXTRIE, because a search for a suffix works without it.
             return Ok(has_terms && rest.skip("WITHSUFFIXTRIE"));
         }
         Ok(true)

@@ -41,7 +41,7 @@ enum Term {
 enum Operator {
     Or,
     And,
-    /// True if the operands have this order, or if they do not have it.
+    /// A comparison: `Is(Less)` is `<`, and `IsNot(Less)` is `>=`.
     Is(Ordering),
     IsNot(Ordering),
     Add,
@@ -63,7 +63,8 @@ impl Expression {
         Evaluation { expression: self, values, is_lenient: false, bytes: &Cell::new(0) }.value(&self.root)
     }
 
-    /// Like [`Expression::evaluate`], for a condition. A comparison with a missing property is false, and so is an error.
+    /// Evaluates the expression as a condition. A comparison with a missing property is false. Any other error makes
+    /// the whole result false.
     pub fn holds(&self, values: &[Option<Scalar<'_>>]) -> bool {
         Evaluation { expression: self, values, is_lenient: true, bytes: &Cell::new(0) }
             .truth(&self.root)

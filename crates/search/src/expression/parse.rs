@@ -1,4 +1,4 @@
-//! Parses an expression. From the loosest to the tightest:
+//! Parses an expression. The operators, from the lowest to the highest precedence:
 //!
 //! ```text
 //! ||    &&    !    == != < <= > >=    + -    * / %    ^    - before an operand
@@ -17,7 +17,7 @@ const BYTES_MAX: usize = 64 << 10;
 const DEPTH_MAX: usize = 64;
 const PROPERTIES_MAX: usize = 1024;
 
-/// Within a level, a longer operator comes before its prefix.
+/// The binary operators, from the lowest precedence. Within a level, `<=` must come before its prefix `<`.
 const LEVELS: [&[(&str, Operator)]; 5] = [
     &[("||", Operator::Or)],
     &[("&&", Operator::And)],
@@ -37,7 +37,7 @@ const COMPARISON_LEVEL: usize = 2;
 
 struct Parser<'t> {
     text_bytes: usize,
-    /// It begins with no white space.
+    /// The text that is not parsed yet, without leading white space.
     rest: &'t [u8],
     depth: usize,
     properties: Vec<Vec<u8>>,

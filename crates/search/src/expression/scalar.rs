@@ -70,7 +70,8 @@ impl Scalar<'_> {
         }
     }
 
-    /// Null is below all other values. Beside a number, a text counts as a number. Returns `None` if there is no order.
+    /// Compares two values, or returns `None` if they have no order. Null is below all other values. A text that is
+    /// compared with a number is converted to a number.
     pub(super) fn compare(&self, other: &Scalar<'_>) -> Option<Ordering> {
         match (self, other) {
             (Scalar::Null, _) | (_, Scalar::Null) => Some((*self != Scalar::Null).cmp(&(*other != Scalar::Null))),

@@ -19,12 +19,12 @@ struct Entry {
     hash: u32,
 }
 
-/// The table needs hashes whose highest bits vary, too.
+/// Expands a hash to 64 bits, because `HashTable` also uses the highest bits.
 fn spread(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
-/// Each slot has its own table. So a table grows in a short time, and the keys of a slot can be listed.
+/// One hash table for each slot. So each resize is short, and the keys of a slot can be listed.
 #[derive(Default)]
 pub struct Keys {
     tables: HashMap<u16, HashTable<Entry>, FixedState>,

@@ -10,7 +10,7 @@ const WIDTH: usize = 8;
 /// Limits for a merged segment. A merge needs memory for a second copy.
 const DOCUMENTS_MAX: usize = 1 << 20;
 const BYTES_MAX: usize = 256 << 20;
-/// Removed documents may have one of this many parts of the size of a partition.
+/// If removed documents take more than `1 / GARBAGE_DIVISOR` of the size of a partition, a segment is rewritten.
 const GARBAGE_DIVISOR: u64 = 6;
 
 #[derive(Clone, Copy)]

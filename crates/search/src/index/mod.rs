@@ -3,8 +3,9 @@
 //! ```text
 //! put --> tail --(full, or a query begins)--> raw segment --(work, or a query)--> inverted segment --(work)--> merged
 //! ```
+//! The *tail* is a buffer for new documents. To *invert* a segment is to build its inverted index from the raw values.
 //! The slots are divided among *partitions*, each with its own lock, tail and segments. Inverting, merging and
-//! searching need no lock.
+//! searching run without the lock of a partition.
 //!
 //! Each version of a document gets a new, higher id. A change marks the old version as removed, and adds the new one,
 //! under one lock. So a [`Snapshot`] has exactly one version of each document.
@@ -104,8 +105,8 @@ impl Index {
         self.lock(slot).retain_in_slot(slot, is_kept)
     }
 
-    /// Returns up to `count` keys whose [`Row::expiry_ms`] is before `now_ms`. The caller must put or remove them
-    /// before a search, until none is left.
+    /// Returns up to `count` keys whose [`Row::expiry_ms`] is before `now_ms`. Before a search, the caller must update
+    /// or remove these keys, and repeat this until the result is empty.
     pub fn expired_keys(&self, now_ms: u64, count: usize) -> Vec<Vec<u8>> {
         let mut keys = Vec::new();
         for PartitionLock(partition) in &self.partitions {
@@ -115,7 +116,7 @@ impl Index {
         keys
     }
 
-    /// Returns the documents as they are now. Later changes do not affect the snapshot.
+    /// Returns the current documents, reading one partition after the other. Later changes do not affect the snapshot.
     pub fn snapshot(&self) -> (Snapshot, Backlog) {
         let mut parts = Vec::new();
         let backlogs = self.partitions.iter().map(|partition| partition.0.lock().add_parts(&mut parts));

@@ -13,7 +13,7 @@ use crate::segment::{Segment, Tail};
 /// The tail closes at these sizes. Smaller tails need more merges, and larger ones delay the query that inverts them.
 const TAIL_DOCUMENTS_MAX: usize = 1024;
 const TAIL_BYTES_MAX: usize = 512 << 10;
-/// With more raw segments, writes should wait.
+/// If a partition has more raw segments than this, a change that closes the tail returns [`Backlog::Large`].
 const RAW_SEGMENTS_MAX: usize = 16;
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl Documents {
         )
     }
 
-    /// Marks a document as removed. Asks for work if the garbage is too much.
+    /// Marks a document as removed. Returns [`Backlog::Some`] once if removed documents take too much space.
     fn remove(&mut self, (index, document): Address) -> Backlog {
         let Some(index) = index else {
             self.removed_in_tail.insert(document);

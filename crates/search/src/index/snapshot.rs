@@ -13,7 +13,8 @@ pub(crate) struct Removed {
     pub count: usize,
     /// The sum of their sizes.
     pub size: u64,
-    /// The sum of their lengths. `None` if a document was removed from the raw segment, which knows no lengths.
+    /// The sum of their lengths for BM25. `None` if a document was removed before the segment was inverted, because its
+    /// length was not known then.
     pub length: Option<u64>,
 }
 

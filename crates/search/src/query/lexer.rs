@@ -1,4 +1,4 @@
-//! Splits a query into tokens. As in Redis, a sign without a meaning only separates words.
+//! Splits a query into tokens. As in Redis, punctuation that is not an operator only separates words.
 
 use super::Dialect;
 use crate::text::{quoted_length, word_length};
@@ -60,7 +60,7 @@ impl<'q> Lexer<'q> {
         std::mem::replace(&mut self.token, token)
     }
 
-    /// If a comparison such as `>=` follows the present token, moves to the token after it and returns it.
+    /// If an operator such as `>=` follows the current token, returns this operator and moves to the token after it.
     pub fn take_comparison(&mut self) -> Option<&'static str> {
         let rest = self.text[self.end..].trim_ascii_start();
         let comparison =

@@ -32,14 +32,14 @@ pub struct QueryOptions<'a> {
     pub is_verbatim: bool,
     /// NOSTOPWORDS.
     pub keeps_stop_words: bool,
-    /// SLOP and INORDER. They apply to each AND.
+    /// SLOP and INORDER. They apply to each AND, except phrases.
     pub slop: Option<u32>,
     pub is_in_order: bool,
-    /// INFIELDS: the names of the text fields in which words count. All fields count if it has none of their names.
+    /// INFIELDS: the names of the text fields to search. If none of them is a text field, all are searched.
     pub text_fields: &'a [&'a [u8]],
 }
 
-/// It is valid only for the definition with which it was parsed.
+/// A parsed query. It is valid only for the definition with which it was parsed.
 #[derive(Clone, Debug)]
 pub struct Query {
     pub(crate) root: Node,
@@ -114,11 +114,11 @@ pub(crate) enum AndForm {
     Open,
     /// This AND has attributes or a field. So the next operand does not join it, and starts a new AND.
     Sealed,
-    /// It is sealed, and attributes do not change its closeness.
+    /// A phrase in quotes. It is like `Sealed`, but `$slop` and `$inorder` do not change it.
     Phrase,
 }
 
-/// Where the words of an AND must be.
+/// Limits for the distance and the order of the words of an AND.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Closeness {
     /// The number of other words that can be between them. `None` means no limit.

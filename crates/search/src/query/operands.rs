@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! operand  word | "a phrase" | prefix* | *suffix | *infix* | w'wild*card' | %fuzzy% | $parameter | ismissing(@field)
-//!          | @field:{tag | tag} | @field:[low (high] | @field:[number] | @field>=number | @field:[longitude latitude radius unit]
+//!          | @field:{tag | tag} | @field:[low (high] | @field:[number] | @field>=number
+//!          | @field:[longitude latitude radius unit]
 //! ```
 
 use std::ops::Bound;
@@ -25,7 +26,7 @@ impl<'a> Parser<'a> {
         self.parameters.get(name).copied().ok_or_else(|| QueryError::UnknownParameter(name.into()))
     }
 
-    /// Counts the term as an operand.
+    /// Returns the unescaped text of a term or of its parameter, and counts it against the limits of the query.
     fn text_of(&mut self, term: Term<'_>) -> Result<Vec<u8>, QueryError> {
         let text = match term {
             Term::Word(text) | Term::Number(text) | Term::Quoted(text) => text,
@@ -41,7 +42,8 @@ impl<'a> Parser<'a> {
         self.text_of(term)
     }
 
-    /// Returns the index of a field that can match. In the first dialect, an unknown field is no error.
+    /// Returns the index of a field of the type `expected`, or `None` if it has NOINDEX. An unknown field or another
+    /// type gives `None` in the first dialect, and an error in the second.
     pub fn find_field(&self, offset: usize, name: &[u8], expected: &'static str) -> Result<Option<usize>, QueryError> {
         let (fields, name) = (&self.definition.fields, &unescape(name, can_be_escaped)[..]);
         match self.definition.find_field(name) {

@@ -23,7 +23,7 @@ const BYTES_MAX: usize = 16 << 20;
 
 pub(super) type Parsed = Result<Option<Node>, QueryError>;
 
-/// An operator takes the next token into its right side if the token binds tighter.
+/// Precedence, from the lowest to the highest. The right side of an operator extends over tokens with a higher one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Binding {
     Lowest,
@@ -139,7 +139,8 @@ impl Parser<'_> {
                 Binding::Arrow => self.attributes(left)?,
                 binding @ (Binding::Or | Binding::TightOr) => {
                     self.lexer.advance();
-                    // As in Redis, the filter of `a|b|c @n:[1 2]` applies to all three words, unlike that of `a|b @n:[1 2]`.
+                    // As in Redis, the filter in `a|b|c @n:[1 2]` applies to all three words. In `a|b @n:[1 2]`, it
+                    // applies only to `b`.
                     let is_text = self.field_count == fields_before && !matches!(self.lexer.token, Token::Field(_));
                     let ends_at_field = std::mem::replace(&mut has_or, true) && is_text;
                     either(left, self.expression(if ends_at_field { binding.max(Binding::Field) } else { binding })?)
@@ -219,7 +220,8 @@ impl Parser<'_> {
         Ok(inner)
     }
 
-    /// An AND on the left takes the right side as a further child, if it is open. This matters for the slop.
+    /// Returns the AND of both sides. If `left` is an [`AndForm::Open`], `right` becomes its last child. The grouping
+    /// matters for the slop.
     pub fn both(&self, left: Option<Node>, right: Option<Node>) -> Option<Node> {
         let (mut left, right) = match (left, right) {
             (Some(left), Some(right)) => (left, right),

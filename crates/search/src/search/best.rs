@@ -1,4 +1,4 @@
-//! Keeps the first items of an order, while many more arrive.
+//! Top-k selection: keeps the `count` items that sort first, among any number of offered items.
 
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ impl<T: Copy, C: Fn(&T, &T) -> Ordering> Best<T, C> {
         Best { count, compare, items: Vec::new(), last: None }
     }
 
-    /// Returns an item that each needed item is before, if one is known.
+    /// Returns the current cutoff, if there is one. An offered item is kept only if it sorts before the cutoff.
     #[inline]
     pub fn bound(&self) -> Option<&T> {
         self.last.as_ref()

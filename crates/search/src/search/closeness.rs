@@ -1,6 +1,7 @@
 //! Tests the positions of words, for phrases and for the options SLOP and INORDER.
 //!
-//! As in Redis, the positions of a document run on from one text field to the next, and a posting has those of all fields.
+//! As in Redis, the words of a document are numbered through all its text fields, without a new start in each field. A
+//! posting has the positions from all fields.
 
 use smallvec::SmallVec;
 
@@ -123,8 +124,8 @@ fn are_in_order(lists: &mut [&[Occurrence]], slop: u64, meter: &Meter<'_>) -> Re
     Ok(false)
 }
 
-/// Returns true if one position of each list is in a window with `slop` other words. As in Redis, lists can share a
-/// position, but not all of them.
+/// Returns true if one position from each list fits into a window with at most `slop` other words. As in Redis, some
+/// lists can use the same position, but not all lists at once.
 fn are_near(lists: &mut [&[Occurrence]], slop: u64, meter: &Meter<'_>) -> Result<bool, QueryError> {
     let (count, mut highest) = (lists.len(), lists.iter().map(|list| list[0].position).max().unwrap_or(0));
     loop {

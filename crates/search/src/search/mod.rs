@@ -44,7 +44,8 @@ pub struct SearchOptions<'a> {
     /// Without a scorer, each score is 0.
     pub scorer: Option<Scorer>,
     pub filter: Option<KeyFilter<'a>>,
-    /// If it returns true, the search fails. The longest step between two calls reads or inverts one segment.
+    /// The search calls this regularly, and fails with [`QueryError::Stopped`] if it returns true. The longest step
+    /// between two calls reads or inverts one segment.
     pub must_stop: &'a dyn Fn() -> bool,
 }
 

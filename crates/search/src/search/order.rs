@@ -1,4 +1,5 @@
-//! The order of hits. Among equal hits, the one whose indexed values are older comes first, unless the order descends.
+//! The order of hits. Among equal hits, the one with the older indexed values comes first. A descending order by a
+//! field reverses this.
 
 use std::cmp::Ordering;
 
@@ -65,7 +66,8 @@ pub fn first_by_field<'s>(
     }
     let with_value =
         |document| (document, numbers.value(numbers.rank(document)).map_or(SortValue::Missing, SortValue::Number));
-    // Many matches are found sooner in the order of the values. The walk ends when it has become the longer way.
+    // With many matches, it is faster to walk the column in the order of its values and stop early. Give up after as
+    // many steps as there are matches, because then sorting the matches is cheaper.
     if matches!(matches, Set::Dense(_)) && !numbers.has_arrays() {
         let (mut all, steps_max) = (numbers.documents(numbers.all_ranks()), matches.count());
         let walk = std::iter::from_fn(|| if is_descending { all.next_back() } else { all.next() }).take(steps_max);

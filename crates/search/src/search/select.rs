@@ -33,7 +33,8 @@ impl<'c, 's> Selector<'c, 's> {
         &self.segment().inverted.fields[field].numbers
     }
 
-    /// Returns a function that tests the number of the field set of a posting.
+    /// Returns a function that tests if a posting is in one of the wanted fields. It takes the `field_set` of the
+    /// posting.
     #[inline]
     pub fn field_test(self, step: &TermsStep<'_>, list: &List<'_>) -> impl Fn(u32) -> bool + use<'s> {
         let (fields, sets) = (step.terms[list.term].fields, &self.segment().inverted.field_sets);

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use crate::bitmap::Bitmap;
 
-/// With fewer than one of this many documents, a list is smaller than a bitmap.
+/// If a set has less than `1 / SPARSE_DIVISOR` of the documents of a segment, a list is smaller than a bitmap.
 const SPARSE_DIVISOR: usize = 32;
 
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub enum Set {
 pub struct SetBuilder(Set);
 
 impl SetBuilder {
-    /// `count_max` is the number of documents that may come, and `size` that of the segment.
+    /// `count_max` is an upper bound for the number of insertions. `size` is the number of documents in the segment.
     pub fn new(count_max: usize, size: usize) -> SetBuilder {
         SetBuilder(if count_max <= size / SPARSE_DIVISOR {
             Set::Sparse(Vec::with_capacity(count_max))
@@ -133,7 +133,7 @@ impl Set {
         }
     }
 
-    /// Makes a list of a bitmap with few documents. `size` is that of the segment.
+    /// Converts a bitmap with few documents to a list. `size` is the number of documents in the segment.
     pub fn compact(self, size: usize) -> Set {
         match &self {
             Set::Dense(bitmap) if bitmap.count() <= size / SPARSE_DIVISOR => Set::Sparse(bitmap.iter().collect()),

@@ -19,7 +19,7 @@ pub struct Numbers {
     values: Box<[f64]>,
     /// For each value, the end of its documents in `documents`.
     ends: Integers,
-    /// Sorted by value, and then by number.
+    /// Document numbers, sorted by their value, and then by the document number.
     documents: Integers,
     ranks: Integers,
     has_arrays: bool,
@@ -121,7 +121,8 @@ pub struct Texts {
 }
 
 impl Texts {
-    /// `choices` has an index into `values` for each document, plus 1. A value can occur several times, or be unused.
+    /// `choices` has one element for each document: its index into `values` plus 1, or 0 if it has no value. `values`
+    /// can have duplicates and unused elements.
     pub fn new(values: &[&[u8]], mut choices: Vec<u32>) -> Texts {
         let mut ranks = vec![0_u32; values.len() + 1];
         choices.iter().for_each(|choice| ranks[*choice as usize] = u32::from(*choice > 0));

@@ -25,7 +25,7 @@ use crate::row::Row;
 /// Memory of a document without its key and values.
 const DOCUMENT_BYTES: usize = 16;
 
-/// Documents that can still grow in number.
+/// The buffer for the newest documents of a partition. Closing it makes a raw segment.
 #[derive(Default)]
 pub struct Tail {
     documents: DocumentsBuilder,
@@ -93,7 +93,7 @@ pub struct Segment {
     ids: Integers,
     slots: Integers,
     keys: Strings,
-    /// The bits of an `f32` each.
+    /// The score of each document, as the bits of an `f32`.
     scores: Integers,
     /// The *size* of a document estimates its share of the memory.
     sizes: Integers,

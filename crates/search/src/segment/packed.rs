@@ -85,7 +85,7 @@ pub fn partition_point(range: std::ops::Range<usize>, is_before: impl Fn(usize) 
     low
 }
 
-/// An array of integers. It stores their distances from the smallest one, so equal integers need no space.
+/// An array of integers, stored as offsets from the smallest one. If all are equal, they need no space.
 #[derive(Default)]
 pub struct Integers {
     smallest: u64,
@@ -131,7 +131,7 @@ impl Integers {
     }
 }
 
-/// Strings that can grow in number.
+/// An append-only list of strings in one buffer.
 #[derive(Default)]
 pub struct StringsBuilder {
     bytes: Vec<u8>,

@@ -5,8 +5,8 @@
 //! block  first document; last document minus the first; two widths of a byte each; length of all positions;
 //!        documents minus the first; frequencies minus 1; numbers of field sets; ends of the positions; positions
 //! ```
-//! The four arrays are packed, so each element can be read without the others. All other numbers are varints. A position
-//! is stored as the distance from the one before. For tags, only the documents need space.
+//! The four arrays are packed, so each element can be read without the others. All other numbers are varints. A
+//! position is stored as the distance from the one before. For tags, only the documents need space.
 
 use super::packed::{Bits, partition_point, take_varint, width_of, write_bits, write_varint};
 
@@ -149,7 +149,7 @@ impl<'a> Postings<'a> {
     }
 
     /// Visits the postings of `documents`, which must ascend. `visit` also gets the index in `documents`.
-    /// Of a block without such documents, it reads only the header.
+    /// If a block has none of these documents in its range, only its header is read.
     #[inline]
     pub fn for_each_of(mut self, documents: &[u32], mut visit: impl FnMut(usize, PostingRef<'_, 'a>)) {
         let mut next = 0;

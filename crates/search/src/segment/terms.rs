@@ -1,4 +1,4 @@
-//! A sorted dictionary of terms, each with its postings. The words of all text fields share one. Each tag field has its own.
+//! A sorted dictionary of terms, each with its postings. All text fields share one. Each tag field has its own.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -69,13 +69,15 @@ impl Stemmer {
         self.language
     }
 
-    /// Returns the stem of a word in lower case, after [`STEM_MARK`].
+    /// Returns [`STEM_MARK`] followed by the stem of a lower-case word. Returns `None` if the word is too long or not
+    /// UTF-8.
     pub fn marked_stem(&self, word: &[u8]) -> Option<Vec<u8>> {
         let word = str::from_utf8(word).ok().filter(|word| word.len() <= STEMMED_BYTES_MAX)?;
         Some([&[STEM_MARK], self.stemmer.stem(word).as_bytes()].concat())
     }
 
-    /// Returns the marked stem if the index needs it. A query also looks for its stems among the words.
+    /// Returns the marked stem to index, or `None` if the word is short or is its own stem. Such a stem needs no entry,
+    /// because a query also looks up each stem as a plain word.
     pub fn indexed_stem(&self, word: &[u8]) -> Option<Vec<u8>> {
         (word.len() >= STEMMED_BYTES_MIN).then(|| self.marked_stem(word))?.filter(|stem| stem[1..] != *word)
     }

@@ -8,7 +8,7 @@ pub use self::pattern::Pattern;
 
 /// Returns true if a byte ends a word, unless a backslash is before it.
 ///
-/// Redis drops control characters, which joins the last word of a line with the first one of the next line.
+/// Control characters separate words here. Redis drops them, which joins the words around a line break.
 #[inline]
 fn is_separator(byte: u8) -> bool {
     byte.is_ascii() && !byte.is_ascii_alphanumeric() && byte != b'_'
@@ -50,7 +50,8 @@ pub fn word_length(text: &[u8]) -> usize {
     }
 }
 
-/// Returns the length with both quotes, or `None` if the text has not both.
+/// Returns the length of the quoted string at the start of `text`, with both quotes. Returns `None` if a quote is
+/// missing.
 pub fn quoted_length(text: &[u8], quote: u8) -> Option<usize> {
     let mut length = (*text.first()? == quote).then_some(1)?;
     loop {
