@@ -441,8 +441,8 @@ section "Log of changes" {
     /// server does not start.
     aof_load_skip_errors: bool = false, "aof-load-skip-errors", Bool, [MUTABLE], Supported;
     /// Only in Cairn: the last server that has used the imported append-only files: `redis8`, `redis-stack` or
-    /// `valkey-json`. It decides the meaning of a few JSON writes. With `auto`, such a write fails unless the files show
-    /// their server.
+    /// `valkey-json`. It decides the meaning of a few JSON writes. With `auto`, such a write fails unless the files
+    /// show their server.
     aof_load_json_dialect: JsonDialect = JsonDialect::Auto, "aof-load-json-dialect", Enum(JsonDialect::NAMES),
         [MUTABLE], Supported;
     /// Only in Cairn: leave out the data of modules in imported files and in snapshots from a primary, and log it. If

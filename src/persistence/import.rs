@@ -725,7 +725,7 @@ impl<'e> Importer<'e> {
             );
         }
         if self.session.json_dialect == Dialect::Unknown && failure.text.contains(&Error::OtherMeaning.to_string()) {
-            text += ", or name that server with \"aof-load-json-dialect\": redis8, redis-stack or valkey-json";
+            text += ". If you know that server, set \"aof-load-json-dialect\" to redis8, redis-stack or valkey-json";
         }
         match failure.cause {
             FailureCause::ServerState => Err(text),

@@ -121,7 +121,7 @@ impl From<PsyncError> for ReplyError {
         ReplyError::new(match error {
             PsyncError::InTransaction => "ERR Replication cannot begin inside a transaction",
             PsyncError::PrimaryDown => "NOMASTERLINK Can't SYNC while not connected with my master",
-            PsyncError::NewPrimary => "NOMASTERLINK Can't SYNC: the source of my stream has changed. Try again",
+            PsyncError::NewPrimary => "NOMASTERLINK Can't SYNC: my primary has changed. Try again",
             PsyncError::MayLackWrites => "NOMASTERLINK Can't SYNC while an in-sync replica may have newer data",
             PsyncError::OlderThanReplica => {
                 "NOMASTERLINK Can't SYNC: the primary has started with older data than a replica has. Promote that \

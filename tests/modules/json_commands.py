@@ -5,6 +5,7 @@ import math
 import re
 
 NAMES = ["a", "b", "c", "d", "e-f"]
+ODD_STRINGS = ['" a"', '"a "', '" "', """'é"'""", '"é\\""', '"\\\\"']
 KEYS = ["{k}1", "{k}1", "{k}1", "{k}2", "{k}string"]
 SCALARS = [None, True, False, 0, 1, 2, -7, 300, 2**40, 2**63 - 1, 0.1, -1.3, "", "a", "ab", 'é"\n', "x" * 100]
 
@@ -54,11 +55,14 @@ def test(random, depth):
         return random.choice([joined, f"({joined})"])
     left = random.choice(["@", "@", "@.a", "@.b", "@[0]", "@.*", "@..a", "$.a"])
     right = random.choice(["0", "1", "2.0", "-1.3", '"a"', "'^a'", "true", "null", "@.b", "@[1]", "$.b", "@.*"])
+    right = random.choice(ODD_STRINGS) if random.random() < 0.1 else right
     return left + random.choice(["", *(relation + right for relation in ("==", "!=", "<", "<=", " > ", ">=", "=~"))])
 
 
 def step(random):
     name, index = random.choice(NAMES), random.randrange(-3, 4)
+    if random.random() < 0.03:
+        return f"[{random.choice(ODD_STRINGS)}]"
     if random.random() < 0.55:
         return random.choice([f".{name}", f".{name}", f'["{name}"]', f"[{index}]"])
     bounds = [random.choice(["", -2, -1, 0, 1, 3]) for _ in range(2)]
@@ -87,6 +91,7 @@ def command(random, protocol, has_long_values):
         ["SET", where, new, *random.choice([[], [], ["NX"], ["XX"]])],
         ["MERGE", where, new],
         ["MSET", where, new, "{k}3", "$", text(random)],
+        ["MSET", where, new, key, random.choice([where, where + step(random), path(random)]), text(random, 1)],
         ["GET", *random.choice([[], ["INDENT", "\t", "NEWLINE", "\n", "SPACE", " "], *formats]), where],
         ["MGET", "{k}2", "{k}missing", where],
         [random.choice(["TYPE", "STRLEN", "OBJLEN", "OBJKEYS", "ARRLEN", "RESP"]), where],

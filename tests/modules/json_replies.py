@@ -83,7 +83,6 @@ def is_known_difference(redis, command, replies, documents):
         or (is_double_delete and has_deleted_each_once(redis, arguments[0], before, found, of_cairn))
         # In an array of integers, Redis goes past the largest signed integer.
         or (found == b"-ERR numeric overflow\r\n" and str(2**63 - 1).encode() in before)
-        or (name == "JSON.GET" and any(mark in arguments[-1] for mark in ('" ', "' ", ' "', " '")))
     )
 
 

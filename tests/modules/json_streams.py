@@ -31,6 +31,10 @@ def document(server, command):
     return text and [json.loads(text, parse_int=to_float, parse_float=to_float)]
 
 
+def paths_of(command):
+    return command[2::3] if command[0] == "JSON.MSET" else [command[2]]
+
+
 def can_fail(command, before):
     """Returns true for a special path, for text that is no JSON, and for arguments that differ between the servers."""
     name, _, path, *arguments = command
@@ -42,6 +46,7 @@ def can_fail(command, before):
     is_large = re.search(rb"\d{10}", before) or name == "JSON.NUMPOWBY"
     return (
         not PLAIN_PATH.fullmatch(path)
+        or (name == "JSON.MSET" and arguments[1] == KEY)
         or (name.startswith("JSON.NUM") and is_large)
         or (name == "JSON.ARRTRIM" and min(map(int, arguments)) < 0)
         or (name == "JSON.ARRINSERT" and int(arguments[0]) < 0)
@@ -99,7 +104,7 @@ def compare_way_back(stack, cairn, commands, counts):
         except ConnectionError:
             print(f"The replica has crashed at {str(command)[:200]}")
             return
-        if found != expected or (is_refused and PLAIN_PATH.fullmatch(command[2])):
+        if found != expected or (is_refused and all(map(PLAIN_PATH.fullmatch, paths_of(command)))):
             cells = (command, start, expected, "refused" if is_refused else found)
             yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
 
@@ -109,7 +114,8 @@ def random_writes(arguments, name):
     random = Random(arguments.seed)
     for _ in range(arguments.count):
         command = json_commands.command(random, 2, False)
-        if command[1] == KEY and not READS.match(command[0]) and not (name == "valkey-json" and ".." in command[2]):
+        is_harmful = name == "valkey-json" and ".." in "".join(paths_of(command))
+        if command[1] == KEY and not READS.match(command[0]) and not is_harmful:
             names = random.sample(json_commands.NAMES, random.randrange(1, 6))
             yield json.dumps({name: json_commands.value(random) for name in names}), command
 

@@ -167,7 +167,7 @@ impl Chunk {
 struct Names {
     /// The hash of each name, and the index of its member.
     table: HashTable<(u32, u32)>,
-    /// True if the object has had a name that a path should not contain. Redis ignores spaces around a name in a path.
+    /// True if the object has had a name that a path should not contain. A path ignores spaces before a name.
     has_name_unfit_for_path: bool,
 }
 

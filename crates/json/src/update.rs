@@ -111,7 +111,7 @@ impl Targets<usize> {
 /// 8. Also returns false if the search exceeds a limit.
 pub fn is_same_in_redis_7(root: Value<'_>, path: &Path<'_>, limits: &Limits) -> bool {
     let limits = Limits { dialect: Dialect::Redis7, ..*limits };
-    Targets::find(root, path, &limits, |_| Some(())).is_ok()
+    !path.has_backslash && !matches!(Targets::find(root, path, &limits, |_| Some(())), Err(Error::OtherMeaning))
 }
 
 fn remove_items(document: &mut dyn Document, location: &[u32], range: std::ops::Range<usize>) {
@@ -203,6 +203,21 @@ impl<'a> Assignment<'a> {
         }
     }
 
+    /// Like [`Assignment::set`], for a document that has changed since the places were found in `old`. Skips the places
+    /// that are gone, and a new member that exists by now.
+    fn set_again(&self, old: Value<'_>, document: &mut dyn Document) {
+        for (_, location, ()) in &self.targets.found {
+            let Some(location) = find_again(old, location, document.root()) else { continue };
+            let lacks =
+                |name| value_at(document.root(), &location).as_object().is_some_and(|it| it.find(name).is_none());
+            match self.new_name {
+                Some(name) if lacks(name) => drop(add_member(document, &location, name, self.value)),
+                Some(_) => {}
+                None => edit_document(document, &location, &Edit::Replace(self.value)),
+            }
+        }
+    }
+
     /// Applies the value as a merge patch (RFC 7396). A new member gets the patch as it is.
     ///
     /// As in Redis, outer targets change first. This can move the inner targets. So they are found again by their names,
@@ -226,6 +241,40 @@ impl<'a> Assignment<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the document after several triples of JSON.MSET. As in Redis, each path is resolved in the old document.
+pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<OwnedDocument, Error> {
+    let mut document = OwnedDocument::new(old);
+    for (path, new) in writes {
+        // An earlier triple can turn the parent of a new member into an object.
+        let in_any_parent = || {
+            let new_name = Some(path.last_name().filter(|_| path.is_static())?);
+            let (_, parent) = path.parent(old)?;
+            let targets = Targets { found: [(0, parent, ())].into(), selected_count: 1 };
+            Some(Assignment { targets, new_name, value: new.value() })
+        };
+        if let Some(assignment) = Assignment::find(old, path, new, Condition::Always, limits)?.or_else(in_any_parent) {
+            assignment.targets.check_room(old, 0, new.depth + usize::from(assignment.new_name.is_some()), limits)?;
+            assignment.set_again(old, &mut document);
+        }
+        if document.root().memory_bytes() > limits.bytes {
+            return Err(Error::TooLarge);
+        }
+    }
+    // Valkey resolves each path after the earlier triples.
+    if limits.dialect.can_be_valkey() {
+        let mut other = OwnedDocument::new(old);
+        for (path, new) in writes {
+            if let Some(assignment) = Assignment::find(other.root(), path, new, Condition::Always, limits)? {
+                assignment.set(&mut other);
+            }
+        }
+        if !other.root().equals(document.root()) {
+            return Err(Error::OtherMeaning);
+        }
+    }
+    Ok(document)
 }
 
 /// Work to merge one member of a patch. One unit is the visit of one value by a path.
@@ -378,13 +427,18 @@ pub fn calculate<E: From<Error>>(
     limits: &Limits,
 ) -> Result<Results<Number>, E> {
     let mut targets = Targets::find(document.root(), path, limits, |value| value.as_number())?;
+    // The other dialects go on after an overflow, each in its own way.
+    let apply = |number: Number, operand| {
+        let is_own = limits.dialect == Dialect::Redis8;
+        number.apply(operator, operand).map_err(|error| if is_own { error } else { Error::OtherMeaning })
+    };
     if let [(_, _, number)] = &mut targets.found[..] {
-        *number = number.apply(operator, operand()?)?;
+        *number = apply(*number, operand()?)?;
     } else if !targets.found.is_empty() {
         let (operand, mut latest) = (operand()?, BTreeMap::new());
         for (_, location, number) in &mut targets.found {
             let latest = latest.entry(&location[..]).or_insert(*number);
-            *latest = latest.apply(operator, operand)?;
+            *latest = apply(*latest, operand)?;
             *number = *latest;
         }
     }

@@ -44,7 +44,8 @@ impl From<Error> for ReplyError {
     }
 }
 
-/// A write that has run once must run again, whatever the limits of this server are.
+/// Returns the limits of the command. A replayed write must not fail at the limits for clients, and has the dialect of
+/// its source.
 #[inline]
 fn limits(cx: &Cx<'_>) -> &'static Limits {
     if !cx.keyspace.is_replay() {
@@ -65,12 +66,12 @@ fn parse_path<'p>(cx: &Cx<'_>, text: Option<&&'p [u8]>) -> Result<Path<'p>, Repl
     Ok(Path::parse(text.copied().unwrap_or(DEFAULT_PATH), limits(cx))?)
 }
 
-/// Parses the path of a write. Protects the replicas with Redis Stack, if the write would change other values there.
+/// Parses the path of a write. Fails if an online replica with Redis Stack would change other values.
 #[inline]
 fn parse_write_path<'p>(cx: &mut Cx<'_>, key: &[u8], text: Option<&&'p [u8]>) -> Result<Path<'p>, ReplyError> {
     let path = parse_path(cx, text)?;
     if path.can_differ_in_redis_7() {
-        // Without such a replica, nothing is gained by a second search for the targets.
+        // Without such a replica, skip the check and assume that the write differs.
         let (limits, is_checked) = (limits(cx), cx.engine().is_avoided(Feature::JsonPaths));
         let is_same = is_checked && {
             let entry = cx.keyspace.collection_for_change(key, ValueType::Json).map_err(|_| OTHER_TYPE)?;
@@ -81,6 +82,13 @@ fn parse_write_path<'p>(cx: &mut Cx<'_>, key: &[u8], text: Option<&&'p [u8]>) ->
         }
     }
     Ok(path)
+}
+
+/// Must be called if Redis Stack can run the effect of a write, but not its command. A replica passes on the command.
+fn note_relayed_command(cx: &Cx<'_>) {
+    if cx.session.relay_buffer.is_some() {
+        cx.engine().on_newer_write(Feature::JsonPaths);
+    }
 }
 
 fn parse_index(text: &[u8]) -> Result<i64, ReplyError> {

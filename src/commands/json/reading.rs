@@ -103,7 +103,8 @@ impl Reading {
     }
 }
 
-/// Replies with `write_reply`, which gets the document of `key` and `args`. It may run twice.
+/// Replies with `write_reply`, which gets the document of `key` and `args`. It runs again in the pool if the read
+/// is too long for the worker.
 #[inline(always)]
 pub(super) fn read(
     cx: &mut Cx<'_>,

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use cairn_json::update::{Assignment, Condition};
-use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path, text};
+use cairn_json::update::{self, Assignment, Condition};
+use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path, Value, text};
 
-use super::{OTHER_TYPE, after_change, edit, limits, parse_write_path};
+use super::{OTHER_TYPE, after_change, edit, limits, note_relayed_command, parse_write_path};
 use crate::engine::propagation::effect::EffectCommand;
 use crate::execution::{CommandResult, Cx};
 use crate::resp::ReplyError;
@@ -46,12 +46,10 @@ fn exists(cx: &mut Cx<'_>, key: &[u8]) -> Result<bool, ReplyError> {
 
 /// Creates the document, or replaces its root. The key keeps its expiry.
 #[inline]
-fn set_root(cx: &mut Cx<'_>, key: &[u8], new: &Parsed, event: &'static str) -> CommandResult {
+fn set_root(cx: &mut Cx<'_>, key: &[u8], new: Value<'_>, event: &'static str) -> CommandResult {
     cx.engine().check_newer_write(Feature::Json, cx.session)?;
-    let replace = |entry: &mut _| EntryDocument(entry).set_root(new.value());
-    cx.keyspace
-        .replace_or_insert(key, ValueType::Json, || new_document(new.value()), replace)
-        .map_err(|_| OTHER_TYPE)?;
+    let replace = |entry: &mut _| EntryDocument(entry).set_root(new);
+    cx.keyspace.replace_or_insert(key, ValueType::Json, || new_document(new), replace).map_err(|_| OTHER_TYPE)?;
     after_change(cx, key, event);
     Ok(())
 }
@@ -98,7 +96,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
             None => return Err(NOT_AT_ROOT),
         }
     } else if condition == Condition::Always || exists(cx, key)? == (condition == Condition::IfPresent) {
-        set_root(cx, key, &new, "json.set")?;
+        set_root(cx, key, new.value(), "json.set")?;
         true
     } else {
         false
@@ -106,6 +104,7 @@ pub fn set(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     // RedisJSON 2 lacks the option FPHA. So the effect has the rounded numbers.
     if has_changed && width.is_some() {
         cx.keyspace.effect.set(cx.keyspace.db, &[b"JSON.SET", key, args[2], &text::of(new.value())]);
+        note_relayed_command(cx);
     }
     reply_ok_or_null(cx, has_changed)
 }
@@ -118,71 +117,70 @@ pub fn merge(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         found.merge(document, limits)
     })? {
         Some(has_changed) => has_changed,
-        None if path.is_root() => set_root(cx, key, &patch, "json.merge").map(|()| true)?,
+        None if path.is_root() => set_root(cx, key, patch.value(), "json.merge").map(|()| true)?,
         None => return Err(NOT_AT_ROOT),
     };
     reply_ok_or_null(cx, has_changed)
 }
 
+/// A key, a path and a value of JSON.MSET.
+struct Triple<'a> {
+    arguments: &'a [&'a [u8]; 3],
+    path: Path<'a>,
+    new: Parsed,
+    /// True if the path has a place in the old document.
+    has_place: bool,
+}
+
 /// JSON.MSET key path value [key path value ...]
 ///
-/// Checks all triples against the old documents first, so an error changes nothing. A triple is skipped if its path has
-/// no place in the old document, or after the earlier triples.
+/// Checks all triples against the old documents first, so an error changes nothing. A key is skipped if none of its
+/// paths has a place in its old document.
 pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
-    let (triples, []) = args[1..].as_chunks() else { return Err(ReplyError::wrong_arity(&cx.command.full_name)) };
+    let (all, []) = args[1..].as_chunks() else { return Err(ReplyError::wrong_arity(&cx.command.full_name)) };
     cx.engine().check_newer_write(Feature::Json, cx.session)?;
-    let (limits, mut checked) = (limits(cx), Vec::with_capacity(triples.len()));
-    for triple @ [key, path, value] in triples {
+    let (limits, mut by_key) = (limits(cx), Vec::<Vec<Triple<'_>>>::with_capacity(all.len()));
+    let mut positions = BTreeMap::new();
+    for arguments @ [key, path, value] in all {
         let (new, path) = (Parsed::new(value, limits)?, parse_write_path(cx, key, Some(path))?);
-        if has_place(cx, key, &path, &new, limits)? {
-            checked.push((triple, path, new));
-        }
+        let has_place = has_place(cx, key, &path, &new, limits)?;
+        let position = *positions.entry(key).or_insert(by_key.len());
+        by_key.resize_with(positions.len(), Vec::new);
+        by_key[position].push(Triple { arguments, path, new, has_place });
     }
-    check_repeated_keys(cx, &checked)?;
-    checked.retain(|([key, ..], path, new)| match path.is_root() {
-        true => set_root(cx, key, new, "json.mset").is_ok(),
-        false => assign(cx, key, (path, new, Condition::Always), "json.mset", set_value) == Ok(Some(true)),
-    });
-    // Propagate only the applied triples. The log gets each triple separately, so a replay could apply a skipped one.
-    if checked.len() < triples.len() {
-        let command =
-            |[key, path, value]: &[&[u8]; 3]| EffectCommand::new(cx.keyspace.db, &[b"JSON.MSET", key, path, value]);
-        let commands: Vec<_> = checked.iter().map(|(triple, ..)| command(triple)).collect();
+    by_key.retain(|triples| triples.iter().any(|triple| triple.has_place));
+    let documents: Vec<_> = by_key.iter().map(|triples| combine(cx, triples)).collect::<Result<_, _>>()?;
+    for (triples, document) in by_key.iter().zip(documents) {
+        let Triple { arguments: [key, ..], path, new, .. } = triples.last().expect("each key has a triple");
+        match document {
+            Some(document) => set_root(cx, key, document.root(), "json.mset")?,
+            None if path.is_root() => set_root(cx, key, new.value(), "json.mset")?,
+            None => _ = assign(cx, key, (path, new, Condition::Always), "json.mset", set_value)?,
+        }
+        triples.iter().filter(|triple| triple.has_place).skip(1).for_each(|_| after_change(cx, key, "json.mset"));
+    }
+    // By default, the log gets each triple separately. But the triples of one key depend on each other.
+    if by_key.len() < all.len() {
+        let command = |triples: &Vec<Triple<'_>>| {
+            let arguments = triples.iter().flat_map(|triple| *triple.arguments);
+            EffectCommand::new(cx.keyspace.db, &[&b"JSON.MSET"[..]].into_iter().chain(arguments).collect::<Vec<_>>())
+        };
+        let commands = by_key.iter().map(command).collect();
         cx.keyspace.effect.extend(commands);
     }
     cx.reply.ok();
     Ok(())
 }
 
-/// Fails if the triples of one key exceed a limit together. If that is possible, tries them on a copy of the document.
-fn check_repeated_keys(cx: &Cx<'_>, triples: &[(&[&[u8]; 3], Path<'_>, Parsed)]) -> CommandResult {
-    if triples.iter().all(|(_, path, _)| path.is_root()) {
-        return Ok(());
-    }
-    let mut by_key = BTreeMap::<&[u8], Vec<_>>::new();
-    triples.iter().for_each(|triple| by_key.entry(triple.0[0]).or_default().push(triple));
-    for (key, writes) in by_key.into_iter().filter(|(_, writes)| writes.len() > 1) {
-        // `parse_write_path` has seen only the old document.
-        if writes[1..].iter().any(|(_, path, _)| path.can_differ_in_redis_7()) {
-            cx.engine().begin_newer_write(Feature::JsonPaths, cx.session)?;
-        }
-        // If the key is missing, each path is the root.
-        let Some(root) = cx.keyspace.found_entry(key).map(root_of) else { continue };
-        // A static path has one place, at a known depth. Far below the size limit, such triples cannot fail.
-        let added: usize = writes.iter().map(|([_, path, _], _, new)| path.len() + new.value().memory_bytes()).sum();
-        if writes.iter().all(|(_, path, _)| path.is_static()) && root.memory_bytes() + added < limits(cx).bytes / 4 {
-            continue;
-        }
-        let mut copy = OwnedDocument::new(root);
-        for (_, path, new) in writes {
-            match Assignment::find(copy.root(), path, new, Condition::Always, limits(cx)) {
-                Ok(Some(assignment)) => assignment.set(&mut copy),
-                Ok(None) | Err(Error::PathIsNotStatic | Error::NoSuchElement) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
-    Ok(())
+/// Returns the document after the triples of one key. Returns `None` if the last triple alone gives this document.
+fn combine(cx: &Cx<'_>, triples: &[Triple<'_>]) -> Result<Option<OwnedDocument>, Error> {
+    let [_, .., last] = triples else { return Ok(None) };
+    // If the key is missing, each path is the root.
+    let Some(entry) = cx.keyspace.found_entry(last.arguments[0]).filter(|_| !last.path.is_root()) else {
+        return Ok(None);
+    };
+    let writes: Vec<_> = triples.iter().map(|triple| (&triple.path, &triple.new)).collect();
+    update::set_all(root_of(entry), &writes, limits(cx)).map(Some)
 }
 
 fn has_place(cx: &mut Cx<'_>, key: &[u8], path: &Path<'_>, new: &Parsed, limits: &Limits) -> Result<bool, ReplyError> {

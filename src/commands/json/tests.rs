@@ -44,7 +44,7 @@ fn a_failing_write_changes_nothing() {
             "JSON.MSET k $.a 1 k $.b[ 1",
             "-Error occurred at position 4, expected a string, an index, a slice, `*` or `?`",
         ),
-        (&format!("JSON.MSET k $.b [[[1]]] k $..* {}", &deep[2..252]), "-ERR recursion limit exceeded"),
+        (&format!("JSON.MSET k $.b 1 k $..* {}", &deep[1..253]), "-ERR recursion limit exceeded"),
         (&format!("JSON.SET k $.a {deep}"), "-ERR recursion limit exceeded"),
     ] {
         assert_eq!(run(&mut server, line), error);
@@ -74,7 +74,8 @@ fn effects_have_only_the_change() {
         ("JSON.NUMINCRBY k $.list[0] 1", &["JSON.NUMINCRBY k $.list[0] 1"][..]),
         ("JSON.NUMINCRBY k $.text 1", &[]),
         ("JSON.MSET k $.n 1 other $ 2", &["begin", "JSON.MSET k $.n 1", "JSON.MSET other $ 2", "end"]),
-        ("JSON.MSET k $.new {} k $.new.inner 2", &["JSON.MSET k $.new {}"]),
+        ("JSON.MSET k $.new {} other $.no.place 2", &["JSON.MSET k $.new {}"]),
+        ("JSON.MSET k $.n 1 other $ 2 k $.z 3", &["begin", "JSON.MSET k $.n 1 k $.z 3", "JSON.MSET other $ 2", "end"]),
         ("JSON.SET one $ [3.14159265] NX FPHA FP16", &["JSON.SET one $ [3.14]"]),
         ("JSON.DEL one $[0]", &["JSON.DEL one $"]),
         ("JSON.SET k format [1]", &["JSON.SET k format [1]"]),
@@ -100,6 +101,29 @@ fn writes_of_other_servers_keep_their_meaning_or_fail() {
         server.captured_effects();
         run(&mut server, "JSON.DEL k $.*");
         assert_eq!((document(&mut server, "k"), server.effects()), ("{}".into(), vec!["JSON.CLEAR k $".into()]));
+    }
+}
+
+#[test]
+fn the_triples_of_one_key_find_their_places_in_the_old_document() {
+    for dialect in [Dialect::Redis8, Dialect::Valkey] {
+        let mut server = TestServer::new();
+        (server.session(0).is_loading_file, server.session(0).json_dialect) = (true, dialect);
+        for (triples, expected, is_same_in_valkey) in [
+            ("k $.z 1 k $.l[0] 7", r#"{"a":{"x":1},"l":[7,2],"z":1}"#, true),
+            ("k $.z 1 k $.z 2", r#"{"a":{"x":1},"l":[1,2],"z":1}"#, false),
+            ("k $.a {} k $.a.x 7", r#"{"a":{},"l":[1,2]}"#, false),
+            ("k $.l {} k $.l.y 7", r#"{"a":{"x":1},"l":{"y":7}}"#, true),
+            ("k $.l [1,2,3] k $.l[-1] 9", r#"{"a":{"x":1},"l":[1,9,3]}"#, false),
+        ] {
+            run(&mut server, r#"JSON.SET k $ {"a":{"x":1},"l":[1,2]}"#);
+            let reply = run(&mut server, &format!("JSON.MSET {triples}"));
+            if dialect == Dialect::Valkey && !is_same_in_valkey {
+                assert!(reply.contains("another meaning"), "{triples}");
+            } else {
+                assert_eq!(document(&mut server, "k"), expected);
+            }
+        }
     }
 }
 

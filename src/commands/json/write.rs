@@ -5,7 +5,8 @@ use cairn_json::{Dialect, Document, Limits, Operator, Parsed, Path, text};
 
 use super::replies::{Format, WRONG_FORMAT, write_each, write_length, write_number};
 use super::{
-    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, parse_index, parse_write_path,
+    DEFAULT_PATH, NO_ARRAY, NO_KEY, NOT_A_STRING, OTHER_TYPE, after_change, edit, limits, note_relayed_command,
+    parse_index, parse_write_path,
 };
 use crate::execution::{CommandResult, Cx};
 use crate::resp::{Protocol, ReplyError, ReplyWriter};
@@ -70,9 +71,8 @@ pub fn del(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         if is_empty {
             cx.keyspace.effect.set(cx.keyspace.db, &[if removes_key { b"JSON.DEL" } else { b"JSON.CLEAR" }, key, b"$"]);
         }
-        // A replica passes on the command instead of the effect. Redis Stack would keep the key.
-        if removes_key && cx.session.relay_buffer.is_some() {
-            cx.engine().on_newer_write(Feature::JsonPaths);
+        if removes_key {
+            note_relayed_command(cx);
         }
         (count, removes_key)
     };
@@ -230,6 +230,7 @@ pub fn arrpop(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         let dot: &[u8] = if path.is_legacy() && !text.starts_with(b".") { b"." } else { b"" };
         let effect: [&[u8]; 4] = [b"JSON.ARRPOP", args[1], &[dot, text].concat(), &index.to_string().into_bytes()];
         cx.keyspace.effect.set(cx.keyspace.db, &effect);
+        note_relayed_command(cx);
     }
     reply_results(cx, &path, results, NO_ARRAY, |reply, element| match element {
         Some(element) => format.write(reply, element.root()),

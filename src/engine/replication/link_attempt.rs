@@ -81,12 +81,14 @@ impl Engine {
             }
         }
         if is_last {
-            self.set_json_dialect_of_primary(handshake.json_dialect());
             let primary_offset = handshake.primary_history().map_or(0, |history| history.end.offset);
             // A cluster knows by itself to which shard a data set belongs.
             let shares_nothing = matches!(action, Ok(HandshakeAction::FullSync { shared_offset: None, .. }))
                 && !self.cluster.is_enabled();
             self.replication.role.with_link_of(generation, |link| {
+                if action.is_ok() {
+                    self.set_json_dialect_of_primary(handshake.json_dialect());
+                }
                 link.end_handshake(primary_offset);
                 if shares_nothing && !link.has_followed() {
                     link.open_gap(Obstacle::NoPosition);

@@ -18,6 +18,8 @@ pub type Location = SmallVec<[u32; 6]>;
 pub struct Path<'p> {
     steps: Steps<'p>,
     is_legacy: bool,
+    /// True if a name or a literal has a backslash.
+    pub(crate) has_backslash: bool,
 }
 
 type Steps<'p> = SmallVec<[Step<'p>; 4]>;
@@ -63,7 +65,7 @@ enum Operand<'p> {
     Null,
     Bool(bool),
     Number(Number),
-    /// Owned if the literal has an escape.
+    /// Owned if the literal has a backslash or a quotation mark.
     String(Cow<'p, [u8]>),
     /// A path from `@`.
     Current(Steps<'p>),
@@ -111,7 +113,8 @@ impl Path<'_> {
     /// Redis 8. This looks only at the path, not at a document.
     #[inline]
     pub fn can_differ_in_redis_7(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Descendants | Step::Union(_)))
+        self.has_backslash
+            || self.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Descendants | Step::Union(_)))
     }
 
     /// Returns true if a filter has a regular expression. Ignores filters inside other filters.

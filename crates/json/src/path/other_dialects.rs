@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::select::locate;
-use super::{Filter, Operand, Relation, Step};
+use super::{Filter, Operand, Relation, Step, is_static};
 use crate::{Dialect, Value, View};
 
 /// Returns true if the first step selects the same items of the value in this dialect as in Redis 8.
@@ -14,6 +14,7 @@ pub(super) fn has_same_meaning(steps: &[Step<'_>], value: Value<'_>, dialect: Di
         // Older releases test an object or a scalar itself, not its items.
         Step::Filter(_) if array.is_none() => false,
         Step::Descendants if matches!(steps.get(1), Some(Step::Filter(_))) => false,
+        Step::Filter(filter) if compares_two_lists(filter) => false,
         _ if !dialect.can_be_valkey() => true,
         Step::Filter(filter) => {
             array.is_some_and(|array| array.values().all(|element| has_same_meaning_in_valkey(filter, element)))
@@ -21,6 +22,17 @@ pub(super) fn has_same_meaning(steps: &[Step<'_>], value: Value<'_>, dialect: Di
         Step::Index(index) => array.is_none_or(|array| *index >= -(array.len() as i64)),
         Step::Union(choices) => choices.chunks(1).all(|choice| has_same_meaning(choice, value, dialect)),
         Step::Name(_) | Step::Slice { .. } | Step::All | Step::Descendants => true,
+    }
+}
+
+/// Returns true if both sides of a comparison can have several values.
+fn compares_two_lists(filter: &Filter<'_>) -> bool {
+    let is_list =
+        |operand: &Operand<'_>| matches!(operand, Operand::Current(steps) | Operand::Root(steps) if !is_static(steps));
+    match filter {
+        Filter::Or(parts) | Filter::And(parts) => parts.iter().any(compares_two_lists),
+        Filter::Compare(left, _, right) | Filter::NotEqual(left, right) => is_list(left) && is_list(right),
+        Filter::Exists(_) => false,
     }
 }
 

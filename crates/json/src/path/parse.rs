@@ -10,12 +10,13 @@
 //! test     = "(" filter ")" | operand (("==" | "!=" | "<" | "<=" | ">" | ">=" | "=~") operand)?
 //! operand  = ("@" | "$") (name | "*")? step* | string | decimal | "true" | "false" | "null"
 //! ```
-//! In a string, a backslash can only precede a backslash or the quotation mark. A dot path lacks `$` or `$.` at its start.
+//! In a string, a backslash can only precede a backslash or the quotation mark. As in Redis, spaces at the start of a
+//! string do not count. A dot path lacks `$` or `$.` at its start.
 
 use std::borrow::Cow;
 
 use super::{Filter, Operand, Path, Relation, Step, Steps};
-use crate::{Error, Limits, Number};
+use crate::{Dialect, Error, Limits, Number};
 
 /// Limit for filters and parentheses inside each other. It protects the stack.
 const NESTING_MAX: usize = 128;
@@ -26,7 +27,7 @@ const FILTER_NESTING: usize = 15;
 impl<'p> Path<'p> {
     #[inline]
     pub fn parse(text: &'p [u8], limits: &Limits) -> Result<Path<'p>, Error> {
-        let mut path = Path { steps: Steps::new(), is_legacy: Path::is_legacy_text(text) };
+        let mut path = Path { steps: Steps::new(), is_legacy: Path::is_legacy_text(text), has_backslash: false };
         if matches!(text, b"$" | b".") {
             return Ok(path);
         } else if text.len() > limits.path_bytes {
@@ -36,11 +37,13 @@ impl<'p> Path<'p> {
         }
         let lacks_dot = path.is_legacy && !text.starts_with(b".");
         let missing_bytes = usize::from(path.is_legacy) + usize::from(lacks_dot);
-        let mut parser = Parser { text, at: usize::from(!path.is_legacy), missing_bytes, nesting: 0 };
+        let at = usize::from(!path.is_legacy);
+        let mut parser = Parser { text, at, missing_bytes, nesting: 0, dialect: limits.dialect, has_backslash: false };
         if lacks_dot {
             path.steps.push(parser.selector()?);
         }
         parser.steps(&mut path.steps)?;
+        path.has_backslash = parser.has_backslash;
         if parser.at < text.len() { Err(parser.error("`.`, `[` or the end of the path")) } else { Ok(path) }
     }
 }
@@ -51,6 +54,8 @@ struct Parser<'p> {
     /// The length of the `$` or `$.` that a dot path lacks.
     missing_bytes: usize,
     nesting: usize,
+    dialect: Dialect,
+    has_backslash: bool,
 }
 
 #[inline]
@@ -161,12 +166,21 @@ impl<'p> Parser<'p> {
     fn string(&mut self) -> Result<Cow<'p, [u8]>, Error> {
         let quote @ (b'"' | b'\'') = self.peek() else { return Err(self.error("a string")) };
         self.at += 1;
+        // Valkey keeps these spaces.
+        if !self.take_while(|byte| byte == b' ').is_empty() && self.dialect.can_be_valkey() {
+            return Err(Error::OtherMeaning);
+        }
         let is_plain = |byte| byte != quote && byte != b'\\';
-        let mut string = Cow::Borrowed(self.take_while(is_plain));
+        let mut string = Cow::Borrowed(self.take_while(|byte| !matches!(byte, b'"' | b'\'' | b'\\')));
         loop {
             match self.text[self.at..] {
+                [byte, ..] if is_plain(byte) => string.to_mut().extend_from_slice(self.take_while(is_plain)),
+                // RedisJSON 2 keeps the backslash.
+                [b'\\', ..] if matches!(self.dialect, Dialect::Redis7 | Dialect::Unknown) => {
+                    return Err(Error::OtherMeaning);
+                }
                 [b'\\', byte, ..] if !is_plain(byte) => {
-                    self.at += 2;
+                    (self.at, self.has_backslash) = (self.at + 2, true);
                     string.to_mut().push(byte);
                     string.to_mut().extend_from_slice(self.take_while(is_plain));
                 }

@@ -22,6 +22,8 @@ use crate::Error;
 const COMPILATIONS: [(usize, usize); 2] = [(32 << 10, 4 << 10), (10 << 20, 200 << 10)];
 /// In the worst case, each 16 positions add one unit for each byte of the text.
 const POSITIONS_PER_WORK: usize = 16;
+/// Redis can fail to compile a longer text. Then it matches nothing there.
+const PLAIN_BYTES_MAX: usize = 256 << 10;
 const AUTOMATON_BYTES_MAX: usize = 512 << 10;
 
 pub(super) enum Pattern {
@@ -41,7 +43,7 @@ impl Pattern {
     /// Returns `None` for an invalid pattern.
     pub fn compile(pattern: &[u8], work_left: &mut usize) -> Result<Option<Pattern>, Error> {
         let Ok(pattern) = str::from_utf8(pattern) else { return Ok(None) };
-        if !pattern.contains(regex_syntax::is_meta_character) {
+        if pattern.len() <= PLAIN_BYTES_MAX && !pattern.contains(regex_syntax::is_meta_character) {
             spend(work_left, pattern.len())?;
             return Ok(Some(Pattern::Plain(Box::new(Finder::new(pattern).into_owned()))));
         }

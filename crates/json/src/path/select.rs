@@ -244,7 +244,7 @@ impl<'d> Search<'d> {
         current: Value<'d>,
     ) -> Result<bool, Error> {
         let has_escape = |operand: &Operand<'_>| matches!(operand, Operand::String(Cow::Owned(_)));
-        // In Redis, a literal with an escape never matches. A replica must get the same result.
+        // In Redis, a literal with a backslash or a quotation mark never matches. A replica must agree.
         if relation == Relation::Matches && (has_escape(left) || has_escape(right)) {
             return Ok(false);
         }
