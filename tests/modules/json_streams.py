@@ -35,6 +35,10 @@ def paths_of(command):
     return command[2::3] if command[0] == "JSON.MSET" else [command[2]]
 
 
+def repeats_key(command):
+    return command[0] == "JSON.MSET" and command[4] == KEY
+
+
 def can_fail(command, before):
     """Returns true for a special path, for text that is no JSON, and for arguments that differ between the servers."""
     name, _, path, *arguments = command
@@ -46,7 +50,7 @@ def can_fail(command, before):
     is_large = re.search(rb"\d{10}", before) or name == "JSON.NUMPOWBY"
     return (
         not PLAIN_PATH.fullmatch(path)
-        or (name == "JSON.MSET" and arguments[1] == KEY)
+        or repeats_key(command)
         or (name.startswith("JSON.NUM") and is_large)
         or (name == "JSON.ARRTRIM" and min(map(int, arguments)) < 0)
         or (name == "JSON.ARRINSERT" and int(arguments[0]) < 0)
@@ -104,7 +108,7 @@ def compare_way_back(stack, cairn, commands, counts):
         except ConnectionError:
             print(f"The replica has crashed at {str(command)[:200]}")
             return
-        if found != expected or (is_refused and all(map(PLAIN_PATH.fullmatch, paths_of(command)))):
+        if found != expected or (is_refused and PLAIN_PATH.fullmatch(command[2]) and not repeats_key(command)):
             cells = (command, start, expected, "refused" if is_refused else found)
             yield "{}\n  before {}\n  Cairn  {}\n  peer   {}".format(*(str(cell)[:400] for cell in cells))
 

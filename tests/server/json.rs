@@ -192,6 +192,7 @@ fn a_replica_with_redis_stack_gets_no_write_with_another_meaning() {
         JSON.DEL k $.map[?(@>1)]                  => contains "another meaning in Redis Stack"
         JSON.NUMINCRBY k $.list[0,0] 1            => contains "another meaning in Redis Stack"
         JSON.MSET k $.list 1 k $.map[?(@>1)] 0    => contains "another meaning in Redis Stack"
+        JSON.MSET k $.map [] k $.map.a 2          => contains "another meaning in Redis Stack"
         JSON.GET k $.*[?(@>1)]                    => "[3,2]"
         INFO replication                          => contains "redis8-paths"
     "#;

@@ -204,18 +204,21 @@ impl<'a> Assignment<'a> {
     }
 
     /// Like [`Assignment::set`], for a document that has changed since the places were found in `old`. Skips the places
-    /// that are gone, and a new member that exists by now.
-    fn set_again(&self, old: Value<'_>, document: &mut dyn Document) {
+    /// that are gone, and a new member that exists by now. Returns the number of values that it has set.
+    fn set_again(&self, old: Value<'_>, document: &mut dyn Document) -> usize {
+        let mut count = 0;
         for (_, location, ()) in &self.targets.found {
             let Some(location) = find_again(old, location, document.root()) else { continue };
             let lacks =
                 |name| value_at(document.root(), &location).as_object().is_some_and(|it| it.find(name).is_none());
             match self.new_name {
                 Some(name) if lacks(name) => drop(add_member(document, &location, name, self.value)),
-                Some(_) => {}
+                Some(_) => continue,
                 None => edit_document(document, &location, &Edit::Replace(self.value)),
             }
+            count += 1;
         }
+        count
     }
 
     /// Applies the value as a merge patch (RFC 7396). A new member gets the patch as it is.
@@ -243,9 +246,18 @@ impl<'a> Assignment<'a> {
     }
 }
 
-/// Returns the document after several triples of JSON.MSET. As in Redis, each path is resolved in the old document.
-pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<OwnedDocument, Error> {
-    let mut document = OwnedDocument::new(old);
+/// The result of [`set_all`].
+pub struct Combined {
+    pub document: OwnedDocument,
+    /// The number of triples that have set a value.
+    pub applied_count: usize,
+    /// True if an earlier triple has taken away a place of a later one.
+    pub has_lost_place: bool,
+}
+
+/// Applies several triples of JSON.MSET to a copy. As in Redis, each path is resolved in the old document.
+pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits) -> Result<Combined, Error> {
+    let (mut document, mut applied_count, mut has_lost_place) = (OwnedDocument::new(old), 0, false);
     for (path, new) in writes {
         // An earlier triple can turn the parent of a new member into an object.
         let in_any_parent = || {
@@ -256,7 +268,9 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
         };
         if let Some(assignment) = Assignment::find(old, path, new, Condition::Always, limits)?.or_else(in_any_parent) {
             assignment.targets.check_room(old, 0, new.depth + usize::from(assignment.new_name.is_some()), limits)?;
-            assignment.set_again(old, &mut document);
+            let count = assignment.set_again(old, &mut document);
+            applied_count += usize::from(count > 0);
+            has_lost_place |= count < assignment.targets.found.len();
         }
         if document.root().memory_bytes() > limits.bytes {
             return Err(Error::TooLarge);
@@ -274,7 +288,7 @@ pub fn set_all(old: Value<'_>, writes: &[(&Path<'_>, &Parsed)], limits: &Limits)
             return Err(Error::OtherMeaning);
         }
     }
-    Ok(document)
+    Ok(Combined { document, applied_count, has_lost_place })
 }
 
 /// Work to merge one member of a patch. One unit is the visit of one value by a path.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cairn_json::update::{self, Assignment, Condition};
-use cairn_json::{Document, Error, FloatWidth, Limits, OwnedDocument, Parsed, Path, Value, text};
+use cairn_json::update::{self, Assignment, Combined, Condition};
+use cairn_json::{Document, Error, FloatWidth, Limits, Parsed, Path, Value, text};
 
 use super::{OTHER_TYPE, after_change, edit, limits, note_relayed_command, parse_write_path};
 use crate::engine::propagation::effect::EffectCommand;
@@ -149,15 +149,20 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
         by_key[position].push(Triple { arguments, path, new, has_place });
     }
     by_key.retain(|triples| triples.iter().any(|triple| triple.has_place));
-    let documents: Vec<_> = by_key.iter().map(|triples| combine(cx, triples)).collect::<Result<_, _>>()?;
-    for (triples, document) in by_key.iter().zip(documents) {
+    let all_combined: Vec<_> = by_key.iter().map(|triples| combine(cx, triples)).collect::<Result<_, _>>()?;
+    // Redis Stack can crash at a place that is gone.
+    if all_combined.iter().flatten().any(|combined| combined.has_lost_place) {
+        cx.engine().begin_newer_write(Feature::JsonPaths, cx.session)?;
+    }
+    for (triples, combined) in by_key.iter().zip(all_combined) {
         let Triple { arguments: [key, ..], path, new, .. } = triples.last().expect("each key has a triple");
-        match document {
-            Some(document) => set_root(cx, key, document.root(), "json.mset")?,
+        match &combined {
+            Some(combined) => set_root(cx, key, combined.document.root(), "json.mset")?,
             None if path.is_root() => set_root(cx, key, new.value(), "json.mset")?,
             None => _ = assign(cx, key, (path, new, Condition::Always), "json.mset", set_value)?,
         }
-        triples.iter().filter(|triple| triple.has_place).skip(1).for_each(|_| after_change(cx, key, "json.mset"));
+        let event_count = combined.map_or(triples.len(), |combined| combined.applied_count);
+        (1..event_count).for_each(|_| after_change(cx, key, "json.mset"));
     }
     // By default, the log gets each triple separately. But the triples of one key depend on each other.
     if by_key.len() < all.len() {
@@ -172,11 +177,11 @@ pub fn mset(cx: &mut Cx<'_>, args: &[&[u8]]) -> CommandResult {
     Ok(())
 }
 
-/// Returns the document after the triples of one key. Returns `None` if the last triple alone gives this document.
-fn combine(cx: &Cx<'_>, triples: &[Triple<'_>]) -> Result<Option<OwnedDocument>, Error> {
+/// Applies the triples of one key to a copy of its document. Returns `None` if the last triple alone gives the result.
+fn combine(cx: &Cx<'_>, triples: &[Triple<'_>]) -> Result<Option<Combined>, Error> {
     let [_, .., last] = triples else { return Ok(None) };
     // If the key is missing, each path is the root.
-    let Some(entry) = cx.keyspace.found_entry(last.arguments[0]).filter(|_| !last.path.is_root()) else {
+    let Some(entry) = cx.keyspace.found_entry(last.arguments[0]) else {
         return Ok(None);
     };
     let writes: Vec<_> = triples.iter().map(|triple| (&triple.path, &triple.new)).collect();
