@@ -186,7 +186,7 @@ fn a_replica_with_redis_stack_gets_no_write_with_another_meaning() {
     let conversation = r#"
         SET plain 1
         WAIT 1 0                                  => :1
-        JSON.SET k $ '{"list":[1,2],"map":{"a":1}}' => +OK
+        JSON.SET k $ {"list":[1,2],"map":{"a":1}} => +OK
         JSON.NUMINCRBY k $.list[?(@>1)] 1         => "[3]"
         JSON.NUMINCRBY k $..a 1                   => "[2]"
         JSON.DEL k $.map[?(@>1)]                  => contains "another meaning in Redis Stack"
